@@ -1,4 +1,4 @@
-//! How fast is a log compacted, by one core, reading and checksumming all of it twice?
+//! Benchmarks log compaction on one core, which reads and checksums the whole log twice.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -20,7 +20,7 @@ const LOG_BYTES: u64 = 64 << 20;
 const KEYS: u64 = 20_000;
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 16 << 20, segment_ms: i64::MAX };
 
-/// A log of so many bytes, every key many times over, and how many records it has.
+/// Creates a log of `LOG_BYTES` in which every key occurs many times.
 async fn filled(home: &Rc<LogDir>, number: i32, value_bytes: usize) -> Rc<Log> {
     let id = TopicPartition { topic_id: TopicId([2; 16]), partition: PartitionIndex(number) };
     let log = Log::create(home, id, SETTINGS).expect("a log");
@@ -56,8 +56,8 @@ async fn compacted(log: &Log) -> (Duration, u64, u64) {
         map_bytes: 32 << 20,
         last_batches: BTreeMap::new(),
         aborted: Vec::new(),
-        stops: &|| false,
-        rest: &|| Duration::ZERO,
+        is_cancelled: &|| false,
+        pause: &|| Duration::ZERO,
     };
     let began = Instant::now();
     let done = log.compact(&plan, async |_: &[Offset]| Ok(())).await.expect("compaction");
@@ -81,7 +81,8 @@ fn compaction(c: &mut Criterion) {
                     let path = dir.path().join(number.to_string());
                     total += runtime
                         .block_on(async {
-                            runtime::fs::create_dir_all(&path.join("partitions")).expect("made");
+                            runtime::fs::create_dir_all(&path.join("partitions"))
+                                .expect("the directory is created");
                             let home = LogDir::new(&path, true, &cache, None, Arc::default());
                             let log = filled(&home, number, value_bytes).await;
                             let (took, before, after) = compacted(&log).await;
@@ -89,7 +90,7 @@ fn compaction(c: &mut Criterion) {
                             shown = (before, after);
                             took
                         })
-                        .expect("only the twin stops");
+                        .expect("only a simulated runtime stops early");
                     let _ = runtime::fs::remove_dir_all(&path);
                 }
                 total

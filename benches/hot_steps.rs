@@ -1,4 +1,4 @@
-//! How long does each hot step on the way of a record take?
+//! Benchmarks each step of a record's hot path.
 #![allow(clippy::disallowed_methods)]
 
 #[path = "src/hot.rs"]

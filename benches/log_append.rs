@@ -1,4 +1,4 @@
-//! What does it cost to append a batch to a log, to find an offset, and to read the tail?
+//! Benchmarks appends to a log, reads from the tail cache, and fsyncs of many partitions at once.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use storage::{Journal, Log, LogDir, Replay, TailCache};
 
-/// Partitions that sync a little, all at once.
+/// The number of partitions that concurrently make a small append durable.
 const PARTITIONS: usize = 1024;
 const JOURNAL_FILE_BYTES: u64 = 32 << 20;
 
@@ -26,18 +26,18 @@ fn partition(number: usize) -> TopicPartition {
     TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(number as i32) }
 }
 
-/// A log directory of its own, with or without a journal.
+/// Creates a separate log directory, with or without a journal.
 async fn home(path: &Path, with_journal: bool, cache: &Rc<TailCache>) -> Rc<LogDir> {
-    runtime::fs::create_dir_all(&path.join("partitions")).expect("made");
+    runtime::fs::create_dir_all(&path.join("partitions")).expect("the directory is created");
     let journal = with_journal
         .then(|| Journal::new(path, 0, JOURNAL_FILE_BYTES, true, Replay::default().start_of(0)));
     if let Some(journal) = &journal {
-        journal.begin().await.expect("begun");
+        journal.begin().await.expect("the journal starts");
     }
     LogDir::new(path, true, cache, journal, Arc::default())
 }
 
-/// Appends a little to every log and waits until all of it is durable.
+/// Appends one small batch to every log and waits until all are durable.
 async fn sync_all(logs: &[Rc<Log>], bytes: &[u8]) {
     let view = RecordBatch::validate_produced(bytes, 1 << 20).expect("a good batch");
     let left = Rc::new(Cell::new(logs.len()));
@@ -95,7 +95,7 @@ fn log_append(c: &mut Criterion) {
     println!("  check: {} batches appended, the newest read", end.0 / 63);
 }
 
-/// The same work as a program does it that syncs each file by itself: write, fdatasync, next.
+/// The baseline: writes and fdatasyncs each file in turn.
 fn sync_all_by_std(files: &[std::fs::File], position: &mut u64, bytes: &[u8]) {
     for file in files {
         file.write_all_at(bytes, *position).expect("written");
@@ -121,7 +121,7 @@ fn many_syncs(c: &mut Criterion, records: u32, record_bytes: usize) {
                 (0..PARTITIONS).map(|n| create(n).expect("a log")).collect()
             })
             .unwrap();
-        // The first round makes files; it is not what is asked.
+        // The first round creates the files, so it is not measured.
         runtime.block_on(sync_all(&logs, &bytes)).unwrap();
         group.bench_function(name, |b| {
             b.iter(|| runtime.block_on(sync_all(&logs, &bytes)).unwrap());

@@ -1,4 +1,4 @@
-//! What does it cost to ask another shard and get the answer, when it sleeps?
+//! Benchmarks a request and its response between two shards, where the receiving shard is asleep.
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use runtime::{Io, Runtime, mailbox, thread};
@@ -11,28 +11,29 @@ fn hop(c: &mut Criterion) {
     let echo = thread::spawn("echo", Some(other), move || {
         let runtime = Runtime::new(Io::Host).expect("a runtime");
         let served = runtime.block_on(async {
-            let mailbox = second.sit();
+            let mailbox = second.attach();
             loop {
                 let message = mailbox.receive().await;
                 mailbox.send(0, message);
                 if message == u64::MAX {
-                    // One more turn, so that the answer leaves.
+                    // Let the event loop run once more, so that the response is delivered.
                     runtime::timer::sleep(std::time::Duration::from_millis(5)).await;
                     return;
                 }
             }
         });
-        served.expect("only the twin stops");
+        served.expect("only a simulated runtime stops early");
     });
     let runtime = Runtime::new(Io::Host).expect("a runtime");
-    let mailbox = runtime.block_on(async { first.sit() }).expect("only the twin stops");
+    let mailbox =
+        runtime.block_on(async { first.attach() }).expect("only a simulated runtime stops early");
     let mut asked = 0u64;
     let mut ask = |message| {
         let answer = runtime.block_on(async {
             mailbox.send(1, message);
             mailbox.receive().await
         });
-        assert_eq!(answer.expect("only the twin stops"), message);
+        assert_eq!(answer.expect("only a simulated runtime stops early"), message);
         asked += 1;
     };
     c.bench_function("mailbox/round trip between two shards", |b| b.iter(|| ask(7)));

@@ -1,4 +1,5 @@
-//! What does it cost to know a producer's batch, and to remember it?
+//! Benchmarks the sequence check of an idempotent producer's batch, and the update of the producer
+//! state.
 
 use benches::batch;
 use criterion::{Criterion, criterion_group, criterion_main};
@@ -19,8 +20,8 @@ fn produced(id: i64, sequence: i32) -> Vec<u8> {
 
 fn producer_state(c: &mut Criterion) {
     let mut group = c.benchmark_group("producer state");
-    // Batches of many producers in turn, as a busy partition gets them; numbers do not go on, so
-    // each is admitted once and remembered ever after.
+    // The batches of many producers alternate, as in a busy partition. Sequence numbers do not
+    // advance, so each batch is new once and a duplicate afterwards.
     let all: Vec<Vec<u8>> = (0..PRODUCERS).map(|id| produced(id, 0)).collect();
     let plain = batch(64, 1024);
     let (plain, _) = RecordBatch::split_first(&plain).expect("a good batch");
@@ -31,7 +32,7 @@ fn producer_state(c: &mut Criterion) {
             let (batch, _) = RecordBatch::split_first(&all[next % all.len()]).expect("built");
             let base = Offset(next as i64 * 64);
             next += 1;
-            black_box(producers.admit(batch, None)).expect("known or new");
+            black_box(producers.admit(batch, None)).expect("the batch is new or a duplicate");
             producers.on_batch(batch, base, 1_000);
             producers.on_written(base);
         });

@@ -1,4 +1,5 @@
-//! What does it cost to check a produced batch, to look at its records, and to build one?
+//! Benchmarks the validation of a produced batch, the iteration over its records, and the building
+//! of a batch.
 
 use benches::batch;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
@@ -15,16 +16,17 @@ fn record_batch(c: &mut Criterion) {
         });
         let found = RecordBatch::validate_produced(&bytes, 1 << 24).expect("a good batch");
         assert_eq!((found.record_count() as u32, found.bytes().len()), (records, bytes.len()));
-        let mut damaged = bytes.clone();
-        *damaged.last_mut().expect("not empty") ^= 1;
-        assert!(RecordBatch::validate_produced(&damaged, 1 << 24).is_err());
+        let mut corrupt = bytes.clone();
+        *corrupt.last_mut().expect("not empty") ^= 1;
+        assert!(RecordBatch::validate_produced(&corrupt, 1 << 24).is_err());
         println!("  check: {records} records in {} bytes; a changed byte is noticed", bytes.len());
         group.bench_function("build", |b| b.iter(|| batch(black_box(records), 1024).len()));
         group.finish();
     }
 }
 
-/// What looking at each record adds to the checksum of a batch of 16 KiB, the default of clients.
+/// Measures what checking each record adds to the checksum of a 16 KiB batch, the default size in
+/// clients.
 fn walk(c: &mut Criterion) {
     for (name, value_bytes) in [("100B", 100), ("1KiB", 1024)] {
         let records = (16 * 1024 / (value_bytes + 10)) as u32;

@@ -1,15 +1,15 @@
-//! What does it cost to read a produce or fetch request, and to write the response?
+//! Benchmarks the decoding of Produce and Fetch requests and the encoding of their responses.
 
 use benches::{FETCH_LIMITS, fetched};
 use criterion::{Criterion, criterion_group, criterion_main};
 use model::{ErrorCode, Offset, TopicId, TopicRef};
 use std::hint::black_box;
-use wire::fetch::{self, FetchAsk, FetchHead, FetchRequest};
-use wire::leaders::ToldLeaders;
+use wire::fetch::{self, FetchHead, FetchPosition, FetchRequest};
+use wire::leaders::LeaderHints;
 use wire::primitives::Reader;
 use wire::produce::{self, ProduceRequest, ProduceResult};
 
-const HEAD: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, told: None };
+const HEAD: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
 
 fn wire_decode(c: &mut Criterion) {
     for partitions in [1, 100] {
@@ -24,19 +24,19 @@ fn wire_decode(c: &mut Criterion) {
                 out.clear();
                 let done =
                     request.partitions().map(|_| ProduceResult::appended(Offset(1), Offset(0), -1));
-                produce::put_response(&mut out, 9, &request, done, ToldLeaders::none());
+                produce::put_response(&mut out, 9, &request, done, LeaderHints::none());
                 out.len()
             });
         });
-        let (mut told, body) = (0, Reader::new(&out));
+        let (mut decoded, body) = (0, Reader::new(&out));
         produce::read_response(body, 9, |_, partition, error, base| {
-            assert_eq!((partition, error, base), (told, ErrorCode::None, 1));
-            told += 1;
+            assert_eq!((partition, error, base), (decoded, ErrorCode::None, 1));
+            decoded += 1;
         })
-        .expect("as it was written");
-        assert_eq!(told, partitions);
+        .expect("the response decodes");
+        assert_eq!(decoded, partitions);
         let asks: Vec<_> =
-            (0..partitions).map(|partition| FetchAsk { partition, offset: 7 }).collect();
+            (0..partitions).map(|partition| FetchPosition { partition, offset: 7 }).collect();
         let mut bytes = Vec::new();
         fetch::put_request(&mut bytes, 12, FETCH_LIMITS, "topic", TopicId::ZERO, &asks);
         c.bench_function(&format!("wire/fetch v12, {partitions} partitions"), |b| {
@@ -51,13 +51,13 @@ fn wire_decode(c: &mut Criterion) {
                     HEAD,
                     found,
                     |_| &[],
-                    ToldLeaders::none(),
+                    LeaderHints::none(),
                     |_| {},
                 );
                 out.len()
             });
         });
-        let request = FetchRequest::read(Reader::new(&bytes), 12).expect("as it was written");
+        let request = FetchRequest::read(Reader::new(&bytes), 12).expect("the request decodes");
         assert!(request.partitions().map(|asked| asked.partition).eq(0..partitions));
         println!("  check: {partitions} partitions read and answered, {} bytes", out.len());
     }

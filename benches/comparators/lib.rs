@@ -1,1 +1,2 @@
-//! Our runtime beside others: see `segment_append.rs`. Apart from the other benches, since these runtimes take long to compile.
+//! Benchmarks that compare Weir's runtime with other runtimes; see `segment_append.rs`. They have a
+//! separate crate because those runtimes take long to compile.

@@ -1,5 +1,6 @@
-//! The same work on four runtimes: append 64 KiB blocks to a preallocated file past the page cache,
-//! one in flight, and the same made durable. Ours, glommio, tokio-uring, blocking std.
+//! Compares Weir's runtime with glommio, tokio-uring and blocking std I/O. Each appends 64 KiB
+//! blocks to a preallocated file with direct I/O and one write in flight, with and without making
+//! each write durable.
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use glommio::io::{DmaFile, OpenOptions as GlommioOptions};
@@ -15,7 +16,7 @@ const BLOCK_BYTES: usize = 64 * 1024;
 const FILE_BYTES: u64 = 64 * 1024 * 1024;
 const O_DIRECT: i32 = 0x4000;
 
-/// Every runner starts from the same file: allocated, never written.
+/// Creates the file that every runner starts from: preallocated but never written.
 fn fresh(dir: &Path, name: &str) -> std::path::PathBuf {
     let path = dir.join(name);
     let _ = std::fs::remove_file(&path);
@@ -24,7 +25,7 @@ fn fresh(dir: &Path, name: &str) -> std::path::PathBuf {
         let options = OpenOptions { create: true, write: true, direct: true };
         File::open(&path, options)?.allocate(0, FILE_BYTES).await
     });
-    made.expect("only the twin stops").expect("disk space");
+    made.expect("only a simulated runtime stops early").expect("disk space");
     path
 }
 
@@ -54,7 +55,7 @@ fn ours(path: &Path, blocks: u64, durable: bool) -> Duration {
         }
         Duration::from_nanos(runtime::clock::now().since(start))
     });
-    ran.expect("only the twin stops")
+    ran.expect("only a simulated runtime stops early")
 }
 
 fn on_glommio(path: &Path, blocks: u64, durable: bool) -> Duration {
@@ -64,7 +65,7 @@ fn on_glommio(path: &Path, blocks: u64, durable: bool) -> Duration {
             GlommioOptions::new().write(true).dma_open(&path).await.expect("the file");
         let start = runtime::clock::now();
         for number in 0..blocks {
-            // glommio consumes its buffer: a new one per write is its way.
+            // A glommio write consumes its buffer, so each write allocates a new one.
             let mut block = file.alloc_dma_buffer(BLOCK_BYTES);
             block.as_bytes_mut().fill(7);
             file.write_at(block, position(number)).await.expect("a write");
@@ -118,18 +119,18 @@ fn on_std(path: &Path, blocks: u64, durable: bool) -> Duration {
     })
 }
 
-/// A vector whose start happens to be aligned for direct I/O: large ones are, given a few tries.
+/// Allocates vectors until one happens to be aligned for direct I/O, and returns that one.
 fn aligned() -> Vec<u8> {
     let mut kept = Vec::new();
     loop {
-        // Sizes around a huge page move the start by the allocator's header.
+        // Vary the size, so that successive allocations start at different alignments.
         let block = Vec::<u8>::with_capacity(BLOCK_BYTES + kept.len() * 16);
         if (block.as_ptr() as usize).is_multiple_of(512) {
             let mut block = block;
             block.resize(BLOCK_BYTES, 7);
             return block;
         }
-        assert!(kept.len() < 10_000, "the allocator gives an aligned block in the end");
+        assert!(kept.len() < 10_000, "the allocator eventually returns an aligned block");
         kept.push(block);
     }
 }
@@ -155,7 +156,7 @@ fn segment_append(c: &mut Criterion) {
             let mut first = vec![0; BLOCK_BYTES];
             let file = std::fs::OpenOptions::new().read(true).open(&path).expect("the file");
             file.read_exact_at(&mut first, 0).expect("a block");
-            assert!(first.iter().all(|byte| *byte == 7), "{name} wrote what it was to write");
+            assert!(first.iter().all(|byte| *byte == 7), "{name} wrote the expected bytes");
             println!("  check: {name} left its bytes in the file");
         }
         group.finish();

@@ -1,5 +1,5 @@
-//! What the broker asks of the kernel and the allocator for scripted loads, per 1,000 records.
-//! `cargo xtask bench --check` compares it with what is committed.
+//! Counts the broker's kernel operations and allocations per 1,000 records for scripted loads.
+//! `cargo xtask bench --check` compares the counts with the committed values.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
@@ -14,19 +14,21 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::produce;
 
 #[global_allocator]
 static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
 
 const REQUESTS: u64 = 2_000;
-/// One request in so many waits for the disk, the last of a round too. Else a disk that stalls decides the counts: what it leaves
-/// of one round is counted in the next, and once the tail's memory is full each batch is written by itself.
+/// One request in this many waits for an fsync, including the last of a round. Otherwise a stalling
+/// disk would change the counts: writes left over from one round would count in the next, and once
+/// the tail cache is full each batch is written separately.
 const SYNCED_EVERY: u64 = REQUESTS / 4;
 const PARTITIONS: i32 = 4;
 
-/// A broker in this process, with the one client that it has: what it does depends on nothing else. It serves until the process ends.
+/// An in-process broker with a single client, so that nothing else affects its work. It runs until
+/// the process exits.
 struct Broker {
     client: Client,
     metrics: SocketAddr,
@@ -36,11 +38,12 @@ struct Broker {
 impl Broker {
     fn start(shards: &str, active_min: &str) -> Self {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-counts").expect("a directory");
-        // An address of its own: on the usual one somebody else may take the port first.
+        // Use a dedicated loopback address, because on 127.0.0.1 another process could take the
+        // port first.
         let free = TcpListener::bind("127.0.0.30:0").and_then(|free| free.local_addr());
         let metrics = free.expect("a port");
         let pairs = [
-            ("log.dirs", dir.path().to_str().expect("a name of letters")),
+            ("log.dirs", dir.path().to_str().expect("a UTF-8 path")),
             ("listeners", "127.0.0.1:0"),
             ("weir.metrics.listen", &metrics.to_string()),
             ("weir.shards", shards),
@@ -52,24 +55,27 @@ impl Broker {
         let (sender, receiver) = channel();
         let serving = runtime::thread::spawn("broker", None, move || {
             let ready = |addresses: &[SocketAddr], _| {
-                sender.send(addresses[0]).expect("someone waits");
+                sender.send(addresses[0]).expect("the main thread is waiting");
             };
-            broker::server::run(config, Box::new(ready)).expect("it starts");
+            broker::server::run(config, Box::new(ready)).expect("the broker starts");
         });
         serving.expect("a thread");
-        let address = receiver.recv().expect("it starts");
-        let mut client = Client::new(TcpStream::connect(address).expect("it listens"), 4 << 20);
+        let address = receiver.recv().expect("the broker starts");
+        let mut client =
+            Client::new(TcpStream::connect(address).expect("the broker listens"), 4 << 20);
         create_topic(&mut client, "t", PARTITIONS);
         Self { client, metrics, _dir: dir }
     }
 
     fn hops(&self) -> u64 {
-        let (mut stream, mut told) =
-            (TcpStream::connect(self.metrics).expect("it listens"), String::new());
-        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").expect("it reads");
-        stream.read_to_string(&mut told).expect("it answers");
-        let hops = told.lines().find_map(|line| line.strip_prefix("weir_shard_hops_total "));
-        hops.and_then(|hops| hops.parse().ok()).expect("hops are told")
+        let (mut stream, mut response) = (
+            TcpStream::connect(self.metrics).expect("the metrics endpoint listens"),
+            String::new(),
+        );
+        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").expect("the request is sent");
+        stream.read_to_string(&mut response).expect("the metrics endpoint responds");
+        let hops = response.lines().find_map(|line| line.strip_prefix("weir_shard_hops_total "));
+        hops.and_then(|hops| hops.parse().ok()).expect("the metrics include the shard hops")
     }
 }
 
@@ -102,11 +108,11 @@ fn of_one_shard(client: &mut Client) {
                 client.exchange(if number % SYNCED_EVERY == 0 { &synced } else { &request });
             }
         };
-        // Tables have the size they will keep, and the log its slabs.
+        // A warm-up round lets the tables reach their final size and the log allocate its slabs.
         round();
-        shown(&format!("produce 25 x 100 B, 4 partitions, {name}"), thousands, round);
+        print_counts(&format!("produce 25 x 100 B, 4 partitions, {name}"), thousands, round);
     }
-    // Each phase and its warm-up produced so many batches a partition.
+    // Two phases and their warm-ups produced `4 * REQUESTS` batches per partition.
     let newest = (4 * REQUESTS as i64 - 1) * 25;
     for (name, first, step) in [("from disk", 0, 25), ("from memory", newest, 0)] {
         let fetches: Vec<Vec<u8>> =
@@ -114,7 +120,7 @@ fn of_one_shard(client: &mut Client) {
         let mut bytes = 0;
         let mut all = || bytes = fetches.iter().map(|f| client.exchange(f).len() as u64).sum();
         all();
-        shown(&format!("fetch 25 x 100 B, 4 partitions, {name}"), thousands, all);
+        print_counts(&format!("fetch 25 x 100 B, 4 partitions, {name}"), thousands, all);
         assert!(bytes > REQUESTS * PARTITIONS as u64 * records.len() as u64, "{bytes}");
     }
 }
@@ -124,7 +130,7 @@ fn of_a_second_reader(client: &mut Client) {
     const FETCHES: i64 = 8;
     // These records are far from the tail cache, which has 32 MiB.
     let frame_at = |offset| {
-        let asks = [FetchAsk { partition: 0, offset }];
+        let asks = [FetchPosition { partition: 0, offset }];
         frame(ApiKey::Fetch, 12, |out| {
             fetch::put_request(out, 12, FETCH_LIMITS, "t", TopicId::ZERO, &asks);
         })
@@ -138,7 +144,7 @@ fn of_a_second_reader(client: &mut Client) {
         offset
     };
     let thousands = all() as f64 / 1000.0;
-    shown("fetch 1 MiB, second reader", thousands, || _ = all());
+    print_counts("fetch 1 MiB, second reader", thousands, || _ = all());
 }
 
 /// The bytes that this process has read from block devices.
@@ -147,7 +153,8 @@ fn disk_read_bytes() -> u64 {
     io.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
 }
 
-/// Small batches, each read as soon as it is there. Half of the partitions are the other shard's, whichever has the connection.
+/// Produces small batches and fetches each immediately. Whichever shard has the connection, the
+/// other shard owns half of the partitions.
 fn of_two_shards(broker: &mut Broker) {
     let (records, mut ends) = (batch(25, 100), [0; PARTITIONS as usize]);
     for (name, acks) in [("acks=1", 1), ("acks=all", -1)] {
@@ -167,21 +174,21 @@ fn of_two_shards(broker: &mut Broker) {
     }
 }
 
-/// How often the threads of brokers have slept.
+/// The number of voluntary context switches of the broker threads.
 fn wake_ups() -> u64 {
     let own = std::process::id().to_string();
     let threads = std::fs::read_dir("/proc/self/task").expect("Linux").flatten();
     let of = |thread: std::fs::DirEntry| {
         let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
         let told = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-        // The kernel's workers come and go.
+        // Exclude io_uring's kernel workers, which start and exit unpredictably.
         told?.trim().parse::<u64>().ok().filter(|_| !status.contains("iou-wrk"))
     };
     threads.filter(|thread| thread.file_name() != *own).filter_map(of).sum()
 }
 
 fn fetch_frame(offsets: [i64; PARTITIONS as usize]) -> Vec<u8> {
-    let asks = (0..).zip(offsets).map(|(partition, offset)| FetchAsk { partition, offset });
+    let asks = (0..).zip(offsets).map(|(partition, offset)| FetchPosition { partition, offset });
     let asks: Vec<_> = asks.collect();
     let limits = FetchLimits { partition_max_bytes: 3_000, ..FETCH_LIMITS };
     frame(ApiKey::Fetch, 12, |out| {
@@ -189,12 +196,12 @@ fn fetch_frame(offsets: [i64; PARTITIONS as usize]) -> Vec<u8> {
     })
 }
 
-/// Runs the work; prints what it took, per 1,000 records.
-fn shown(name: &str, thousands: f64, work: impl FnOnce()) {
+/// Runs `work` and prints its counts per 1,000 records.
+fn print_counts(name: &str, thousands: f64, work: impl FnOnce()) {
     let from_disk = disk_read_bytes();
     let (before, allocations) = (runtime::process_io_counters(), runtime::allocations::count());
     work();
-    // What an acknowledged request leaves behind is done a moment later.
+    // Wait for background work that follows the last acknowledgement.
     std::thread::sleep(Duration::from_millis(200));
     let after = runtime::process_io_counters();
     for (what, count) in [

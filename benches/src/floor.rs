@@ -1,6 +1,7 @@
-//! The bare-ring floor: a server on the same runtime that speaks just enough Kafka for loadgen, and
-//! only receives, checksums, writes with O_DIRECT, and answers: acks=1 from memory until there is
-//! enough to write, acks=all after a sync. What it costs is what is left when a broker is taken away.
+//! The baseline for a broker's cost: a server on Weir's runtime that implements just enough of the
+//! Kafka protocol for loadgen. It only receives, checksums, writes with O_DIRECT and responds. With
+//! acks=1 it responds from memory until enough data has accumulated for a write, and with acks=all
+//! after a durable write. Its cost is therefore what remains without any broker logic.
 #![forbid(unsafe_code)]
 
 mod floor_readers;
@@ -24,7 +25,7 @@ use wire::api_key::APIS;
 use wire::fetch::FetchRequest;
 use wire::frame::frame_bytes;
 use wire::header::{RequestHeader, begin_response, finish_frame};
-use wire::leaders::ToldLeaders;
+use wire::leaders::LeaderHints;
 use wire::messages::{
     ApiVersion, ApiVersionsResponse, ConsumerGroupDescribeResponse, Coordinator,
     FindCoordinatorResponse, Message, MetadataBroker, MetadataPartition, MetadataRequest,
@@ -35,9 +36,10 @@ use wire::produce::{ProduceRequest, ProduceResult, put_response};
 const CHUNK_BYTES: usize = 1024 * 1024 + 64 * 1024;
 const SLAB_BYTES: usize = 1024 * 1024;
 const FILE_BYTES: u64 = 1 << 30;
-/// What is synced goes round in so much: to write over is cheaper than to write first.
+/// Durable writes wrap around within this many bytes, because overwriting a block is cheaper than
+/// writing it for the first time.
 const SYNCED_BYTES: u64 = 16 << 20;
-/// What nobody waits for is written once it is so much.
+/// With acks=1, data is written once this many bytes have accumulated.
 const WRITTEN_BYTES: usize = 512 * 1024;
 const ALLOCATE_BYTES: u64 = 32 << 20;
 
@@ -54,13 +56,14 @@ struct Args {
     one_thread: bool,
 }
 
-/// One file per connection and thread, rewritten from its start when full: the bare work.
+/// Appends a connection's batches to its own file, and restarts at the beginning when the file is
+/// full.
 struct Appender {
     file: File,
     state: RefCell<(ChunkWriter, u64, u64)>,
     pool: RefCell<ChunkPool>,
     writing: Cell<bool>,
-    /// Its producer asks for acks=all.
+    /// Whether the connection's producer uses acks=all.
     syncs: Cell<bool>,
     changed: Notify,
     unread: Rc<Unread>,
@@ -82,7 +85,9 @@ fn main() {
         let cpu = Some(cpus[number]);
         let thread = runtime::thread::spawn("floor", cpu, move || {
             let runtime = Runtime::new(Io::Host).expect("a runtime");
-            runtime.block_on(accept(listener, args, number, port)).expect("only the twin stops");
+            runtime
+                .block_on(accept(listener, args, number, port))
+                .expect("only a simulated runtime stops early");
         });
         threads.push(thread.expect("a thread"));
     }
@@ -129,11 +134,11 @@ async fn serve(
 ) {
     let mut buffer = ReceiveBuffer::new(&mut pool.borrow_mut());
     let mut heads = ChunkPool::new(64 * 1024, 8, 1);
-    let (mut out, mut beside) = (Vec::new(), Vec::new());
+    let (mut out, mut batches) = (Vec::new(), Vec::new());
     let mut pieces: Vec<SharedBytes> = Vec::new();
     loop {
         let mut wanted = 0;
-        // Everything that has arrived is one group: appended, written once, answered together.
+        // All requests received so far form one group, which gets one write and one send.
         out.clear();
         loop {
             let Ok(total) = frame_bytes(buffer.bytes(), 100 << 20) else { return };
@@ -143,7 +148,7 @@ async fn serve(
                 break;
             }
             let frame = buffer.take(total).slice(4..total);
-            answer(&frame, args, port, appender, &mut out, &mut beside).await;
+            respond(&frame, args, port, appender, &mut out, &mut batches).await;
         }
         if !out.is_empty() {
             if appender.is_dirty() {
@@ -151,9 +156,9 @@ async fn serve(
             }
             let mut head = heads.take_or_grow();
             head.append(&out);
-            appender.unread.show();
+            appender.unread.publish();
             let mut from = 0;
-            for (at, batch) in beside.drain(..) {
+            for (at, batch) in batches.drain(..) {
                 pieces.extend([head.share(std::mem::replace(&mut from, at)..at), batch]);
             }
             pieces.push(head.share(from..out.len()));
@@ -169,14 +174,16 @@ async fn serve(
     }
 }
 
-/// Long: one match of all requests.
-async fn answer(
+/// Appends the response to one request to `out`.
+///
+/// Long: one match arm for each supported request.
+async fn respond(
     frame: &SharedBytes,
     args: &Args,
     port: i32,
     appender: &Appender,
     out: &mut Vec<u8>,
-    beside: &mut Vec<(usize, SharedBytes)>,
+    batches: &mut Vec<(usize, SharedBytes)>,
 ) {
     let Ok((key, header, mut body)) = RequestHeader::read(frame) else { return };
     let (version, start) = (header.version, out.len());
@@ -199,11 +206,11 @@ async fn answer(
                 let base_offset = appender.unread.push(part.partition as usize, frame, batch);
                 ProduceResult { base_offset, ..done.clone() }
             });
-            put_response(out, version, &request, results, ToldLeaders::none());
+            put_response(out, version, &request, results, LeaderHints::none());
         }
         ApiKey::Fetch => {
             let Ok(request) = FetchRequest::read(body, version) else { return };
-            return appender.unread.fetch(&request, version, out, beside).await;
+            return appender.unread.fetch(&request, version, out, batches).await;
         }
         ApiKey::ConsumerGroupHeartbeat => {
             let Ok(asked) = Message::decode(&mut body, version) else { return };
@@ -261,7 +268,7 @@ async fn answer(
 }
 
 impl Appender {
-    /// Checksums a batch and copies it behind the last one.
+    /// Verifies a batch's checksum and copies the batch after the previous one.
     fn append(&self, batch: &[u8]) {
         let expected =
             batch.get(17..21).map(|crc| u32::from_be_bytes(crc.try_into().expect("4 bytes")));
@@ -271,7 +278,7 @@ impl Appender {
         let mut rest = batch;
         while !rest.is_empty() {
             if state.0.remaining() == 0 {
-                // The bare server keeps at most one slab: what does not fit waits for the flush.
+                // The slab is full, so it waits in `PENDING` for the next flush.
                 let (slab, ..) = &mut *state;
                 let mut pool = self.pool.borrow_mut();
                 let full = std::mem::replace(slab, pool.take_or_grow());
@@ -288,7 +295,7 @@ impl Appender {
             || PENDING.with(|pending| !pending.borrow().is_empty())
     }
 
-    /// Writes what was appended since the last call, in whole blocks.
+    /// Writes the data appended since the last call, padded to whole blocks.
     async fn flush(&self) {
         self.changed.until(|| (!self.writing.replace(true)).then_some(())).await;
         let (mut pieces, from, full) = {
@@ -308,7 +315,7 @@ impl Appender {
             if *position + (64 << 20) > FILE_BYTES || self.syncs.get() && *position > SYNCED_BYTES {
                 *position = 0;
             }
-            // The next group begins a fresh slab: no block is written twice.
+            // The next group starts a new slab, so that no block is written twice.
             let fresh = self.pool.borrow_mut().take_or_grow();
             full.push(std::mem::replace(slab, fresh));
             (pieces, from, full)
@@ -328,6 +335,6 @@ impl Appender {
 }
 
 thread_local! {
-    /// Slabs that filled up within the group being appended.
+    /// The slabs that filled up while the current group was appended.
     static PENDING: RefCell<Vec<ChunkWriter>> = const { RefCell::new(Vec::new()) };
 }

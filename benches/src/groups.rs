@@ -1,5 +1,5 @@
-//! What do consumer groups cost a broker? Heartbeats of many members, the rebalance of a large group,
-//! and commits at a rate, as members send them.
+//! Measures what consumer groups cost a broker: the heartbeats of many members, the rebalance of a
+//! large group, and offset commits at a fixed rate.
 #![forbid(unsafe_code)]
 
 use clap::{Parser, ValueEnum};
@@ -19,11 +19,11 @@ use wire::messages::{
     SyncGroupRequest, SyncGroupResponse, TopicIdPartitions,
 };
 
-/// From version 4 on a member needs a second step to get in.
+/// From version 4 on, a new member needs a second JoinGroup request.
 const JOIN_VERSION: i16 = 3;
-/// What consumers subscribe to: a partition for each member of a group.
+/// The topic that consumers subscribe to. It has at least one partition for each member of a group.
 const TOPIC: &str = "bench";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Parser)]
 struct Args {
@@ -81,28 +81,33 @@ fn main() -> Result<(), String> {
             Mode::Commits => commits(&args).await,
         }
     });
-    done.expect("only the twin stops")
+    done.expect("only a simulated runtime stops early")
 }
 
-struct Seat {
+struct GroupMember {
     group: String,
     member_id: String,
-    /// Or the member's epoch.
+    /// The generation ID, or the member epoch in the consumer protocol.
     generation_id: i32,
-    /// Of the consumer protocol: what the member has, if it is to say it.
+    /// In the consumer protocol, the owned partitions that the next heartbeat must report, if any.
     owned: Option<Vec<TopicIdPartitions>>,
 }
 
-impl Seat {
-    /// Joins a group and comes to its place in it.
-    async fn take(args: &Args, connection: &mut Connection, group: String) -> Result<Self, String> {
+impl GroupMember {
+    /// Joins a group and returns the member's state.
+    async fn join_group(
+        args: &Args,
+        connection: &mut Connection,
+        group: String,
+    ) -> Result<Self, String> {
         if args.mode == Mode::Heartbeats {
-            // Until all are there: one may come after the first rebalance has ended.
+            // Rejoin until the group is complete, because a member may arrive after the first
+            // rebalance has ended.
             let mut member_id = String::new();
             loop {
                 let joined = join(connection, &group, &member_id).await?;
                 member_id.clone_from(&joined.member_id);
-                match take_seat(connection, &group, joined).await {
+                match sync_group(connection, &group, joined).await {
                     Ok((seat, members)) if members == args.members => return Ok(seat),
                     Err(why)
                         if !matches!(
@@ -118,13 +123,13 @@ impl Seat {
         }
         let member_id = format!("member-{}", clock::now().0);
         let mut seat = Self { group, member_id, generation_id: 0, owned: Some(Vec::new()) };
-        seat.beat_as_consumer(connection).await?;
+        seat.consumer_group_heartbeat(connection).await?;
         Ok(seat)
     }
 
-    async fn beat(&mut self, args: &Args, connection: &mut Connection) -> Result<(), String> {
+    async fn heartbeat(&mut self, args: &Args, connection: &mut Connection) -> Result<(), String> {
         if args.mode == Mode::ConsumerHeartbeats {
-            return self.beat_as_consumer(connection).await;
+            return self.consumer_group_heartbeat(connection).await;
         }
         let request = HeartbeatRequest {
             group_id: self.group.clone(),
@@ -132,14 +137,17 @@ impl Seat {
             member_id: self.member_id.clone(),
             group_instance_id: None,
         };
-        let beat: HeartbeatResponse = connection.ask(&request).await?;
+        let beat: HeartbeatResponse = connection.request(&request).await?;
         match ErrorCode::from_code(beat.error_code) {
             ErrorCode::None => Ok(()),
             error => Err(format!("{}: {}", self.group, error.name())),
         }
     }
 
-    async fn beat_as_consumer(&mut self, connection: &mut Connection) -> Result<(), String> {
+    async fn consumer_group_heartbeat(
+        &mut self,
+        connection: &mut Connection,
+    ) -> Result<(), String> {
         let joins = self.generation_id == 0;
         let request = ConsumerGroupHeartbeatRequest {
             group_id: self.group.clone(),
@@ -150,7 +158,7 @@ impl Seat {
             topic_partitions: self.owned.take(),
             ..Default::default()
         };
-        let beat: ConsumerGroupHeartbeatResponse = connection.ask(&request).await?;
+        let beat: ConsumerGroupHeartbeatResponse = connection.request(&request).await?;
         if beat.error_code != 0 {
             let error = ErrorCode::from_code(beat.error_code);
             return Err(format!("{}: {}", self.group, error.name()));
@@ -175,19 +183,21 @@ async fn join(
         protocols: vec![JoinGroupProtocol { name: "p".to_owned(), metadata: vec![1; 64] }],
         ..Default::default()
     };
-    let joined: JoinGroupResponse = connection.ask_within(&request, JOIN_VERSION, PATIENCE).await?;
+    let joined: JoinGroupResponse =
+        connection.request_in_version(&request, JOIN_VERSION, TIMEOUT).await?;
     match ErrorCode::from_code(joined.error_code) {
         ErrorCode::None => Ok(joined),
         error => Err(format!("join: {}", error.name())),
     }
 }
 
-/// Joins and takes its assignment; the leader brings everyone's, which says how many they are.
-async fn take_seat(
+/// Sends SyncGroup, and returns the member with the size of its group. The leader encodes that size
+/// as the length of each assignment.
+async fn sync_group(
     connection: &mut Connection,
     group: &str,
     joined: JoinGroupResponse,
-) -> Result<(Seat, usize), ClientError> {
+) -> Result<(GroupMember, usize), ClientError> {
     let assignments = joined.members.iter().map(|member| SyncGroupAssignment {
         member_id: member.member_id.clone(),
         assignment: vec![2; joined.members.len()],
@@ -199,10 +209,10 @@ async fn take_seat(
         assignments: assignments.collect(),
         ..Default::default()
     };
-    let synced: SyncGroupResponse = connection.ask_within(&request, 3, PATIENCE).await?;
+    let synced: SyncGroupResponse = connection.request_in_version(&request, 3, TIMEOUT).await?;
     match ErrorCode::from_code(synced.error_code) {
         ErrorCode::None => Ok((
-            Seat {
+            GroupMember {
                 group: group.to_owned(),
                 member_id: joined.member_id,
                 generation_id: joined.generation_id,
@@ -214,7 +224,8 @@ async fn take_seat(
     }
 }
 
-/// Each member has a connection, as clients do; the members of a group come at once, group after group.
+/// Measures the CPU cost of heartbeats. Each member has its own connection, as real clients do. The
+/// groups form one after the other, and the members of a group join concurrently.
 async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
     let of_consumers = args.mode == Mode::ConsumerHeartbeats;
     if of_consumers {
@@ -223,7 +234,7 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
     let beats = Rc::new(Cell::new(0u64));
     let (seated, stop) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
     let failure: Rc<RefCell<Option<String>>> = Rc::default();
-    // What clients do unless told otherwise.
+    // The default heartbeat intervals of the two protocols.
     let interval = Duration::from_secs(if of_consumers { 5 } else { 3 });
     for _ in 0..args.members {
         let (beats, seated, stop) = (Rc::clone(&beats), Rc::clone(&seated), Rc::clone(&stop));
@@ -234,7 +245,10 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
                 for number in 0..args.groups {
                     let (group, mut connection) =
                         (format!("bench-{number}"), args.connect().await?);
-                    seats.push((Seat::take(&args, &mut connection, group).await?, connection));
+                    seats.push((
+                        GroupMember::join_group(&args, &mut connection, group).await?,
+                        connection,
+                    ));
                     seated.set(seated.get() + 1);
                 }
                 let pause = interval / args.groups as u32;
@@ -244,8 +258,8 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
                         next = next + pause;
                         timer::sleep_until(next).await;
                         match stop.get() {
-                            false => seat.beat(&args, connection).await?,
-                            true => ask_nothing(connection).await?,
+                            false => seat.heartbeat(&args, connection).await?,
+                            true => send_trivial_request(connection).await?,
                         }
                         beats.set(beats.get() + 1);
                     }
@@ -262,7 +276,7 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
         timer::sleep(Duration::from_millis(50)).await;
         failed().map_or(Ok(()), Err)?;
     }
-    // Consumers are led to their partitions by their first heartbeats.
+    // In the consumer protocol, members need several heartbeats to reach their assignments.
     timer::sleep(interval * if of_consumers { 4 } else { 1 }).await;
     let (share, each_us) = cost(args, &beats).await?;
     stop.set(true);
@@ -278,17 +292,19 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
     Ok(())
 }
 
-/// What is answered at once, by the shard that reads it: what it costs is what waking up does.
-async fn ask_nothing(connection: &mut Connection) -> Result<(), String> {
+/// Sends a request that the receiving shard answers immediately, so that its cost is only that of a
+/// wake-up.
+async fn send_trivial_request(connection: &mut Connection) -> Result<(), String> {
     let request = ListPartitionReassignmentsRequest::default();
     connection
-        .ask::<_, ListPartitionReassignmentsResponse>(&request)
+        .request::<_, ListPartitionReassignmentsResponse>(&request)
         .await
         .map(drop)
         .map_err(String::from)
 }
 
-/// Percent of a core that the broker takes from now on, and microseconds a request.
+/// Measures the broker's CPU usage for `--seconds`. Returns the percentage of a core and the
+/// microseconds per request.
 async fn cost(args: &Args, requests: &Cell<u64>) -> Result<(f64, f64), String> {
     let usage = || process::usage(args.broker_pid).ok_or("the broker's process is gone");
     let (before, requests_before) = (usage()?, requests.get());
@@ -298,25 +314,27 @@ async fn cost(args: &Args, requests: &Cell<u64>) -> Result<(f64, f64), String> {
     Ok((cpu_s / args.seconds as f64 * 100.0, cpu_s / requests.max(1) as f64 * 1e6))
 }
 
-/// All beat, one after the other without a pause, until nobody hears anything new. How often somebody did.
-async fn settle(seats: &mut [Seat], connection: &mut Connection) -> Result<usize, String> {
-    let mut told = 0;
+/// Sends each member's heartbeats in turn without a pause, until no epoch or assignment changes.
+/// Returns the number of assignments received.
+async fn settle(seats: &mut [GroupMember], connection: &mut Connection) -> Result<usize, String> {
+    let mut assignments = 0;
     loop {
-        let (told_before, mut has_news) = (told, false);
+        let (assignments_before, mut has_news) = (assignments, false);
         for seat in &mut *seats {
             let epoch = seat.generation_id;
-            seat.beat_as_consumer(connection).await?;
-            told += usize::from(seat.owned.is_some());
+            seat.consumer_group_heartbeat(connection).await?;
+            assignments += usize::from(seat.owned.is_some());
             has_news |= seat.generation_id != epoch;
         }
-        if told == told_before && !has_news {
-            return Ok(told);
+        if assignments == assignments_before && !has_news {
+            return Ok(assignments);
         }
     }
 }
 
 async fn join_large(args: &Args) -> Result<(), String> {
-    /// Members that ask at a time: each step of one waits for a sync.
+    /// The number of concurrent heartbeats. Each reconciliation step of a member waits for an
+    /// fsync.
     const LANES: usize = 50;
     let mut first = args.connect().await?;
     let partitions = (10 * args.members).min(10_000);
@@ -328,9 +346,12 @@ async fn join_large(args: &Args) -> Result<(), String> {
     let mut grow = async |by: usize| {
         let began = clock::now();
         for number in 0..by {
-            lanes[number % LANES].0.push(Seat::take(args, &mut first, "large".to_owned()).await?);
+            lanes[number % LANES]
+                .0
+                .push(GroupMember::join_group(args, &mut first, "large".to_owned()).await?);
         }
-        // What one lane gives up last another takes in the next round.
+        // Two quiet rounds are needed, because a partition that one lane revokes last is assigned
+        // to another lane in the next round.
         let mut quiet_rounds = 0;
         while quiet_rounds < 2 {
             let each = lanes.iter_mut().map(async |(seats, connection, told)| {
@@ -370,7 +391,7 @@ async fn rebalance(args: &Args) -> Result<(), String> {
     let mut ids = vec![String::new(); args.members];
     let mut trips = Vec::new();
     for round in 0..12 {
-        // Everyone but the last has joined and waits; then the last one comes.
+        // All other members have joined and are waiting when the last member joins.
         let answers: Rc<RefCell<Vec<(usize, JoinGroupResponse)>>> = Rc::default();
         let last_sent = Rc::new(Cell::new(clock::now()));
         let start = |number: usize| {
@@ -384,7 +405,7 @@ async fn rebalance(args: &Args) -> Result<(), String> {
                 *connection.borrow_mut() = Some(own);
             });
         };
-        // The leader first: only it can begin a rebalance of a stable group.
+        // The leader joins first, because only its JoinGroup starts a rebalance of a stable group.
         start(0);
         if round > 0 {
             timer::sleep(Duration::from_millis(20)).await;
@@ -395,7 +416,7 @@ async fn rebalance(args: &Args) -> Result<(), String> {
         }
         last_sent.set(clock::now());
         start(args.members - 1);
-        let limit = clock::now() + PATIENCE;
+        let limit = clock::now() + TIMEOUT;
         while answers.borrow().len() < args.members {
             timer::sleep(Duration::from_micros(20)).await;
             if clock::now() > limit {
@@ -404,27 +425,27 @@ async fn rebalance(args: &Args) -> Result<(), String> {
         }
         let settled_us = clock::now().since(last_sent.get()) as f64 / 1e3;
         let mut joined = std::mem::take(&mut *answers.borrow_mut());
-        // The leader's place is the first connection's from now on.
+        // The leader uses the first connection from now on.
         joined.sort_by_key(|(_, joined)| joined.leader != joined.member_id);
         let mut order: Vec<usize> = joined.iter().map(|(number, _)| *number).collect();
         let mut seats = Vec::new();
         for (number, joined) in joined {
             ids[number] = joined.member_id.clone();
             let mut own = connections[number].borrow_mut().take().expect("idle");
-            seats.push(take_seat(&mut own, &group, joined).await?);
+            seats.push(sync_group(&mut own, &group, joined).await?);
             *connections[number].borrow_mut() = Some(own);
         }
         let leader = order.remove(0);
         connections.swap(0, leader);
         ids.swap(0, leader);
-        // The least there is to compare with: everyone asks something small at once.
+        // The baseline: all members send a small request at the same time.
         let answered = Rc::new(Cell::new(0));
         let began = clock::now();
         for connection in &connections {
             let (connection, answered) = (Rc::clone(connection), Rc::clone(&answered));
             runtime::spawn(async move {
                 let mut own = connection.borrow_mut().take().expect("idle");
-                let asked = own.ask(&ApiVersionsRequest::default()).await;
+                let asked = own.request(&ApiVersionsRequest::default()).await;
                 let _: Result<ApiVersionsResponse, _> = asked;
                 *connection.borrow_mut() = Some(own);
                 answered.set(answered.get() + 1);
@@ -457,7 +478,7 @@ async fn create_topic(
     let num_partitions = Some(partitions);
     let new = CreatableTopic { name: name.to_owned(), num_partitions, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![new], ..Default::default() };
-    let created: CreateTopicsResponse = connection.ask(&request).await?;
+    let created: CreateTopicsResponse = connection.request(&request).await?;
     match ErrorCode::from_code(created.topics[0].error_code) {
         ErrorCode::None => Ok(()),
         error => Err(format!("{name}: {}", error.name())),
@@ -468,7 +489,7 @@ async fn commits(args: &Args) -> Result<(), String> {
     let mut connection = args.connect().await?;
     let topic = format!("commits-{}", clock::unix_ms());
     create_topic(&mut connection, &topic, 10).await?;
-    // As many at once as needed to hold the rate.
+    // The number of concurrent commits, which is enough to sustain the rate.
     const LANES: u64 = 20;
     let (done, failed) = (Rc::new(Cell::new(0u64)), Rc::new(Cell::new(0u64)));
     for lane in 0..LANES {
@@ -495,7 +516,7 @@ async fn commits(args: &Args) -> Result<(), String> {
                     }],
                     ..Default::default()
                 };
-                match connection.ask::<_, OffsetCommitResponse>(&request).await {
+                match connection.request::<_, OffsetCommitResponse>(&request).await {
                     Ok(response) if response.topics[0].partitions[0].error_code == 0 => {
                         done.set(done.get() + 1);
                     }

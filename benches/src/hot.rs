@@ -1,5 +1,5 @@
-//! The hot steps on the way of a record, each with its memory made beforehand. They return a check of the
-//! work done.
+//! The steps of a record's hot path, each with its memory allocated in advance. A step returns a
+//! check value that depends on its work.
 
 use benches::{FETCH_LIMITS, batch, fetched};
 use model::record_batch::BatchBuilder;
@@ -8,16 +8,16 @@ use model::{
 };
 use partition::Producers;
 use std::hint::black_box;
-use wire::fetch::{self, FetchAsk, FetchHead, FetchRequest};
-use wire::leaders::ToldLeaders;
+use wire::fetch::{self, FetchHead, FetchPosition, FetchRequest};
+use wire::leaders::LeaderHints;
 use wire::primitives::Reader;
 use wire::produce::{self, ProduceRequest, ProduceResult};
 
 pub(crate) type Step = Box<dyn FnMut() -> u64>;
 
-const HEAD: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, told: None };
+const HEAD: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
 
-/// All of them, by name.
+/// All steps with their names.
 pub(crate) fn steps() -> Vec<(&'static str, Step)> {
     vec![
         ("checksum of 64 KiB", checksum()),
@@ -112,13 +112,14 @@ fn produce_request(partitions: i32) -> Step {
         let request = ProduceRequest::read(Reader::new(black_box(&bytes)), 9).expect("good");
         out.clear();
         let done = request.partitions().map(|_| ProduceResult::appended(Offset(1), Offset(0), -1));
-        produce::put_response(&mut out, 9, &request, done, ToldLeaders::none());
+        produce::put_response(&mut out, 9, &request, done, LeaderHints::none());
         out.len() as u64
     })
 }
 
 fn fetch_request(partitions: i32) -> Step {
-    let asks: Vec<_> = (0..partitions).map(|partition| FetchAsk { partition, offset: 7 }).collect();
+    let asks: Vec<_> =
+        (0..partitions).map(|partition| FetchPosition { partition, offset: 7 }).collect();
     let mut bytes = Vec::new();
     fetch::put_request(&mut bytes, 12, FETCH_LIMITS, "topic", TopicId::ZERO, &asks);
     let mut out = Vec::new();
@@ -133,7 +134,7 @@ fn fetch_request(partitions: i32) -> Step {
             HEAD,
             found,
             |_| &[],
-            ToldLeaders::none(),
+            LeaderHints::none(),
             |_| {},
         );
         out.len() as u64

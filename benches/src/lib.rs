@@ -1,4 +1,4 @@
-//! What the benches share: batches of a known shape, and a client that does nothing of its own.
+//! Helpers that the benchmarks share: batches of a known shape and a minimal blocking client.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
@@ -13,7 +13,7 @@ use wire::fetch::{FetchLimits, FetchResult};
 use wire::header::{begin_request, finish_frame, read_response_header};
 use wire::messages::{CreatableTopic, CreateTopicsRequest, Message};
 
-/// What a consumer of the usual settings asks for.
+/// The fetch limits of a typical consumer.
 pub const FETCH_LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 500,
     min_bytes: 1,
@@ -22,7 +22,7 @@ pub const FETCH_LIMITS: FetchLimits = FetchLimits {
     read_committed: false,
 };
 
-/// The answer for a partition that has 1 KiB of records.
+/// The fetch result for a partition that has 1 KiB of records.
 #[must_use]
 pub fn fetched() -> FetchResult {
     FetchResult {
@@ -36,7 +36,7 @@ pub fn fetched() -> FetchResult {
     }
 }
 
-/// A batch of `records` values of `value_bytes` bytes that no codec can shrink.
+/// Builds a batch of `records` incompressible values of `value_bytes` each.
 #[must_use]
 pub fn batch(records: u32, value_bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
@@ -50,30 +50,33 @@ pub fn batch(records: u32, value_bytes: usize) -> Vec<u8> {
     builder.finish(Compression::None).to_vec()
 }
 
-/// A client that allocates nothing while it counts.
+/// A blocking client whose `exchange` does not allocate, so that it does not affect allocation
+/// counts.
 pub struct Client {
     stream: TcpStream,
     memory: Vec<u8>,
 }
 
 impl Client {
-    /// # Panics
-    /// If the socket is closed already.
-    #[must_use]
-    pub fn new(stream: TcpStream, answer_bytes_max: usize) -> Self {
-        stream.set_nodelay(true).expect("a socket");
-        Self { stream, memory: vec![0; answer_bytes_max] }
-    }
-
-    /// Sends a frame; the answer's bytes, without their length.
+    /// Creates a client for responses of up to `response_bytes_max`.
     ///
     /// # Panics
-    /// If the server goes, or answers with more than was reckoned with.
+    /// If the socket is already closed.
+    #[must_use]
+    pub fn new(stream: TcpStream, response_bytes_max: usize) -> Self {
+        stream.set_nodelay(true).expect("a socket");
+        Self { stream, memory: vec![0; response_bytes_max] }
+    }
+
+    /// Sends a request frame, and returns the response without its length prefix.
+    ///
+    /// # Panics
+    /// If the connection closes, or the response exceeds the client's buffer.
     pub fn exchange(&mut self, frame: &[u8]) -> &[u8] {
         self.stream.write_all(frame).expect("the broker reads");
-        self.stream.read_exact(&mut self.memory[..4]).expect("an answer");
+        self.stream.read_exact(&mut self.memory[..4]).expect("a response");
         let length = u32::from_be_bytes(self.memory[..4].try_into().expect("4 bytes")) as usize;
-        self.stream.read_exact(&mut self.memory[..length]).expect("an answer");
+        self.stream.read_exact(&mut self.memory[..length]).expect("a response");
         &self.memory[..length]
     }
 
@@ -88,7 +91,7 @@ impl Client {
     }
 }
 
-/// A whole request.
+/// Encodes a complete request frame.
 pub fn frame(key: ApiKey, version: i16, body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::new();
     begin_request(&mut out, key, version, 1, "benches");
@@ -97,7 +100,7 @@ pub fn frame(key: ApiKey, version: i16, body: impl FnOnce(&mut Vec<u8>)) -> Vec<
     out
 }
 
-/// Makes a topic.
+/// Creates a topic with replication factor 1.
 pub fn create_topic(client: &mut Client, name: &str, partitions: i32) {
     let topic = CreatableTopic {
         name: name.to_owned(),

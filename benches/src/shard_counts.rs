@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Instant;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::produce;
 
 const SHARDS: [usize; 3] = [2, 8, 32];
@@ -103,7 +103,7 @@ impl Measured {
         (0..128).for_each(|_| _ = self.exchange(&request));
         let end = (ROUNDS * REQUESTS_PER_ROUND) as i64;
         let asks: Vec<_> =
-            (0..PARTITIONS).map(|partition| FetchAsk { partition, offset: end }).collect();
+            (0..PARTITIONS).map(|partition| FetchPosition { partition, offset: end }).collect();
         let limits = FetchLimits { max_bytes: 50 << 20, ..FETCH_LIMITS };
         self.exchange(&frame(ApiKey::Fetch, 12, |out| {
             fetch::put_request(out, 12, limits, "wide", TopicId::ZERO, &asks);

@@ -1,5 +1,5 @@
-//! The hot steps on the way of a record, one at a time: instructions under callgrind, which looks for
-//! `counted` here. A program of its own, so that what else is compiled changes nothing.
+//! Runs one hot-path step at a time under callgrind, which counts the instructions in `counted`.
+//! This is a separate program, so that unrelated code does not affect the counts.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
@@ -26,7 +26,8 @@ fn main() {
         Args::List => hot::steps().iter().for_each(|(name, _)| println!("{name}")),
         Args::Step { name, rounds } => {
             let mut step = named(&name);
-            // Once before: what is made at first use is not what a step costs.
+            // Run the step once first, because allocations at first use are not part of its
+            // steady-state cost.
             let check = counted(&mut *step, 1);
             println!("check {}", check.wrapping_add(counted(&mut *step, rounds)));
         }
@@ -38,7 +39,8 @@ fn named(name: &str) -> Step {
     found.unwrap_or_else(|| panic!("no step {name:?}; see `steps list`")).1
 }
 
-/// What is counted: callgrind collects from its entry to its end. Returns a check of the work done.
+/// Runs the step `rounds` times. callgrind collects from this function's entry to its exit. Returns
+/// a check value that depends on the work.
 #[inline(never)]
 fn counted(step: &mut dyn FnMut() -> u64, rounds: u64) -> u64 {
     (0..rounds)

@@ -1,5 +1,6 @@
-//! What a byte out costs: a reader that fetches what is in memory, as fast as it is answered, and the bare
-//! loop of blocking sends that a broker is compared with.
+//! Measures the CPU cost of sending bytes to a consumer. It has a reader that fetches cached
+//! records as fast as the server responds, and a baseline server of blocking sends to compare a
+//! broker with.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
@@ -11,12 +12,13 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::produce;
 
-/// Bytes of a batch, about: 127 records of 1 KiB.
+/// The number of 1 KiB records in a batch, which makes it about 128 KiB.
 const RECORDS: u32 = 127;
-/// Batches a partition: 12 partitions then hold 25 MB, which is in memory and in no processor's cache.
+/// The number of batches per partition. 12 partitions then hold 25 MB, which fits in memory but not
+/// in a CPU cache.
 const BATCHES: i64 = 16;
 const TOPIC: &str = "tail";
 
@@ -58,7 +60,7 @@ fn main() {
     match Args::parse().what {
         What::Serve { partitions } => serve(partitions),
         What::Read { bootstrap_server, server_pid, partitions, bare, seconds, answers_per_s } => {
-            let stream = TcpStream::connect(bootstrap_server).expect("it listens");
+            let stream = TcpStream::connect(bootstrap_server).expect("the server listens");
             let mut client = Client::new(stream, 4 << 20);
             let records = batch(RECORDS, 1024);
             if !bare {
@@ -73,7 +75,7 @@ fn main() {
 fn serve(partitions: usize) {
     let records = batch(RECORDS, 1024);
     let answer_bytes = records.len() * partitions;
-    // As much memory as a broker would read the same topic from.
+    // Use as much memory as a broker would need for the same topic.
     let memory: &'static [u8] = records.repeat(12 * BATCHES as usize).leak();
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     println!("listening on {}", listener.local_addr().expect("bound"));
@@ -91,7 +93,7 @@ fn serve(partitions: usize) {
                 let head = (answer_bytes as u32).to_be_bytes();
                 let both = [IoSlice::new(&head), IoSlice::new(answer)];
                 let sent = stream.write_vectored(&both).expect("the reader reads");
-                assert!(sent >= 4, "the head goes out at once");
+                assert!(sent >= 4, "the length prefix is sent in one write");
                 stream.write_all(&answer[sent - 4..]).expect("the reader reads");
             }
         });
@@ -128,19 +130,19 @@ fn read(
         .map(|number| number * i64::from(RECORDS))
         .map(|offset| {
             let asks: Vec<_> =
-                (0..partitions).map(|partition| FetchAsk { partition, offset }).collect();
+                (0..partitions).map(|partition| FetchPosition { partition, offset }).collect();
             frame(ApiKey::Fetch, 12, |out| {
                 fetch::put_request(out, 12, limits, TOPIC, TopicId::ZERO, &asks);
             })
         })
         .collect();
     let expected = batch_bytes * partitions as usize;
-    // Once around before anything counts: writes end, and memory is where it stays.
+    // One warm-up pass lets pending writes finish and memory settle.
     for fetch in &fetches {
         client.exchange(fetch);
     }
     thread::sleep(Duration::from_millis(500));
-    let usage = || runtime::process::usage(pid).expect("the server lives");
+    let usage = || runtime::process::usage(pid).expect("the server is running");
     let (before, began) = (usage(), Instant::now());
     let disk_before = disk_read_bytes(pid);
     let (mut bytes, mut answers) = (0, 0u64);
@@ -149,14 +151,14 @@ fn read(
             let due = pace.map_or(Duration::ZERO, |pace| pace * answers as u32);
             thread::sleep(due.saturating_sub(began.elapsed()));
             let got = client.exchange(fetch).len();
-            // The work is done: each answer holds a batch of each partition.
+            // Check that each response holds one batch of each partition.
             assert!((expected..expected + 4096).contains(&got), "{got} bytes for {expected}");
             bytes += got;
             answers += 1;
         }
     }
     let (elapsed, after) = (began.elapsed().as_secs_f64(), usage());
-    assert_eq!(disk_read_bytes(pid), disk_before, "all of it was in memory");
+    assert_eq!(disk_read_bytes(pid), disk_before, "the server read nothing from disk");
     let gb = bytes as f64 / 1e9;
     let (user, system) = (after.user_s - before.user_s, after.system_s - before.system_s);
     println!(
@@ -168,7 +170,7 @@ fn read(
     );
 }
 
-/// Bytes a process had the disk read.
+/// The bytes that a process has read from block devices.
 fn disk_read_bytes(pid: u32) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("read_bytes: "));

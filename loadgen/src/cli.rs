@@ -74,8 +74,9 @@ pub(crate) enum Command {
     },
 }
 
-/// Commands that make runs, with an example of each. They take every option of a run, which stand once, in `loadgen --help`.
-const MANY: [(&str, &str); 6] = [
+/// The subcommands that perform several runs, each with an example. They accept every run option,
+/// but only `loadgen --help` lists those options.
+const MULTI_RUN_COMMANDS: [(&str, &str); 6] = [
     ("search", "loadgen search --partitions 12 --assert 'e2e.p99<=10ms'"),
     ("sweep", "loadgen sweep --vary partitions=1,3,12 --vary acks=1,all --rate 20k"),
     ("compare", "loadgen compare '--linger-ms 0' '--linger-ms 5' --rate 20k"),
@@ -90,11 +91,11 @@ const MANY: [(&str, &str); 6] = [
     ),
 ];
 
-/// The command line, with the help of each command about itself.
+/// Builds the command definition. The help of each subcommand shows only its own options.
 pub(crate) fn command() -> clap::Command {
     let run = Args::augment_args(clap::Command::new("run"));
     let of_run: Vec<clap::Id> = run.get_arguments().map(|arg| arg.get_id().clone()).collect();
-    MANY.iter().fold(Cli::command(), |command, (name, example)| {
+    MULTI_RUN_COMMANDS.iter().fold(Cli::command(), |command, (name, example)| {
         command.mut_subcommand(name, |verb| {
             let hide = |arg: clap::Arg| if of_run.contains(arg.get_id()) { arg.hide(true) } else { arg };
             verb.mut_args(hide).after_help(format!(
@@ -104,14 +105,14 @@ pub(crate) fn command() -> clap::Command {
     })
 }
 
-/// Writes the script for a shell.
+/// Writes the completion script for `shell` to standard output.
 pub(crate) fn complete(shell: Shell) {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command(), "loadgen", &mut script);
     let _ = std::io::stdout().write_all(&script);
 }
 
-/// Reads the command line, with its scenario or workload file put in front of its flags.
+/// Parses the command line. Options from a scenario or workload file are inserted before the flags.
 pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Failure> {
     let args: Vec<OsString> = args.into_iter().collect();
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
@@ -139,7 +140,7 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Fai
 }
 
 impl Cli {
-    /// The options of the runs that it asks for, if it does.
+    /// The run options, or `None` if the subcommand has none.
     pub(crate) fn run_args(&self) -> Option<&Args> {
         match &self.command {
             None => Some(&self.run),

@@ -4,12 +4,12 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer as _, V2Serializer};
 use std::borrow::Cow;
 
-/// Largest value; a larger one is counted here and reported.
+/// The largest recordable value. A larger value is clamped to it and counted in `clamped`.
 const MAX_NS: u64 = 3_600_000_000_000;
-/// With fewer samples beyond a percentile it is chance, and not told.
+/// A percentile with fewer samples above it is statistically meaningless and is not reported.
 const SAMPLES_BEYOND_MIN: f64 = 10.0;
 
-/// The percentiles of every table, with their names.
+/// The names and values of the percentiles that every table shows.
 pub(crate) const PERCENTILES: [(&str, f64); 6] = [
     ("p50", 50.0),
     ("p90", 90.0),
@@ -19,23 +19,25 @@ pub(crate) const PERCENTILES: [(&str, f64); 6] = [
     ("p99.99", 99.99),
 ];
 
-/// So many values are kept as they are, and up to four times that.
-const FEW: u64 = 1024;
+/// The minimum number of raw values that are kept before a histogram is allocated. The actual
+/// threshold is up to four times this number.
+const RAW_VALUES_MIN: u64 = 1024;
 
-/// A histogram of nanoseconds.
+/// A histogram of latencies in nanoseconds.
 #[derive(Clone)]
 pub(crate) struct Latency {
-    /// Values and their counts, until they are worth a histogram. To make and add up 100 KB for each of hundreds of
-    /// producers, each second, would hold up their thread, and count as the cluster's latency.
-    few: Vec<(u64, u64)>,
+    /// Values and their counts, until there are enough to justify a histogram. Allocating and
+    /// merging 100 KB every second for each of hundreds of producers would delay their thread, and
+    /// the delay would count as cluster latency.
+    raw_values: Vec<(u64, u64)>,
     histogram: Option<Histogram<u64>>,
     clamped: u64,
-    /// Values that ended without their event: the true one is at least what was counted.
+    /// The number of values that are only lower bounds, because the awaited event never occurred.
     open: u64,
     open_min: u64,
 }
 
-/// Values in a row that fall into one bucket.
+/// Consecutive values that fall into the same bucket.
 #[derive(Default)]
 pub(crate) struct Run {
     bucket: u64,
@@ -43,7 +45,8 @@ pub(crate) struct Run {
     count: u64,
 }
 
-/// Which bucket of three digits a value falls into: its highest 11 bits, and where they are. Never 0.
+/// Identifies the three-digit bucket of a value by its 11 highest bits and their position. The
+/// result is never 0.
 fn bucket_of(ns: u64) -> u64 {
     let shift = 53u32.saturating_sub(ns.leading_zeros());
     (ns >> shift) | u64::from(shift + 1) << 48
@@ -51,12 +54,12 @@ fn bucket_of(ns: u64) -> u64 {
 
 impl Default for Latency {
     fn default() -> Self {
-        Self { few: Vec::new(), histogram: None, clamped: 0, open: 0, open_min: u64::MAX }
+        Self { raw_values: Vec::new(), histogram: None, clamped: 0, open: 0, open_min: u64::MAX }
     }
 }
 
 impl Latency {
-    /// Counts `n` values of `ns`.
+    /// Records `n` samples of `ns`.
     pub(crate) fn record(&mut self, ns: u64, n: u64) {
         if ns > MAX_NS {
             self.clamped += n;
@@ -65,21 +68,24 @@ impl Latency {
         if let Some(histogram) = &mut self.histogram {
             return histogram.record_n(value, n).expect("clamped into the bounds");
         }
-        self.few.push((value, n));
-        // By chance, so that those who count at one rate do not come to it at one moment.
-        if self.few.len() as u64 > FEW + self.few[0].0 % (3 * FEW) {
-            self.whole();
+        self.raw_values.push((value, n));
+        // The threshold depends on the first value, so that producers with the same rate do not all
+        // allocate at the same time.
+        if self.raw_values.len() as u64
+            > RAW_VALUES_MIN + self.raw_values[0].0 % (3 * RAW_VALUES_MIN)
+        {
+            self.materialize();
         }
     }
 
-    fn whole(&mut self) -> &mut Histogram<u64> {
+    fn materialize(&mut self) -> &mut Histogram<u64> {
         let histogram = self.histogram.take().unwrap_or_else(|| self.inner().into_owned());
-        self.few = Vec::new();
+        self.raw_values = Vec::new();
         self.histogram.insert(histogram)
     }
 
-    /// Counts one value, joined with those before it that fall into the same bucket: neighbours of a
-    /// batch mostly do, and to find a bucket costs more than to see that it is the same.
+    /// Records one value, coalesced with the preceding values of the same bucket. Adjacent records
+    /// of a batch usually share a bucket, and the comparison is cheaper than a histogram update.
     pub(crate) fn record_next(&mut self, run: &mut Run, ns: u64) {
         let bucket = bucket_of(ns);
         if bucket == run.bucket {
@@ -90,7 +96,7 @@ impl Latency {
         }
     }
 
-    /// Counts what `record_next` has joined so far.
+    /// Records the values that `record_next` has coalesced in `run`, and resets `run`.
     pub(crate) fn record_run(&mut self, run: &mut Run) {
         let run = std::mem::take(run);
         if run.count > 0 {
@@ -98,17 +104,17 @@ impl Latency {
         }
     }
 
-    /// Counts `n` values that would have been at least `ns`.
-    pub(crate) fn record_open(&mut self, ns: u64, n: u64) {
+    /// Records `n` samples whose true latency is at least `ns`.
+    pub(crate) fn record_lower_bound(&mut self, ns: u64, n: u64) {
         self.record(ns, n);
         self.open += n;
         self.open_min = self.open_min.min(ns);
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
-        other.few.iter().for_each(|(value, n)| self.record(*value, *n));
+        other.raw_values.iter().for_each(|(value, n)| self.record(*value, *n));
         if let Some(histogram) = &other.histogram {
-            self.whole().add(histogram).expect("equal bounds");
+            self.materialize().add(histogram).expect("equal bounds");
         }
         self.clamped += other.clamped;
         self.open += other.open;
@@ -116,7 +122,7 @@ impl Latency {
     }
 
     pub(crate) fn count(&self) -> u64 {
-        let of_few = || self.few.iter().map(|(_, n)| n).sum();
+        let of_few = || self.raw_values.iter().map(|(_, n)| n).sum();
         self.histogram.as_ref().map_or_else(of_few, Histogram::len)
     }
 
@@ -124,30 +130,32 @@ impl Latency {
         self.clamped
     }
 
-    /// How many values are lower bounds only.
+    /// The number of values that are only lower bounds.
     pub(crate) fn open(&self) -> u64 {
         self.open
     }
 
-    /// Values from here on may be lower bounds.
+    /// The smallest value that is only a lower bound, if any. Larger values may be lower bounds
+    /// too.
     pub(crate) fn open_from_ms(&self) -> Option<f64> {
         (self.open > 0).then(|| self.open_min as f64 / 1e6)
     }
 
-    /// The value at a percentile in milliseconds; `None` with fewer than 10 samples beyond it, for
-    /// then it is chance.
+    /// The value at a percentile in milliseconds. Above the median, returns `None` if fewer than 10
+    /// samples lie beyond the percentile.
     pub(crate) fn percentile_ms(&self, percentile: f64) -> Option<f64> {
         let beyond = self.count() as f64 * (1.0 - percentile / 100.0);
         (beyond >= SAMPLES_BEYOND_MIN || percentile <= 50.0 && self.count() > 0)
             .then(|| self.at_percentile(percentile))
     }
 
-    /// As HdrHistogram's tools find it: 99.9 / 100 is a little more than 0.999, which would be the next rank.
+    /// Uses the same rank as HdrHistogram's tools. In floating point, 99.9 / 100 is slightly above
+    /// 0.999, which would select the next rank.
     fn at_percentile(&self, percentile: f64) -> f64 {
         self.inner().value_at_quantile((percentile / 100.0).next_down()) as f64 / 1e6
     }
 
-    /// `None` of nothing.
+    /// The mean in milliseconds, or `None` if there are no samples.
     pub(crate) fn mean_ms(&self) -> Option<f64> {
         (self.count() > 0).then(|| self.inner().mean() / 1e6)
     }
@@ -160,16 +168,16 @@ impl Latency {
         if let Some(histogram) = &self.histogram {
             return Cow::Borrowed(histogram);
         }
-        // It grows with its largest value.
+        // The histogram grows to fit its largest value.
         let mut histogram = Histogram::new(3).expect("three digits are valid");
-        for (value, n) in &self.few {
+        for (value, n) in &self.raw_values {
             histogram.record_n(*value, *n).expect("clamped into the bounds");
         }
         Cow::Owned(histogram)
     }
 
-    /// The curve as (percentile, ms): steps that halve what is left, eight to each half, as far as
-    /// percentiles are told, and the largest value.
+    /// The percentile curve as (percentile, ms) points. Every eight steps halve the remaining tail,
+    /// up to the highest percentile with enough samples. The last point is the maximum.
     pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
         let mut curve = Vec::new();
         if self.count() == 0 {
@@ -187,7 +195,8 @@ impl Latency {
         curve
     }
 
-    /// Counts below each of these edges (ms, rising), and at last those above all.
+    /// Counts the samples between consecutive edges (in ms, ascending). The first count is below
+    /// the first edge, and the last is at or above the last edge.
     pub(crate) fn counts_between(&self, edges_ms: &[f64]) -> Vec<u64> {
         let mut counts = vec![0; edges_ms.len() + 1];
         for value in self.inner().iter_recorded() {
@@ -198,7 +207,7 @@ impl Latency {
     }
 }
 
-/// As HdrHistogram's own bytes (V2), so that load machines can be joined.
+/// Uses HdrHistogram's V2 encoding, so that the histograms of several agents can be merged.
 impl serde::Serialize for Latency {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut bytes = Vec::new();
@@ -221,7 +230,7 @@ impl<'de> serde::Deserialize<'de> for Latency {
             .deserialize(&mut &bytes[..])
             .map_err(|error| D::Error::custom(format!("invalid histogram: {error:?}")))?;
         let mut latency = Self { clamped, open, open_min, ..Self::default() };
-        latency.whole().add(&read).map_err(|error| D::Error::custom(format!("{error:?}")))?;
+        latency.materialize().add(&read).map_err(|error| D::Error::custom(format!("{error:?}")))?;
         Ok(latency)
     }
 }
@@ -244,9 +253,9 @@ mod tests {
     }
 
     #[test]
-    fn a_few_values_take_no_histogram_and_count_as_any_other() {
+    fn raw_values_allocate_no_histogram_and_give_the_same_percentiles() {
         let (mut sum, mut whole) = (Latency::default(), Latency::default());
-        whole.whole();
+        whole.materialize();
         for second in 1..=400 {
             let mut interval = Latency::default();
             for ns in (1..=25).map(|n| n * second * 7_919) {
@@ -260,7 +269,7 @@ mod tests {
                 (second * 50, whole.percentile_ms(50.0))
             );
         }
-        assert!(sum.few.is_empty() && sum.curve() == whole.curve());
+        assert!(sum.raw_values.is_empty() && sum.curve() == whole.curve());
     }
 
     #[test]
@@ -276,7 +285,7 @@ mod tests {
         }
         let mut merged = Latency::default();
         for part in &parts {
-            // Over the wire and back, as from another load machine.
+            // Serialize and deserialize, as for the histogram of an agent.
             let text = serde_json::to_string(part).unwrap();
             merged.add(&serde_json::from_str(&text).unwrap());
         }
@@ -287,7 +296,7 @@ mod tests {
             assert_eq!(Some(found), whole.percentile_ms(percentile));
             let at = (percentile / 100.0 * exact.len() as f64).ceil() as usize - 1;
             let true_ms = exact[at] as f64 / 1e6;
-            // The stated error of three digits.
+            // Three significant digits allow a relative error of 0.1 %.
             assert!((found / true_ms - 1.0).abs() <= 1e-3, "p{percentile}: {found} for {true_ms}");
         }
         assert_eq!(merged.counts_between(&[0.1, 1.0, 10.0]).iter().sum::<u64>(), 100_000);
@@ -295,9 +304,10 @@ mod tests {
         assert!(curve.windows(2).all(|pair| pair[0].1 <= pair[1].1));
     }
 
-    /// Java's HdrHistogram and Python's say 1017.643 of these, where a rank more would be 1018.167.
+    /// For these samples, the Java and Python HdrHistogram libraries report 1017.643. The next rank
+    /// would give 1018.167.
     #[test]
-    fn ranks_are_those_of_hdrhistograms_own_tools() {
+    fn percentile_ranks_match_hdrhistogram_tools() {
         let mut latency = Latency::default();
         (1..=20_000u64).for_each(|at| latency.record(at * 50_000, 1));
         let at_rank = |rank: u64| {
@@ -308,11 +318,11 @@ mod tests {
         assert_eq!(latency.percentile_ms(99.9), Some(at_rank(19_980)));
         assert_eq!(latency.percentile_ms(50.0), Some(at_rank(10_000)));
         let last = latency.curve().into_iter().rev().nth(1).unwrap();
-        assert!(last.0 < 99.951, "fewer than ten are beyond {}", last.0);
+        assert!(last.0 < 99.951, "fewer than ten samples lie beyond percentile {}", last.0);
     }
 
     #[test]
-    fn joined_values_count_as_single_ones_do() {
+    fn coalesced_values_give_the_same_histogram_as_single_values() {
         let mut random = Random::new(3);
         let (mut joined, mut single) = (Latency::default(), Latency::default());
         for _ in 0..2_000 {
@@ -327,14 +337,14 @@ mod tests {
             joined.record_run(&mut run);
         }
         assert_eq!(joined.count(), single.count());
-        assert!(joined.inner() == single.inner(), "bucket by bucket");
+        assert!(joined.inner() == single.inner(), "every bucket has the same count");
     }
 
     #[test]
-    fn what_never_ended_counts_as_a_lower_bound() {
+    fn unfinished_operations_are_recorded_as_lower_bounds() {
         let mut latency = Latency::default();
         latency.record(1_000_000, 90);
-        (0..10).for_each(|_| latency.record_open(500_000_000, 1));
+        (0..10).for_each(|_| latency.record_lower_bound(500_000_000, 1));
         assert_eq!((latency.count(), latency.open()), (100, 10));
         assert_eq!(latency.open_from_ms(), Some(500.0));
         assert!(latency.percentile_ms(89.0).unwrap() < 2.0);

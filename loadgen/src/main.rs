@@ -1,8 +1,9 @@
-//! `loadgen`: offers a Kafka-compatible cluster a load on schedule, and reports honestly what came of it.
+//! `loadgen`: sends records to a Kafka-compatible cluster on a fixed schedule and reports the
+//! results.
 //!
-//! Latency counts from the planned send time of each record, whatever delayed it; every record is
-//! numbered, so loss, repetition and reordering are seen; a run in which loadgen itself was the
-//! bottleneck is reported as invalid.
+//! Latency is measured from each record's scheduled send time, whatever delayed the record. Every
+//! record has a sequence number, so loss, duplication and reordering are detected. A run in which
+//! loadgen itself was the bottleneck is reported as invalid.
 #![forbid(unsafe_code)]
 
 mod calibrate;
@@ -59,7 +60,7 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
     };
     if let Some(outline) = outline {
         terminal::print_lines(&outline);
-        return Ok(ExitStatus::Fine);
+        return Ok(ExitStatus::Success);
     }
     let choice = match cli.run_args() {
         Some(run) => run.io,
@@ -78,28 +79,28 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
         Some(Command::Plan(args)) => on_runtime(|session| plan::run(*args, session)),
         Some(Command::Agent(args)) => on_runtime(|session| agent::serve(args, session)),
         Some(Command::Selftest(args)) => on_runtime(|session| selftest::run(args, session)),
-        Some(Command::Report(args)) => report::again(&args),
+        Some(Command::Report(args)) => report::regenerate(&args),
         Some(Command::Site(args)) => report::site::run(&args),
         Some(Command::Man { dir }) => weir::man::write(cli::command(), &dir)
-            .map(|()| ExitStatus::Fine)
+            .map(|()| ExitStatus::Success)
             .map_err(Failure::usage),
         Some(Command::Schema) => report::schema(),
         Some(Command::Completion { shell }) => {
             cli::complete(shell);
-            Ok(ExitStatus::Fine)
+            Ok(ExitStatus::Success)
         }
     }
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = embedded::serve_if_asked().or_else(sink::serve_if_asked) {
+    if let Some(code) = embedded::serve_if_requested().or_else(sink::serve_if_requested) {
         return code;
     }
     let ended = cli::parse(std::env::args_os()).and_then(dispatch);
     let ending = ended.unwrap_or_else(|failure| {
-        let message = format!("loadgen: {}", redaction::message(failure.why.trim_end()));
+        let message = format!("loadgen: {}", redaction::message(failure.message.trim_end()));
         message.lines().for_each(terminal::print_status);
-        failure.ending
+        failure.status
     });
     ExitCode::from(ending as u8)
 }

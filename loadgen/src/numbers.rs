@@ -1,6 +1,6 @@
 //! Number formatting for reports and messages.
 
-/// A number with thousands told apart.
+/// Formats a number without decimals and with thousands separators.
 pub(crate) fn thousands(value: f64) -> String {
     let whole = format!("{:.0}", value.abs());
     let mut out = String::new();
@@ -13,12 +13,12 @@ pub(crate) fn thousands(value: f64) -> String {
     if value < 0.0 { format!("-{out}") } else { out }
 }
 
-/// A figure with three decimals, or "-" where there is none.
+/// Formats a value with three decimals, or "-" if there is no value.
 pub(crate) fn figure(value: Option<f64>) -> String {
     value.map_or("-".to_owned(), |value| format!("{value:.3}"))
 }
 
-/// So many of something, in the right number.
+/// Formats a count with its noun, which is plural unless the count is 1.
 pub(crate) fn counted(count: f64, what: &str) -> String {
     format!("{} {what}{}", thousands(count), if count == 1.0 { "" } else { "s" })
 }

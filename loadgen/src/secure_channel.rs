@@ -15,7 +15,7 @@ const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 const TAG_BYTES: usize = 16;
 const PIECE_BYTES: usize = 65_535;
 const CHUNK_BYTES: usize = 1024 * 1024;
-/// Less is guessed.
+/// The minimum length of a secret. A shorter secret could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 
 /// The pre-shared key of a coordinator and its agents.
@@ -26,7 +26,7 @@ pub(crate) struct Secret {
 }
 
 impl Default for Secret {
-    /// None: enough between programs of one machine.
+    /// An all-zero key, which is sufficient between processes on one machine.
     fn default() -> Self {
         Self { path: None, key: [0; 32] }
     }
@@ -60,44 +60,44 @@ impl std::str::FromStr for Secret {
 pub(crate) struct Channel {
     socket: Socket,
     state: RefCell<TransportState>,
-    /// Away while it receives.
+    /// The receive buffer and its pool. `None` while a receive is in progress.
     received: RefCell<Option<(ReceiveBuffer, ReceivePool)>>,
 }
 
-fn strange(_: snow::Error) -> String {
+fn noise_error(_: snow::Error) -> String {
     "the peer is not loadgen or has a different secret; compare --agents-secret with the agent's --secret"
         .to_owned()
 }
 
 impl Channel {
-    /// Begins to talk to an agent.
+    /// Performs the coordinator's side of the handshake with an agent.
     pub(crate) async fn open(socket: Socket, secret: &Secret) -> Result<Self, String> {
-        let builder = Builder::new(PATTERN.parse().map_err(strange)?);
-        let mut hands =
-            builder.psk(0, &secret.key).and_then(Builder::build_initiator).map_err(strange)?;
+        let builder = Builder::new(PATTERN.parse().map_err(noise_error)?);
+        let mut handshake =
+            builder.psk(0, &secret.key).and_then(Builder::build_initiator).map_err(noise_error)?;
         let mut received = buffer();
-        say(&socket, &mut hands).await?;
-        hear(&socket, &mut hands, &mut received).await?;
-        Self::of(socket, hands, received)
+        send_handshake(&socket, &mut handshake).await?;
+        receive_handshake(&socket, &mut handshake, &mut received).await?;
+        Self::of(socket, handshake, received)
     }
 
-    /// Answers a conductor.
+    /// Performs the agent's side of the handshake with a coordinator.
     pub(crate) async fn accept(socket: Socket, secret: &Secret) -> Result<Self, String> {
-        let builder = Builder::new(PATTERN.parse().map_err(strange)?);
-        let mut hands =
-            builder.psk(0, &secret.key).and_then(Builder::build_responder).map_err(strange)?;
+        let builder = Builder::new(PATTERN.parse().map_err(noise_error)?);
+        let mut handshake =
+            builder.psk(0, &secret.key).and_then(Builder::build_responder).map_err(noise_error)?;
         let mut received = buffer();
-        hear(&socket, &mut hands, &mut received).await?;
-        say(&socket, &mut hands).await?;
-        Self::of(socket, hands, received)
+        receive_handshake(&socket, &mut handshake, &mut received).await?;
+        send_handshake(&socket, &mut handshake).await?;
+        Self::of(socket, handshake, received)
     }
 
     fn of(
         socket: Socket,
-        hands: HandshakeState,
+        handshake: HandshakeState,
         received: (ReceiveBuffer, ReceivePool),
     ) -> Result<Self, String> {
-        let state = RefCell::new(hands.into_transport_mode().map_err(strange)?);
+        let state = RefCell::new(handshake.into_transport_mode().map_err(noise_error)?);
         Ok(Self { socket, state, received: RefCell::new(Some(received)) })
     }
 
@@ -108,16 +108,17 @@ impl Channel {
         let mut sealed = vec![0; PIECE_BYTES];
         for piece in whole.chunks(PIECE_BYTES - TAG_BYTES) {
             let bytes =
-                self.state.borrow_mut().write_message(piece, &mut sealed).map_err(strange)?;
+                self.state.borrow_mut().write_message(piece, &mut sealed).map_err(noise_error)?;
             put_piece(&mut out, &sealed[..bytes]);
         }
         send(&self.socket, &out).await
     }
 
-    /// The next message; one that says it is longer than `max` ends the connection before room is made.
+    /// Receives the next message. A declared length above `max` is an error before memory is
+    /// allocated for the message.
     pub(crate) async fn receive(&self, max: usize) -> Result<Vec<u8>, String> {
         let taken = self.received.borrow_mut().take();
-        let mut received = taken.expect("one task receives");
+        let mut received = taken.expect("only one task receives at a time");
         let message = self.receive_into(&mut received, max).await;
         *self.received.borrow_mut() = Some(received);
         message
@@ -133,7 +134,7 @@ impl Channel {
         loop {
             let sealed = receive_piece(&self.socket, received).await?;
             let bytes =
-                self.state.borrow_mut().read_message(&sealed, &mut opened).map_err(strange)?;
+                self.state.borrow_mut().read_message(&sealed, &mut opened).map_err(noise_error)?;
             message.extend_from_slice(&opened[..bytes]);
             if length.is_none() {
                 let first = message.first_chunk::<4>().ok_or("a frame has no length prefix")?;
@@ -170,20 +171,20 @@ async fn send(socket: &Socket, bytes: &[u8]) -> Result<(), String> {
     sent.map_err(|error| error.to_string())
 }
 
-async fn say(socket: &Socket, hands: &mut HandshakeState) -> Result<(), String> {
+async fn send_handshake(socket: &Socket, handshake: &mut HandshakeState) -> Result<(), String> {
     let (mut sealed, mut out) = (vec![0; PIECE_BYTES], Vec::new());
-    let bytes = hands.write_message(&[], &mut sealed).map_err(strange)?;
+    let bytes = handshake.write_message(&[], &mut sealed).map_err(noise_error)?;
     put_piece(&mut out, &sealed[..bytes]);
     send(socket, &out).await
 }
 
-async fn hear(
+async fn receive_handshake(
     socket: &Socket,
-    hands: &mut HandshakeState,
+    handshake: &mut HandshakeState,
     received: &mut (ReceiveBuffer, ReceivePool),
 ) -> Result<(), String> {
     let sealed = receive_piece(socket, received).await?;
-    hands.read_message(&sealed, &mut vec![0; PIECE_BYTES]).map(drop).map_err(strange)
+    handshake.read_message(&sealed, &mut vec![0; PIECE_BYTES]).map(drop).map_err(noise_error)
 }
 
 async fn receive_piece(
@@ -211,17 +212,18 @@ mod tests {
     use runtime::socket::Listener;
     use runtime::{Io, Runtime, both};
 
-    /// Sends a long message and a short one there and back; what each side came to.
-    fn talk(ours: &Secret, theirs: &Secret) -> (Result<Vec<u8>, String>, Result<(), String>) {
+    /// Echoes a long and an empty message, and returns the results of the coordinator and the
+    /// agent.
+    fn echo(ours: &Secret, theirs: &Secret) -> (Result<Vec<u8>, String>, Result<(), String>) {
         let runtime = Runtime::new(Io::Host).unwrap();
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let address = listener.local_address().unwrap();
         let long: Vec<u8> = (0..300_000u32).map(|at| (at % 251) as u8).collect();
-        let conductor = async {
+        let coordinator = async {
             let channel = Channel::open(Socket::connect(address).await.unwrap(), ours).await?;
             channel.send(&long).await?;
             let back = channel.receive(400_000).await?;
-            assert!(back == long, "as it was sent");
+            assert!(back == long, "the echo equals the message");
             channel.send(b"").await?;
             channel.receive(400_000).await
         };
@@ -233,14 +235,16 @@ mod tests {
             }
             Ok(())
         };
-        runtime.block_on(async { both(conductor, agent).await }).expect("only the twin stops")
+        runtime
+            .block_on(async { both(coordinator, agent).await })
+            .expect("only a simulated runtime stops early")
     }
 
     #[test]
-    fn machines_talk_if_they_know_the_same_secret() {
+    fn handshake_succeeds_only_with_the_same_secret() {
         let secret = |byte: u8| Secret { path: None, key: [byte; 32] };
-        assert_eq!(talk(&secret(1), &secret(1)), (Ok(Vec::new()), Ok(())));
-        let (ours, theirs) = talk(&secret(1), &secret(2));
+        assert_eq!(echo(&secret(1), &secret(1)), (Ok(Vec::new()), Ok(())));
+        let (ours, theirs) = echo(&secret(1), &secret(2));
         assert!(theirs.is_err_and(|why| why.contains("secret")) && ours.is_err());
         assert!("/dev/null".parse::<Secret>().unwrap_err().contains("openssl rand"));
     }

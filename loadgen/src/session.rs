@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Threads get going before the first record is planned.
+/// The delay before the first scheduled record, which gives the threads time to start.
 const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The runtime context of a command, including whether Ctrl-C was pressed.
@@ -19,12 +19,12 @@ const HEAD_START: Duration = Duration::from_millis(500);
 pub(crate) struct Session {
     interrupted: Rc<Cell<bool>>,
     wake: Rc<Notify>,
-    together: Option<Rc<StartBarrier>>,
+    barrier: Option<Rc<StartBarrier>>,
 }
 
 /// Makes concurrent runs start at the same moment.
 pub(crate) struct StartBarrier {
-    /// How many have not got ready yet.
+    /// The number of runs that are not ready yet.
     missing: Cell<usize>,
     start: Cell<Nanos>,
     changed: Notify,
@@ -35,7 +35,7 @@ impl StartBarrier {
         Self { missing: Cell::new(runs), start: Cell::default(), changed: Notify::default() }
     }
 
-    /// Of a run that is ready, or has failed: nobody waits for it any more.
+    /// Reports that a run is ready or has failed, so that the other runs no longer wait for it.
     pub(crate) fn leave(&self) {
         let missing = self.missing.get().saturating_sub(1);
         if self.missing.replace(missing) == 1 {
@@ -44,8 +44,8 @@ impl StartBarrier {
         self.changed.notify();
     }
 
-    /// Waits for the others; when all begin.
-    async fn agree(&self) -> Nanos {
+    /// Waits for the other runs, and returns the common start time.
+    async fn wait(&self) -> Nanos {
         self.leave();
         self.changed.until(|| (self.missing.get() == 0).then_some(())).await;
         self.start.get()
@@ -57,20 +57,21 @@ impl Session {
         self.interrupted.get()
     }
 
-    /// The same for one of several runs.
-    pub(crate) fn together_with(&self, together: &Rc<StartBarrier>) -> Self {
-        Self { together: Some(Rc::clone(together)), ..self.clone() }
+    /// A copy of the session for one of several concurrent runs that share this barrier.
+    pub(crate) fn with_barrier(&self, together: &Rc<StartBarrier>) -> Self {
+        Self { barrier: Some(Rc::clone(together)), ..self.clone() }
     }
 
-    /// When the first record of a run that is ready is planned: soon, or with the other runs.
+    /// The time of the first record of a run that is ready. With a barrier, this waits for the
+    /// other runs.
     pub(crate) async fn start(&self) -> Nanos {
-        match &self.together {
+        match &self.barrier {
             None => clock::now() + HEAD_START,
-            Some(together) => together.agree().await,
+            Some(together) => together.wait().await,
         }
     }
 
-    /// Sleeps, but not longer than until Ctrl-C is pressed (for the first time).
+    /// Sleeps until `at`, or until Ctrl-C is first pressed.
     pub(crate) async fn until(&self, at: Nanos) {
         let was = self.interrupted.get();
         let pressed = self.wake.until(|| (self.interrupted.get() && !was).then_some(()));
@@ -78,7 +79,7 @@ impl Session {
     }
 }
 
-/// Runs a command on this thread, with Ctrl-C listened for.
+/// Runs a command on a runtime on this thread, with a handler for Ctrl-C.
 pub(crate) fn on_runtime<F: Future<Output = Result<ExitStatus, Failure>>>(
     command: impl FnOnce(Session) -> F,
 ) -> Result<ExitStatus, Failure> {
@@ -91,7 +92,7 @@ pub(crate) fn on_runtime<F: Future<Output = Result<ExitStatus, Failure>>>(
             format!("using the epoll I/O back end, because {denial}; to use io_uring, {remedy}");
         status!("loadgen: {line}");
     }
-    let session = Session { interrupted: Rc::default(), wake: Rc::default(), together: None };
+    let session = Session { interrupted: Rc::default(), wake: Rc::default(), barrier: None };
     let listening = session.clone();
     let ran = runtime.block_on(async move {
         spawn(async move {

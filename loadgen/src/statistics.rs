@@ -2,17 +2,17 @@
 
 use runtime::random::Random;
 
-/// Resamplings of a bootstrap.
+/// The number of resamples in a bootstrap.
 const RESAMPLES: usize = 2_000;
-/// Points up to which every pair makes a slope.
+/// The maximum number of points whose pairwise slopes are computed.
 const SLOPE_POINTS_MAX: usize = 400;
 
-/// The middle value.
+/// The median, or NaN if there are no values.
 pub(crate) fn median(values: &[f64]) -> f64 {
     quantile(values, 0.5)
 }
 
-/// The value at a share from 0 to 1, between neighbours by straight line.
+/// The quantile at `share` (from 0 to 1), with linear interpolation between adjacent values.
 pub(crate) fn quantile(values: &[f64], share: f64) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -22,7 +22,7 @@ pub(crate) fn quantile(values: &[f64], share: f64) -> f64 {
     low + (high - low) * at.fract()
 }
 
-/// The 95 % interval of a statistic over the values, by percentile bootstrap.
+/// The 95 % confidence interval of a statistic, by percentile bootstrap.
 pub(crate) fn bootstrap(
     values: &[f64],
     seed: u64,
@@ -41,12 +41,13 @@ pub(crate) fn bootstrap(
     (quantile(&found, 0.025), quantile(&found, 0.975))
 }
 
-/// Slope of y over x and its 95 % interval (Theil 1950, Sen 1968); `None` with fewer than 8 points.
+/// The slope of y over x and its 95 % confidence interval (Theil 1950, Sen 1968), or `None` with
+/// fewer than 8 points.
 pub(crate) fn theil_sen(points: &[(f64, f64)]) -> Option<(f64, f64, f64)> {
     if points.len() < 8 {
         return None;
     }
-    // Of many points, some at even distances.
+    // Downsample a long series at even intervals.
     let step = points.len().div_ceil(SLOPE_POINTS_MAX);
     let points: Vec<(f64, f64)> = points.iter().step_by(step).copied().collect();
     let n = points.len() as f64;
@@ -65,8 +66,8 @@ pub(crate) fn theil_sen(points: &[(f64, f64)]) -> Option<(f64, f64, f64)> {
     Some((median(&slopes), at(pairs / 2.0 - half), at(pairs / 2.0 + half)))
 }
 
-/// The two-sided p-value of Mann and Whitney's rank test, exact by counting for small samples without
-/// ties, else by the normal approximation with ties corrected.
+/// The two-sided p-value of the Mann-Whitney rank test. It is exact for small samples without ties,
+/// and otherwise uses the normal approximation with a correction for ties.
 pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     let (m, n) = (a.len(), b.len());
     if m == 0 || n == 0 {
@@ -75,7 +76,7 @@ pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     let mut u2 = 0usize;
     for x in a {
         for y in b {
-            // Twice U, so that ties count whole.
+            // Count twice U, so that a tie adds a whole number.
             u2 += match x.total_cmp(y) {
                 std::cmp::Ordering::Greater => 2,
                 std::cmp::Ordering::Equal => 1,
@@ -87,7 +88,7 @@ pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     all.sort_by(f64::total_cmp);
     let tied = all.windows(2).any(|pair| pair[0] == pair[1]);
     if !tied && m + n <= 40 {
-        // ways[u]: orders of i and j values with that U, built up one value at a time.
+        // ways[i][j][u] is the number of orderings of i and j values with the statistic U = u.
         let mut ways = vec![vec![vec![0f64; m * n + 1]; n + 1]; m + 1];
         for i in 0..=m {
             for j in 0..=n {
@@ -125,7 +126,8 @@ pub(crate) fn mann_whitney(a: &[f64], b: &[f64]) -> f64 {
     2.0 * normal_tail(z)
 }
 
-/// The share of the standard normal distribution above `z` (Abramowitz, Stegun 26.2.17).
+/// The upper tail probability of the standard normal distribution at `z` (Abramowitz, Stegun
+/// 26.2.17).
 fn normal_tail(z: f64) -> f64 {
     let t = 1.0 / (1.0 + 0.231_641_9 * z);
     let density = (-z * z / 2.0).exp() / (std::f64::consts::TAU).sqrt();
@@ -136,7 +138,7 @@ fn normal_tail(z: f64) -> f64 {
     density * series
 }
 
-/// Holm's correction (1979) of p-values for being many.
+/// Applies Holm's correction (1979) for multiple comparisons to p-values.
 pub(crate) fn holm(values: &[f64]) -> Vec<f64> {
     let mut order: Vec<usize> = (0..values.len()).collect();
     order.sort_by(|a, b| values[*a].total_cmp(&values[*b]));
@@ -148,10 +150,10 @@ pub(crate) fn holm(values: &[f64]) -> Vec<f64> {
     corrected
 }
 
-/// Least squares with no negative coefficient (Lawson, Hanson 1974): x for which A x is nearest b.
+/// Non-negative least squares (Lawson, Hanson 1974): the x >= 0 that minimizes |A x - b|.
 pub(crate) fn nnls(rows: &[Vec<f64>], b: &[f64]) -> Vec<f64> {
     let n = rows.first().map_or(0, Vec::len);
-    // Columns of very different size are brought to length 1 first.
+    // Normalize the columns to length 1, because their magnitudes differ widely.
     let scale: Vec<f64> = (0..n)
         .map(|j| rows.iter().map(|row| row[j] * row[j]).sum::<f64>().sqrt().max(1e-300))
         .collect();
@@ -173,7 +175,7 @@ pub(crate) fn nnls(rows: &[Vec<f64>], b: &[f64]) -> Vec<f64> {
         loop {
             let chosen: Vec<usize> = (0..n).filter(|j| passive[*j]).collect();
             let Some(solved) = least_squares(&chosen, b, &at) else {
-                // Two columns say the same: leave out the newest.
+                // The columns are linearly dependent, so drop the one that was added last.
                 if let Some((j, _)) = best {
                     passive[j] = false;
                 }
@@ -202,7 +204,8 @@ pub(crate) fn nnls(rows: &[Vec<f64>], b: &[f64]) -> Vec<f64> {
     x.iter().zip(&scale).map(|(value, scale)| value / scale).collect()
 }
 
-/// Solves the normal equations of some columns; `None` if they depend on each other.
+/// Solves the normal equations for the chosen columns, or returns `None` if they are linearly
+/// dependent.
 fn least_squares(
     chosen: &[usize],
     b: &[f64],
@@ -239,8 +242,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranks_are_tested_as_tables_say() {
-        // Complete separation of 3 and 3, 4 and 4, 5 and 5: 2 / C(2n, n).
+    fn mann_whitney_and_holm_match_reference_values() {
+        // Two fully separated samples of size n have p = 2 / C(2n, n).
         for (n, p) in [(3, 0.1), (4, 2.0 / 70.0), (5, 2.0 / 252.0)] {
             let a: Vec<f64> = (0..n).map(f64::from).collect();
             let b: Vec<f64> = (n..2 * n).map(f64::from).collect();
@@ -258,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn slopes_are_robust_and_intervals_hold_the_truth() {
+    fn theil_sen_resists_outliers_and_its_interval_contains_the_true_slope() {
         let mut random = Random::new(2);
         let mut held = 0;
         for _ in 0..200 {
@@ -278,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_of_medians_hold_the_median() {
+    fn bootstrap_interval_contains_the_true_median() {
         let mut random = Random::new(4);
         let mut held = 0;
         for seed in 0..100 {
@@ -290,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn demands_are_found_again_and_never_negative() {
+    fn nnls_recovers_coefficients_and_keeps_them_non_negative() {
         let mut random = Random::new(8);
         let truth = [3e-6, 2e-9, 4e-5];
         let rows: Vec<Vec<f64>> = (0..20)

@@ -1,4 +1,5 @@
-//! `cargo xtask`: one verb per job. Run from anywhere in the checkout.
+//! `cargo xtask`, which has one subcommand per development task and runs from any directory of the
+//! checkout.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
@@ -71,17 +72,17 @@ fn run(verb: Verb) -> Done {
         Verb::Differential { seed, runs, only, acls } => differential::run(seed, runs, &only, acls),
         Verb::Sim { simulation, seed, runs } => simulations::sim(&simulation, seed, runs),
         Verb::Kill { cycles, seed } => {
-            simulations::rig("storage::kill_9", "WEIR_KILLS", cycles, seed)
+            simulations::long_process_test("storage::kill_9", "WEIR_KILLS", cycles, seed)
         }
-        Verb::Mixed { kills } => mixed_cluster::run_apart(kills),
+        Verb::Mixed { kills } => mixed_cluster::run_in_network_namespace(kills),
         Verb::Chaos { faults, seed } => suites::franz_go()
             .and_then(|franz_go| mixed_cluster::run_chaos(faults, seed, &franz_go)),
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
         Verb::Overload { connections } => {
-            simulations::rig("bounded", "WEIR_CONNECTIONS", connections, 1)
+            simulations::long_process_test("bounded", "WEIR_CONNECTIONS", connections, 1)
         }
         Verb::PowerCut { images, seed } => {
-            simulations::rig("survives_a_power_cut", "WEIR_IMAGES", images, seed)
+            simulations::long_process_test("survives_a_power_cut", "WEIR_IMAGES", images, seed)
         }
         Verb::Mutants { only, runs, update, budget } => mutants::run(&only, runs, update, budget),
         Verb::Bench { counts: true, .. } => regressions::check_counts(),

@@ -150,7 +150,7 @@ pub(crate) enum Verb {
     /// Run a deterministic simulation with one seed or many
     Sim {
         /// The simulation to run
-        #[arg(long, alias = "rig", default_value = "storage", value_parser = mutants::RIGS)]
+        #[arg(long, alias = "rig", default_value = "storage", value_parser = mutants::SIMULATIONS)]
         simulation: String,
         /// The seed to repeat
         seed: Option<u64>,

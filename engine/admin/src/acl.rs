@@ -1,6 +1,6 @@
-//! `weir acl`: who may do what.
+//! The `weir acl` command, which lists, creates and removes ACLs.
 
-use super::failures::{all_fine, refused};
+use super::failures::{format_error, join_failures};
 use super::view::{Format, View, print_line, warn};
 use auth::acl::{Acl, CLUSTER, Kind, Operation};
 use clap::{Args, Subcommand};
@@ -12,7 +12,8 @@ use wire::messages::{
 };
 
 const ANY: i8 = 1;
-/// All that speak of a thing of this name.
+/// The pattern type filter that matches every ACL that applies to a resource name: literal,
+/// wildcard and prefixed.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
@@ -68,7 +69,7 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    /// Type, pattern and name of each.
+    /// Returns the resource type, pattern type and name of each selected resource.
     fn each(&self) -> Vec<(i8, i8, String)> {
         let pattern = if self.prefix { PREFIXED } else { LITERAL };
         let named = [
@@ -133,13 +134,14 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     }
 }
 
-/// What is looked for: of each thing that is named, or of anything. `speaking`: also rules for more than that.
-fn wanted(on: &Resources, speaking: bool) -> Vec<(i8, i8, Option<String>)> {
+/// Builds a filter for each selected resource, or one match-all filter if none is selected. With
+/// `match_applicable`, a literal name also matches the wildcard and prefixed ACLs that apply to it.
+fn resource_filters(on: &Resources, match_applicable: bool) -> Vec<(i8, i8, Option<String>)> {
     let named = on.each();
     if named.is_empty() {
         return vec![(ANY, ANY, None)];
     }
-    let pattern = |pattern| if speaking && pattern == LITERAL { MATCH } else { pattern };
+    let pattern = |pattern| if match_applicable && pattern == LITERAL { MATCH } else { pattern };
     named.into_iter().map(|(kind, of, name)| (kind, pattern(of), Some(name))).collect()
 }
 
@@ -151,7 +153,9 @@ async fn list(
 ) -> Result<(), String> {
     let columns = ["RESOURCE", "NAME", "PATTERN", "PRINCIPAL", "HOST", "OPERATION", "PERMISSION"];
     let mut view = View::new(&columns);
-    for (resource_type_filter, pattern_type_filter, resource_name_filter) in wanted(on, true) {
+    for (resource_type_filter, pattern_type_filter, resource_name_filter) in
+        resource_filters(on, true)
+    {
         let request = DescribeAclsRequest {
             resource_type_filter,
             pattern_type_filter,
@@ -161,9 +165,9 @@ async fn list(
             permission_type: ANY,
             ..Default::default()
         };
-        let told: DescribeAclsResponse = cluster.ask(&request).await?;
+        let told: DescribeAclsResponse = cluster.request(&request).await?;
         if told.error_code != 0 {
-            return Err(refused("ACLs", told.error_code, told.error_message.as_deref()));
+            return Err(format_error("ACLs", told.error_code, told.error_message.as_deref()));
         }
         for resource in told.resources {
             let kind = match Kind::of(resource.resource_type) {
@@ -223,12 +227,12 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
     }
     let count = creations.len();
     let request = CreateAclsRequest { creations };
-    let told: CreateAclsResponse = cluster.ask_controller(&request).await?;
+    let told: CreateAclsResponse = cluster.request_controller(&request).await?;
     let failed = told.results.iter().filter(|result| result.error_code != 0);
     let failed = failed
-        .map(|one| refused(&rule.principal, one.error_code, one.error_message.as_deref()))
+        .map(|one| format_error(&rule.principal, one.error_code, one.error_message.as_deref()))
         .collect();
-    all_fine(failed)?;
+    join_failures(failed)?;
     print_line(&format!("{}: {count} ACLs created", rule.principal));
     Ok(())
 }
@@ -253,14 +257,17 @@ async fn remove(
             permission_type: ANY,
             ..Default::default()
         };
-    let request =
-        DeleteAclsRequest { filters: wanted(on, false).into_iter().map(filter).collect() };
-    let told: DeleteAclsResponse = cluster.ask_controller(&request).await?;
+    let request = DeleteAclsRequest {
+        filters: resource_filters(on, false).into_iter().map(filter).collect(),
+    };
+    let told: DeleteAclsResponse = cluster.request_controller(&request).await?;
     let of_filters = told.filter_results.iter().map(|one| (one.error_code, &one.error_message));
     let matches = told.filter_results.iter().flat_map(|one| &one.matching_acls);
     let results = of_filters.chain(matches.map(|one| (one.error_code, &one.error_message)));
     let failed = results.filter(|(code, _)| *code != 0);
-    all_fine(failed.map(|(code, message)| refused("ACLs", code, message.as_deref())).collect())?;
+    join_failures(
+        failed.map(|(code, message)| format_error("ACLs", code, message.as_deref())).collect(),
+    )?;
     let count: usize = told.filter_results.iter().map(|one| one.matching_acls.len()).sum();
     print_line(&format!("{count} ACLs removed"));
     Ok(())

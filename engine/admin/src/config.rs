@@ -1,6 +1,6 @@
-//! `weir config`.
+//! The `weir config` command, and helpers with which other commands read and alter configs.
 
-use super::failures::{all_fine, refused};
+use super::failures::{format_error, join_failures};
 use super::flags::{DryRun, pair};
 use super::units;
 use super::view::{Format, View, print_line, warn};
@@ -124,14 +124,14 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 units::setting_value(name, value).map(|value| set(name, &value))
             };
             let changes = settings.iter().map(change).collect::<Result<_, _>>()?;
-            alter_and_tell(cluster, kind, &name, changes, dry_run.dry_run).await
+            alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
         }
         Verb::Unset { kind, mut name, mut settings, dry_run } => {
             if kind == Kind::Cluster {
                 settings.insert(0, std::mem::take(&mut name));
             }
             let changes = settings.iter().map(|name| unset(name)).collect();
-            alter_and_tell(cluster, kind, &name, changes, dry_run.dry_run).await
+            alter_and_print(cluster, kind, &name, changes, dry_run.dry_run).await
         }
     }
 }
@@ -145,18 +145,18 @@ pub(crate) fn displayed_value(entry: &DescribeConfigsEntry) -> Option<String> {
     Some(if value.contains("://") { redacted(value) } else { value.to_owned() })
 }
 
-/// Gives a setting a value.
+/// Builds an operation that sets a config.
 pub(crate) fn set(name: &str, value: &str) -> IncrementalConfig {
     let (name, value) = (name.to_owned(), Some(value.to_owned()));
     IncrementalConfig { name, config_operation: SET, value }
 }
 
-/// Takes a setting back to its default.
+/// Builds an operation that deletes a config override.
 pub(crate) fn unset(name: &str) -> IncrementalConfig {
     IncrementalConfig { name: name.to_owned(), config_operation: DELETE, value: None }
 }
 
-async fn alter_and_tell(
+async fn alter_and_print(
     cluster: &mut Cluster,
     kind: Kind,
     name: &str,
@@ -181,8 +181,8 @@ pub(crate) fn source(code: i8) -> &'static str {
     }
 }
 
-/// Resources in one request.
-const ASKED_AT_ONCE: usize = 500;
+/// The maximum number of resources per DescribeConfigs request.
+const DESCRIBED_AT_ONCE: usize = 500;
 
 pub(crate) async fn entries(
     cluster: &mut Cluster,
@@ -192,7 +192,7 @@ pub(crate) async fn entries(
 ) -> Result<Vec<DescribeConfigsEntry>, String> {
     let result = described(cluster, kind, name, documentation).await?;
     if result.error_code != 0 {
-        return Err(refused(name, result.error_code, result.error_message.as_deref()));
+        return Err(format_error(name, result.error_code, result.error_message.as_deref()));
     }
     Ok(result.configs)
 }
@@ -214,22 +214,23 @@ async fn described(
         ..Default::default()
     };
     let response: DescribeConfigsResponse = match broker_address(cluster, kind, name) {
-        Some(address) => cluster.ask_at(&address, &request).await?,
+        Some(address) => cluster.request_at(&address, &request).await?,
         None if kind == Kind::Broker && name.parse::<i32>().is_ok() => {
             return Err(format!("broker {name} does not exist or is fenced"));
         }
-        None => cluster.ask(&request).await?,
+        None => cluster.request(&request).await?,
     };
     response.results.into_iter().next().ok_or_else(|| "the broker returned no result".to_owned())
 }
 
-/// A broker's settings are asked of that broker.
+/// Returns the broker's own address for a broker resource, because only that broker serves its
+/// configs.
 fn broker_address(cluster: &Cluster, kind: Kind, name: &str) -> Option<String> {
     let id = name.parse().ok().filter(|_| kind == Kind::Broker)?;
     cluster.address_of(id)
 }
 
-/// The value that one setting has for each of these topics.
+/// Returns the value of the config `name` for each of these topics.
 pub(crate) async fn of_topics(
     cluster: &mut Cluster,
     topics: BTreeSet<String>,
@@ -237,7 +238,7 @@ pub(crate) async fn of_topics(
 ) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
     let topics: Vec<String> = topics.into_iter().collect();
-    for some in topics.chunks(ASKED_AT_ONCE) {
+    for some in topics.chunks(DESCRIBED_AT_ONCE) {
         let resource = |topic: &String| DescribeConfigsResource {
             resource_type: Kind::Topic.code(),
             resource_name: topic.clone(),
@@ -247,11 +248,11 @@ pub(crate) async fn of_topics(
             resources: some.iter().map(resource).collect(),
             ..Default::default()
         };
-        let told: DescribeConfigsResponse = cluster.ask(&request).await?;
+        let told: DescribeConfigsResponse = cluster.request(&request).await?;
         for result in told.results {
             if result.error_code != 0 {
                 let (topic, said) = (&result.resource_name, result.error_message.as_deref());
-                return Err(refused(topic, result.error_code, said));
+                return Err(format_error(topic, result.error_code, said));
             }
             let value = result.configs.into_iter().find(|entry| entry.name == name);
             found.extend(value.and_then(|entry| Some((result.resource_name, entry.value?))));
@@ -260,7 +261,7 @@ pub(crate) async fn of_topics(
     Ok(found)
 }
 
-/// The names of the settings that a broker was given while it runs.
+/// Returns the names of the dynamic configs that are set on this broker.
 pub(crate) async fn set_on_broker(
     cluster: &mut Cluster,
     id: &str,
@@ -277,7 +278,7 @@ pub(crate) async fn own_settings(
 ) -> Result<Option<BTreeMap<String, String>>, String> {
     let result = described(cluster, Kind::Topic, topic, false).await?;
     let what = format!("cannot read the settings of {topic}");
-    let failure = || refused(&what, result.error_code, result.error_message.as_deref());
+    let failure = || format_error(&what, result.error_code, result.error_message.as_deref());
     match ErrorCode::from_code(result.error_code) {
         ErrorCode::None => {}
         ErrorCode::TopicAuthorizationFailed => {
@@ -290,10 +291,10 @@ pub(crate) async fn own_settings(
     Ok(Some(own.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()))
 }
 
-/// Changes settings.
+/// Alters the configs of one resource.
 ///
 /// # Errors
-/// The cluster's, or it refuses one of them.
+/// The request fails or the cluster rejects a change.
 pub(crate) async fn alter(
     cluster: &mut Cluster,
     kind: Kind,
@@ -310,18 +311,19 @@ pub(crate) async fn alter(
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: dry_run };
     all_altered(&match address {
-        Some(address) => cluster.ask_at(&address, &request).await?,
-        None => cluster.ask_controller(&request).await?,
+        Some(address) => cluster.request_at(&address, &request).await?,
+        None => cluster.request_controller(&request).await?,
     })
 }
 
-/// Topics in one request that changes them: with two values of the longest kind each, it stays below 4 MiB.
+/// The maximum number of topics per IncrementalAlterConfigs request. With two maximum-length values
+/// per topic, the request stays below 4 MiB.
 const ALTERED_AT_ONCE: usize = 50;
 
-/// Changes settings of many topics.
+/// Alters the configs of many topics, in as many requests as needed.
 ///
 /// # Errors
-/// The cluster's, or it refuses one of them.
+/// A request fails or the cluster rejects a change.
 pub(crate) async fn alter_topics(
     cluster: &mut Cluster,
     changes: Vec<(&str, Vec<IncrementalConfig>)>,
@@ -334,7 +336,7 @@ pub(crate) async fn alter_topics(
         };
         let resources = some.iter().map(resource).collect();
         let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-        all_altered(&cluster.ask_controller(&request).await?)?;
+        all_altered(&cluster.request_controller(&request).await?)?;
     }
     Ok(())
 }
@@ -342,7 +344,7 @@ pub(crate) async fn alter_topics(
 fn all_altered(response: &IncrementalAlterConfigsResponse) -> Result<(), String> {
     let failed = |result: &AlterConfigsResourceResponse| {
         let (name, said) = (&result.resource_name, result.error_message.as_deref());
-        (result.error_code != 0).then(|| refused(name, result.error_code, said))
+        (result.error_code != 0).then(|| format_error(name, result.error_code, said))
     };
-    all_fine(response.responses.iter().filter_map(failed).collect())
+    join_failures(response.responses.iter().filter_map(failed).collect())
 }

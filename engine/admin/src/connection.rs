@@ -58,7 +58,7 @@ impl Where {
             (None, path) => path.as_deref().map(str::parse::<CommandConfig>).transpose()?,
         };
         let mut settings = Settings::plaintext("weir-admin");
-        settings.answer_within = flags.timeout;
+        settings.request_timeout = flags.timeout;
         if let Some(config) = &config {
             settings.security = Arc::clone(&config.security);
             warn_of_unused(config);

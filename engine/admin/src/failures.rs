@@ -1,4 +1,4 @@
-//! What a broker refused, in words.
+//! Formats, joins and prints the errors of admin commands.
 
 use model::ErrorCode;
 use model::text::{Secrets, printable};
@@ -13,27 +13,28 @@ static SEPARATOR: LazyLock<String> = LazyLock::new(|| format!("\n{:x}\n", runtim
 pub(super) const THROTTLED: &str =
     "a broker is throttling this client because it exceeds a quota; see `weir quota effective`";
 
-/// An error in words: what it was about, Kafka's name of it, and what the broker said.
-pub(super) fn refused(what: &str, code: i16, said: Option<&str>) -> String {
+/// Formats an error as its subject, Kafka's error name, and the broker's message or the standard
+/// description.
+pub(super) fn format_error(what: &str, code: i16, said: Option<&str>) -> String {
     let error = ErrorCode::from_code(code);
     let said = said.filter(|said| !said.is_empty()).unwrap_or_else(|| error.meaning());
     format!("{what}: {} ({said})", error.name())
 }
 
-/// All of them in one text, or fine.
-pub(super) fn all_fine(failures: Vec<String>) -> Result<(), String> {
+/// Returns `Ok` if there are no failures, and otherwise joins them into one error.
+pub(super) fn join_failures(failures: Vec<String>) -> Result<(), String> {
     if failures.is_empty() { Ok(()) } else { Err(failures.join(&SEPARATOR)) }
 }
 
-/// As `all_fine`, for the checks that a command makes before its first change.
+/// As `join_failures`, for the checks that a command makes before its first change.
 pub(super) fn unchanged_if_any(mut failures: Vec<String>) -> Result<(), String> {
     if !failures.is_empty() {
         failures.push("nothing was changed".to_owned());
     }
-    all_fine(failures)
+    join_failures(failures)
 }
 
-/// Splits an error into the failures that [`all_fine`] joined, to print each on its own line.
+/// Splits an error into the failures that [`join_failures`] joined, to print each on its own line.
 pub(super) fn split(error: &str) -> impl Iterator<Item = &str> {
     error.split(SEPARATOR.as_str())
 }

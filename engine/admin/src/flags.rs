@@ -1,8 +1,8 @@
-//! Flags that several verbs take.
+//! Flags and value parsers that several commands share.
 
 use clap::{ArgAction, Args};
 
-/// NAME=VALUE.
+/// Parses a `NAME=VALUE` argument.
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("NAME=VALUE is expected")?;
     Ok((name.to_owned(), value.to_owned()))

@@ -1,8 +1,8 @@
 //! `weir group`: its subcommands, and those that only display groups.
 
-use super::failures::{all_fine, refused};
+use super::failures::{format_error, join_failures};
 use super::group_changes::{To, delete, delete_offsets, reset};
-use super::group_state::{Assigned, Shown, described, position};
+use super::group_state::{Assigned, GroupView, described, position};
 use super::lag::{self, PartitionLag};
 use super::offsets::{EARLIEST, LATEST, Lookups, Partition, offline_coordinators};
 use super::share_group;
@@ -135,9 +135,9 @@ async fn all_groups(
     let mut found = Vec::new();
     for node in cluster.nodes().to_vec() {
         let request = ListGroupsRequest { states_filter: states.clone(), types_filter: Vec::new() };
-        let response: ListGroupsResponse = cluster.ask_at(&node.address, &request).await?;
+        let response: ListGroupsResponse = cluster.request_at(&node.address, &request).await?;
         if response.error_code != 0 {
-            return Err(refused(&node.address, response.error_code, None));
+            return Err(format_error(&node.address, response.error_code, None));
         }
         found.extend(response.groups.into_iter().map(|group| (group, node.id)));
     }
@@ -154,7 +154,7 @@ async fn list_groups(
     for (group, node) in all_groups(cluster, states).await? {
         view.row(vec![
             json!(group.group_id),
-            // Brokers from before KIP-848 know one type, and do not name it.
+            // Brokers that predate KIP-848 have only classic groups and report no type.
             json!(if group.group_type.is_empty() { "classic" } else { &group.group_type }),
             json!(group.protocol_type),
             json!(group.group_state),
@@ -183,7 +183,7 @@ async fn lags(
     cluster: &mut Cluster,
     group: &str,
     lookups: &mut Lookups,
-) -> Result<(Shown, Vec<PartitionLag>), String> {
+) -> Result<(GroupView, Vec<PartitionLag>), String> {
     let shown = described(cluster, group).await?;
     let position = position(cluster, group, shown.is_share).await?;
     // Several members of a share group may have a partition. One of them is shown.
@@ -240,7 +240,7 @@ async fn lag_by_topic(
     }
     failures.extend(lookups.failures());
     view.show(format);
-    all_fine(failures)
+    join_failures(failures)
 }
 
 async fn describe(
@@ -279,7 +279,7 @@ async fn describe(
     }
     failures.extend(lookups.failures());
     view.show(format);
-    all_fine(failures)
+    join_failures(failures)
 }
 
 async fn members(cluster: &mut Cluster, groups: Vec<String>, format: Format) -> Result<(), String> {
@@ -330,5 +330,5 @@ async fn members(cluster: &mut Cluster, groups: Vec<String>, format: Format) -> 
         }
     }
     view.show(format);
-    all_fine(failures)
+    join_failures(failures)
 }

@@ -3,7 +3,7 @@
 //! Each looks up and checks everything before its first change. A reset that the coordinator accepts
 //! only in part is undone.
 
-use super::failures::{all_fine, refused, unchanged_if_any};
+use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::group_state::{committed, described, position};
 use super::offsets::{self, EARLIEST, LATEST, Offsets, Partition};
 use super::share_group;
@@ -36,7 +36,7 @@ pub(super) async fn delete(cluster: &mut Cluster, groups: Vec<String>) -> Result
     for group in groups.iter().filter(|_| groups.len() > 1) {
         match described(cluster, group).await {
             Ok(shown) if shown.members.is_empty() => {}
-            Ok(_) => failures.push(refused(group, ErrorCode::NonEmptyGroup.code(), None)),
+            Ok(_) => failures.push(format_error(group, ErrorCode::NonEmptyGroup.code(), None)),
             Err(why) => failures.push(why),
         }
     }
@@ -44,16 +44,17 @@ pub(super) async fn delete(cluster: &mut Cluster, groups: Vec<String>) -> Result
     for group in groups {
         let address = cluster.coordinator_of(&group).await?;
         let request = DeleteGroupsRequest { groups_names: vec![group.clone()] };
-        let response: DeleteGroupsResponse = cluster.ask_at(&address, &request).await?;
+        let response: DeleteGroupsResponse = cluster.request_at(&address, &request).await?;
         match response.results.first().ok_or("the broker returned no result")?.error_code {
             0 => print_line(&format!("{group}: deleted")),
-            code => return Err(refused(&group, code, None)),
+            code => return Err(format_error(&group, code, None)),
         }
     }
     Ok(())
 }
 
-/// TOPIC or TOPIC:0,1 as partitions; without numbers all that the topic has.
+/// Resolves `TOPIC` and `TOPIC:0,1` arguments to partitions. A topic without indexes selects all
+/// its partitions.
 async fn partitions_named(
     cluster: &mut Cluster,
     named: &[String],
@@ -71,7 +72,7 @@ async fn partitions_named(
             ErrorCode::UnknownTopicOrPartition => {
                 return Err(format!("topic {topic} does not exist"));
             }
-            _ => return Err(refused(topic, found.error_code, None)),
+            _ => return Err(format_error(topic, found.error_code, None)),
         }
         let all: Vec<i32> = found.partitions.iter().map(|p| p.partition_index).collect();
         let wanted = match indexes {
@@ -103,23 +104,23 @@ pub(super) async fn delete_offsets(
     topics.dedup();
     let shown = described(cluster, &group).await?;
     if shown.is_share {
-        let results = share_group::forget(cluster, &group, topics).await?;
+        let results = share_group::delete_start_offsets(cluster, &group, topics).await?;
         let forgotten = results.iter().filter_map(|result| result.as_ref().ok());
         forgotten.for_each(|topic| print_line(&format!("{topic}: offsets deleted")));
-        return all_fine(results.into_iter().filter_map(Result::err).collect());
+        return join_failures(results.into_iter().filter_map(Result::err).collect());
     }
     let assignments = || shown.members.iter().filter_map(|member| member.assigned.as_ref());
     let in_use = topics.iter().filter(|topic| assignments().any(|one| one.contains_key(*topic)));
     let code = ErrorCode::GroupSubscribedToTopic.code();
-    unchanged_if_any(in_use.map(|topic| refused(topic, code, None)).collect())?;
+    unchanged_if_any(in_use.map(|topic| format_error(topic, code, None)).collect())?;
     let mut failures = Vec::new();
     for (partition, code) in delete_commits(cluster, &group, &partitions).await? {
         match code {
             0 => print_line(&format!("{}: offsets deleted", name_of(&partition))),
-            _ => failures.push(refused(&name_of(&partition), code, None)),
+            _ => failures.push(format_error(&name_of(&partition), code, None)),
         }
     }
-    all_fine(failures)
+    join_failures(failures)
 }
 
 async fn delete_commits(
@@ -135,9 +136,9 @@ async fn delete_commits(
         by_topic.into_iter().map(|(name, partitions)| OffsetDeleteTopic { name, partitions });
     let request = OffsetDeleteRequest { group_id: group.to_owned(), topics: topics.collect() };
     let address = cluster.coordinator_of(group).await?;
-    let response: OffsetDeleteResponse = cluster.ask_at(&address, &request).await?;
+    let response: OffsetDeleteResponse = cluster.request_at(&address, &request).await?;
     if response.error_code != 0 {
-        return Err(refused(group, response.error_code, None));
+        return Err(format_error(group, response.error_code, None));
     }
     let mut results = Results::new();
     for topic in &response.topics {
@@ -241,7 +242,7 @@ fn first_failure(
         Some(ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress) => format!(
             "group {group} has members; stop them first, or they would overwrite the new offsets"
         ),
-        Some(error) => refused(&format!("{group}: {}", name_of(failed)), error.code(), None),
+        Some(error) => format_error(&format!("{group}: {}", name_of(failed)), error.code(), None),
     };
     Some((why, changed))
 }
@@ -262,13 +263,13 @@ async fn reset_share_group(
     before: &Offsets,
     after: &Offsets,
 ) -> Result<(), String> {
-    let results = share_group::begin_at(cluster, group, after).await?;
+    let results = share_group::alter_start_offsets(cluster, group, after).await?;
     let Some((why, changed)) = first_failure(group, after, &results) else { return Ok(()) };
     let mut old = before.clone();
     old.retain(|partition, _| changed.contains(partition));
     let undone = match old.is_empty() {
         true => Ok(Results::new()),
-        false => share_group::begin_at(cluster, group, &old).await,
+        false => share_group::alter_start_offsets(cluster, group, &old).await,
     };
     Err(after_undo(&why, &changed, undone))
 }
@@ -316,7 +317,7 @@ async fn commit(cluster: &mut Cluster, group: &str, commits: Commits) -> Result<
         ..Default::default()
     };
     let address = cluster.coordinator_of(group).await?;
-    let response: OffsetCommitResponse = cluster.ask_at(&address, &request).await?;
+    let response: OffsetCommitResponse = cluster.request_at(&address, &request).await?;
     let mut results = Results::new();
     for topic in &response.topics {
         let key = |index| (topic.name.clone(), index);

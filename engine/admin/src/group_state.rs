@@ -1,6 +1,6 @@
 //! Reads the members and the offsets of a group, whatever its protocol.
 
-use super::failures::refused;
+use super::failures::format_error;
 use super::offsets::Partition;
 use super::share_group::{self, ShareOffset};
 use super::streams_group;
@@ -16,47 +16,50 @@ use wire::messages::{
     DescribedStreamsMember, OffsetFetchPartitionResponse,
 };
 
-/// A group of any protocol.
-pub(super) struct Shown {
+/// The description of a group, independent of its protocol.
+pub(super) struct GroupView {
     pub(super) state: String,
-    /// That of the group, and that of its target assignment; classic groups tell none.
+    /// The group epoch and the target assignment epoch. Classic groups have none.
     pub(super) epochs: Option<[i32; 2]>,
-    /// Members share partitions, and what is done is known record by record.
+    /// Whether this is a share group, whose members share partitions and acknowledge individual
+    /// records.
     pub(super) is_share: bool,
-    pub(super) members: Vec<ShownMember>,
+    pub(super) members: Vec<GroupMemberView>,
 }
 
-pub(super) struct ShownMember {
+pub(super) struct GroupMemberView {
     pub(super) member_id: String,
     pub(super) instance_id: Option<String>,
     pub(super) client_id: String,
     pub(super) client_host: String,
-    /// Only members of groups of the consumer protocol are in epochs, and have a target.
+    /// The member epoch. Members of classic groups have none.
     pub(super) epoch: Option<i32>,
-    /// Only ordinary consumers say what they have.
+    /// The assigned partitions, or `None` for a classic member that does not use the consumer
+    /// protocol's assignment format.
     pub(super) assigned: Option<Assigned>,
     pub(super) target: Option<Assigned>,
-    /// Members of streams groups have tasks, and are to have some.
+    /// The current and target tasks of a streams group member.
     pub(super) tasks: Option<[Vec<String>; 2]>,
 }
 
-/// Partitions by topic.
+/// Partition indexes by topic name.
 pub(super) type Assigned = BTreeMap<String, Vec<i32>>;
 
-pub(super) async fn described(cluster: &mut Cluster, group: &str) -> Result<Shown, String> {
+pub(super) async fn described(cluster: &mut Cluster, group: &str) -> Result<GroupView, String> {
     let address = cluster.coordinator_of(group).await?;
     // This comes first, because it waits for a coordinator that is loading.
     if let Some(found) = share_group::described(cluster, &address, group).await? {
         return Ok(of_share_group(found));
     }
-    if cluster.speaks(ApiKey::ConsumerGroupDescribe).await? {
+    if cluster.supports(ApiKey::ConsumerGroupDescribe).await? {
         let request = ConsumerGroupDescribeRequest {
             group_ids: vec![group.to_owned()],
             ..Default::default()
         };
-        let response: ConsumerGroupDescribeResponse = cluster.ask_at(&address, &request).await?;
+        let response: ConsumerGroupDescribeResponse =
+            cluster.request_at(&address, &request).await?;
         let found = response.groups.into_iter().next();
-        // Of the classic protocol, it is asked for by the older request.
+        // A classic group is described by DescribeGroups below.
         let is_consumer = share_group::is_of_type(group, found.as_ref().map(|one| one.error_code))?;
         if let Some(found) = found.filter(|_| is_consumer) {
             return Ok(of_consumer_protocol(found));
@@ -66,17 +69,17 @@ pub(super) async fn described(cluster: &mut Cluster, group: &str) -> Result<Show
         return Ok(of_streams_group(found));
     }
     let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
-    let response: DescribeGroupsResponse = cluster.ask_at(&address, &request).await?;
+    let response: DescribeGroupsResponse = cluster.request_at(&address, &request).await?;
     let found = response.groups.into_iter().next();
     let found = found.ok_or("the broker returned no result for the group")?;
     if found.error_code != 0 {
-        return Err(refused(group, found.error_code, found.error_message.as_deref()));
+        return Err(format_error(group, found.error_code, found.error_message.as_deref()));
     }
     if found.group_state == "Dead" {
-        return Err(refused(group, ErrorCode::GroupIdNotFound.code(), None));
+        return Err(format_error(group, ErrorCode::GroupIdNotFound.code(), None));
     }
     let is_consumer = found.protocol_type == "consumer";
-    let member = |member: DescribedGroupMember| ShownMember {
+    let member = |member: DescribedGroupMember| GroupMemberView {
         member_id: member.member_id,
         instance_id: member.group_instance_id,
         client_id: member.client_id,
@@ -87,7 +90,7 @@ pub(super) async fn described(cluster: &mut Cluster, group: &str) -> Result<Show
         tasks: None,
     };
     let members = found.members.into_iter().map(member).collect();
-    Ok(Shown { state: found.group_state, epochs: None, is_share: false, members })
+    Ok(GroupView { state: found.group_state, epochs: None, is_share: false, members })
 }
 
 fn assigned(assignment: DescribedAssignment) -> Assigned {
@@ -95,8 +98,8 @@ fn assigned(assignment: DescribedAssignment) -> Assigned {
     topics.map(|topic| (topic.topic_name, topic.partitions)).collect()
 }
 
-fn of_share_group(group: DescribedShareGroup) -> Shown {
-    let member = |member: DescribedShareMember| ShownMember {
+fn of_share_group(group: DescribedShareGroup) -> GroupView {
+    let member = |member: DescribedShareMember| GroupMemberView {
         member_id: member.member_id,
         instance_id: None,
         client_id: member.client_id,
@@ -108,12 +111,12 @@ fn of_share_group(group: DescribedShareGroup) -> Shown {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    Shown { state: group.group_state, epochs, is_share: true, members }
+    GroupView { state: group.group_state, epochs, is_share: true, members }
 }
 
-fn of_streams_group(group: DescribedStreamsGroup) -> Shown {
+fn of_streams_group(group: DescribedStreamsGroup) -> GroupView {
     let topology = group.topology.as_ref();
-    let member = |member: DescribedStreamsMember| ShownMember {
+    let member = |member: DescribedStreamsMember| GroupMemberView {
         tasks: Some([&member.assignment, &member.target_assignment].map(streams_group::names)),
         assigned: Some(streams_group::read_by(&member.assignment, topology)),
         member_id: member.member_id,
@@ -125,11 +128,11 @@ fn of_streams_group(group: DescribedStreamsGroup) -> Shown {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    Shown { state: group.group_state, epochs, is_share: false, members }
+    GroupView { state: group.group_state, epochs, is_share: false, members }
 }
 
-fn of_consumer_protocol(group: DescribedConsumerGroup) -> Shown {
-    let member = |member: DescribedConsumer| ShownMember {
+fn of_consumer_protocol(group: DescribedConsumerGroup) -> GroupView {
+    let member = |member: DescribedConsumer| GroupMemberView {
         member_id: member.member_id,
         instance_id: member.instance_id,
         client_id: member.client_id,
@@ -141,10 +144,11 @@ fn of_consumer_protocol(group: DescribedConsumerGroup) -> Shown {
     };
     let members = group.members.into_iter().map(member).collect();
     let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    Shown { state: group.group_state, epochs, is_share: false, members }
+    GroupView { state: group.group_state, epochs, is_share: false, members }
 }
 
-/// Where a group is in each partition, and what it has left to do if the broker says that.
+/// Returns the group's committed offset or share start offset for each partition, with the lag if
+/// the broker reports it.
 pub(super) async fn position(
     cluster: &mut Cluster,
     group: &str,
@@ -167,11 +171,11 @@ pub(super) async fn committed(
 ) -> Result<BTreeMap<Partition, OffsetFetchPartitionResponse>, String> {
     let found = cluster.committed_offsets(group).await?;
     let mut commits = BTreeMap::new();
-    for topic in found.map_err(|error| refused(group, error.code(), None))? {
+    for topic in found.map_err(|error| format_error(group, error.code(), None))? {
         for one in topic.partitions {
             if one.error_code != 0 {
                 let what = format!("{group}: {}-{}", topic.name, one.partition_index);
-                return Err(refused(&what, one.error_code, None));
+                return Err(format_error(&what, one.error_code, None));
             }
             let key = (topic.name.clone(), one.partition_index);
             commits.extend(one.committed_offset.map(|_| (key, one)));

@@ -93,10 +93,10 @@ struct OutputFlags {
     format: Format,
 }
 
-/// The verbs' own subcommands, for `weir`'s command line.
+/// Adds the admin subcommands to the `weir` command line.
 #[must_use]
 pub fn augment(command: clap::Command) -> clap::Command {
-    // Arguments that are added bring a description of their own, which is not the command's.
+    // Adding arguments replaces the command's description with their own, so restore it.
     let keeping_about = |command: clap::Command, add: fn(clap::Command) -> clap::Command| {
         let about = command.get_about().cloned().unwrap_or_default();
         add(command).about(about).long_about(None::<&'static str>)
@@ -113,7 +113,7 @@ pub fn augment(command: clap::Command) -> clap::Command {
     })
 }
 
-/// Runs the verb if it is one of these.
+/// Runs the parsed command if it is an admin command, and otherwise returns `None`.
 #[must_use]
 pub fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
     let admin = Admin::from_arg_matches(matches).ok()?;
@@ -148,9 +148,9 @@ async fn run_on_cluster(admin: Admin, place: &Where, format: Format) -> Result<(
         admin => admin,
     };
     if matches!(admin, Admin::Cluster(cluster::Verb::Health)) {
-        settings.answer_within = place.timeout().or(Some(HEALTH_TIMEOUT));
+        settings.request_timeout = place.timeout().or(Some(HEALTH_TIMEOUT));
     }
-    let deadline = settings.answer_within.map(|timeout| clock::now() + timeout);
+    let deadline = settings.request_timeout.map(|timeout| clock::now() + timeout);
     let mut cluster = Cluster::open_first(&bootstrap, &settings).await?;
     let done = timer::before(deadline, dispatch(&mut cluster, admin, format)).await;
     done.unwrap_or_else(|| {

@@ -1,7 +1,7 @@
 //! Looks offsets up at the leaders of their partitions. A failed lookup never counts as "no record".
 
 use crate::backoff::Backoff;
-use crate::failures::{all_fine, refused};
+use crate::failures::{format_error, join_failures};
 use client::Cluster;
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use wire::messages::{
 pub(crate) const LATEST: i64 = -1;
 pub(crate) const EARLIEST: i64 = -2;
 
-/// A partition by its topic's name.
+/// A topic name and a partition index.
 pub(crate) type Partition = (String, i32);
 
 /// The first offset at or after a timestamp, or -1 if no record is that late.
@@ -70,7 +70,7 @@ pub(crate) async fn list(
             || lookups.missing.values().any(is_final)
             || !backoff.wait().await
         {
-            return all_fine(lookups.failures()).map(|()| found);
+            return join_failures(lookups.failures()).map(|()| found);
         }
     }
 }
@@ -116,7 +116,7 @@ impl Lookups {
             match why {
                 Missing::NoLeader => format!("{what}: the partition leader is unavailable"),
                 Missing::Unreachable(why) => format!("{what}: {why}"),
-                Missing::Refused(error) => refused(&what, error.code(), None),
+                Missing::Refused(error) => format_error(&what, error.code(), None),
             }
         };
         causes.into_iter().map(line).collect()
@@ -153,7 +153,9 @@ impl Lookups {
             let response: Result<ListOffsetsResponse, String> = match self.unreachable.get(&leader)
             {
                 Some(why) => Err(why.clone()),
-                None => cluster.ask_at(&address, &request(&led, query)).await.map_err(String::from),
+                None => {
+                    cluster.request_at(&address, &request(&led, query)).await.map_err(String::from)
+                }
             };
             let results = response.map(results_of).inspect_err(|why| {
                 self.unreachable.insert(leader, why.clone());
@@ -224,7 +226,7 @@ pub(crate) async fn offline_coordinators(
     }))
 }
 
-/// The leaders of the partitions that have one.
+/// Returns the leader of each partition that has one.
 pub(crate) fn leaders_of(metadata: &MetadataResponse) -> BTreeMap<Partition, i32> {
     let mut leaders = BTreeMap::new();
     for topic in &metadata.topics {

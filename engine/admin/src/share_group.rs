@@ -1,7 +1,8 @@
-//! What `weir group` asks of share groups (KIP-932), whose offsets are not committed by members.
+//! The requests that `weir group` uses for share groups (KIP-932), whose members do not commit
+//! offsets.
 
 use super::backoff::Backoff;
-use super::failures::{all_fine, refused};
+use super::failures::{format_error, join_failures};
 use super::offsets::{Offsets, Partition};
 use super::view::{Format, View};
 use client::Cluster;
@@ -16,31 +17,32 @@ use wire::messages::{
     DescribedShareGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareOffsetsGroup,
 };
 
-/// How far a share group is in a partition.
+/// The progress of a share group in one partition.
 #[derive(Clone, Copy)]
 pub(super) struct ShareOffset {
-    /// Everything below is done with.
+    /// The share-partition start offset. All earlier records are acknowledged or archived.
     pub(super) start: i64,
-    /// Records that are not; `None`: the broker does not say.
+    /// The number of unfinished records, or `None` if the broker does not report it.
     pub(super) lag: Option<i64>,
-    /// Records in flight, delivered and rejected, likewise.
+    /// The counts of in-flight, delivered and rejected records, or `None` if the broker does not
+    /// report them.
     pub(super) counts: Option<[i64; 3]>,
 }
 
-/// The group, if it is a share group.
+/// Describes the group, or returns `None` if it is not a share group.
 pub(super) async fn described(
     cluster: &mut Cluster,
     address: &str,
     group: &str,
 ) -> Result<Option<DescribedShareGroup>, String> {
-    if !cluster.speaks(ApiKey::ShareGroupDescribe).await? {
+    if !cluster.supports(ApiKey::ShareGroupDescribe).await? {
         return Ok(None);
     }
     let group_ids = vec![group.to_owned()];
     let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
     let mut backoff = Backoff::for_elections(cluster);
     loop {
-        let response: ShareGroupDescribeResponse = cluster.ask_at(address, &request).await?;
+        let response: ShareGroupDescribeResponse = cluster.request_at(address, &request).await?;
         let found = response.groups.into_iter().next();
         let code = found.as_ref().map(|found| found.error_code);
         if code != Some(ErrorCode::CoordinatorLoadInProgress.code()) || !backoff.wait().await {
@@ -56,11 +58,11 @@ pub(super) fn is_of_type(group: &str, code: Option<i16>) -> Result<bool, String>
     match ErrorCode::from_code(code) {
         ErrorCode::None => Ok(true),
         ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion => Ok(false),
-        _ => Err(refused(group, code, None)),
+        _ => Err(format_error(group, code, None)),
     }
 }
 
-/// Where a share group is in each partition that it knows.
+/// Returns the progress of a share group in each of its initialized partitions.
 pub(super) async fn offsets(
     cluster: &mut Cluster,
     group: &str,
@@ -68,17 +70,18 @@ pub(super) async fn offsets(
     let asked = ShareOffsetsGroup { group_id: group.to_owned(), topics: None };
     let request = DescribeShareGroupOffsetsRequest { groups: vec![asked], with_counts: true };
     let address = cluster.coordinator_of(group).await?;
-    let response: DescribeShareGroupOffsetsResponse = cluster.ask_at(&address, &request).await?;
+    let response: DescribeShareGroupOffsetsResponse =
+        cluster.request_at(&address, &request).await?;
     let found = response.groups.into_iter().next();
     let found = found.ok_or("the broker returned no result for the group")?;
     if found.error_code != 0 {
-        return Err(refused(group, found.error_code, found.error_message.as_deref()));
+        return Err(format_error(group, found.error_code, found.error_message.as_deref()));
     }
     let mut offsets = BTreeMap::new();
     for topic in found.topics {
         if let Some(failed) = topic.partitions.iter().find(|one| one.error_code != 0) {
             let what = format!("{group}: {}-{}", topic.topic_name, failed.partition_index);
-            return Err(refused(&what, failed.error_code, failed.error_message.as_deref()));
+            return Err(format_error(&what, failed.error_code, failed.error_message.as_deref()));
         }
         for partition in topic.partitions.iter().filter(|one| one.start_offset >= 0) {
             let lag = Some(partition.lag).filter(|lag| *lag >= 0);
@@ -91,16 +94,16 @@ pub(super) async fn offsets(
     Ok(offsets)
 }
 
-/// Why a share group is not changed.
+/// Formats the error of a request that alters or deletes share group offsets.
 fn not_changed(group: &str, error_code: i16, message: Option<&str>) -> String {
     if error_code == ErrorCode::NonEmptyGroup.code() {
         return format!("group {group} has members: stop them first");
     }
-    refused(group, error_code, message)
+    format_error(group, error_code, message)
 }
 
 /// Sets start offsets. Returns the error code of each partition.
-pub(super) async fn begin_at(
+pub(super) async fn alter_start_offsets(
     cluster: &mut Cluster,
     group: &str,
     offsets: &Offsets,
@@ -114,7 +117,7 @@ pub(super) async fn begin_at(
     let topics = by_topic.into_iter().map(topic).collect();
     let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics };
     let address = cluster.coordinator_of(group).await?;
-    let response: AlterShareGroupOffsetsResponse = cluster.ask_at(&address, &request).await?;
+    let response: AlterShareGroupOffsetsResponse = cluster.request_at(&address, &request).await?;
     if response.error_code != 0 {
         return Err(not_changed(group, response.error_code, response.error_message.as_deref()));
     }
@@ -126,8 +129,8 @@ pub(super) async fn begin_at(
     Ok(codes)
 }
 
-/// Lets a share group forget topics; returns what became of each.
-pub(super) async fn forget(
+/// Deletes a share group's offsets for these topics. Returns the topic name or an error for each.
+pub(super) async fn delete_start_offsets(
     cluster: &mut Cluster,
     group: &str,
     topics: Vec<String>,
@@ -136,18 +139,18 @@ pub(super) async fn forget(
     let request =
         DeleteShareGroupOffsetsRequest { group_id: group.to_owned(), topics: topics.collect() };
     let address = cluster.coordinator_of(group).await?;
-    let response: DeleteShareGroupOffsetsResponse = cluster.ask_at(&address, &request).await?;
+    let response: DeleteShareGroupOffsetsResponse = cluster.request_at(&address, &request).await?;
     if response.error_code != 0 {
         return Err(not_changed(group, response.error_code, response.error_message.as_deref()));
     }
     let told = response.responses.into_iter().map(|topic| match topic.error_code {
         0 => Ok(topic.topic_name),
-        code => Err(refused(&topic.topic_name, code, topic.error_message.as_deref())),
+        code => Err(format_error(&topic.topic_name, code, topic.error_message.as_deref())),
     });
     Ok(told.collect())
 }
 
-/// Shows what the members of share groups do with each partition.
+/// Prints the start offset, lag and delivery counts of share groups for each partition.
 pub(super) async fn deliveries(
     cluster: &mut Cluster,
     groups: Vec<String>,
@@ -179,5 +182,5 @@ pub(super) async fn deliveries(
         }
     }
     view.show(format);
-    all_fine(failures)
+    join_failures(failures)
 }

@@ -1,6 +1,6 @@
 //! The sizes of replicas, as each broker reports them.
 
-use crate::failures::refused;
+use crate::failures::format_error;
 use crate::offsets::Partition;
 use client::Cluster;
 use model::ErrorCode;
@@ -17,7 +17,7 @@ pub(crate) async fn by_broker(cluster: &mut Cluster) -> (Sizes, Vec<String>) {
     for node in cluster.nodes().to_vec() {
         let what = format!("cannot read the sizes of broker {}", node.id);
         let response: DescribeLogDirsResponse =
-            match cluster.ask_at(&node.address, &DescribeLogDirsRequest::default()).await {
+            match cluster.request_at(&node.address, &DescribeLogDirsRequest::default()).await {
                 Ok(response) => response,
                 Err(why) => {
                     failures.push(format!("{what}: {why}"));
@@ -29,7 +29,7 @@ pub(crate) async fn by_broker(cluster: &mut Cluster) -> (Sizes, Vec<String>) {
             // Before version 3, a denied request gets no directories and no error.
             ErrorCode::None | ErrorCode::ClusterAuthorizationFailed => continue,
             _ => {
-                failures.push(refused(&what, response.error_code, None));
+                failures.push(format_error(&what, response.error_code, None));
                 continue;
             }
         }

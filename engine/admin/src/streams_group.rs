@@ -1,4 +1,5 @@
-//! What `weir group` shows of streams groups (KIP-1071): tasks, and the partitions that they read.
+//! Describes streams groups (KIP-1071) for `weir group`: their tasks, and the partitions that the
+//! tasks read.
 
 use super::share_group::is_of_type;
 use client::Cluster;
@@ -9,23 +10,23 @@ use wire::messages::{
     StreamsGroupDescribeResponse, TaskIds,
 };
 
-/// The group, if it is a streams group.
+/// Describes the group, or returns `None` if it is not a streams group.
 pub(super) async fn described(
     cluster: &mut Cluster,
     address: &str,
     group: &str,
 ) -> Result<Option<DescribedStreamsGroup>, String> {
-    if !cluster.speaks(ApiKey::StreamsGroupDescribe).await? {
+    if !cluster.supports(ApiKey::StreamsGroupDescribe).await? {
         return Ok(None);
     }
     let group_ids = vec![group.to_owned()];
     let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
-    let response: StreamsGroupDescribeResponse = cluster.ask_at(address, &request).await?;
+    let response: StreamsGroupDescribeResponse = cluster.request_at(address, &request).await?;
     let found = response.groups.into_iter().next();
     Ok(is_of_type(group, found.as_ref().map(|found| found.error_code))?.then_some(found).flatten())
 }
 
-/// Tasks as Kafka Streams names them, 0_3, with what a member does but process them.
+/// Formats tasks as Kafka Streams does, such as `0_3`, and marks standby and warm-up tasks.
 pub(super) fn names(tasks: &DescribedTasks) -> Vec<String> {
     let of = |tasks: &[TaskIds], role: &str| -> Vec<String> {
         let of_subtopology = |one: &TaskIds| -> Vec<String> {

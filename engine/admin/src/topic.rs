@@ -1,6 +1,7 @@
-//! `weir topic`.
+//! The `weir topic` command, which lists, describes, creates, alters and deletes topics, and
+//! deletes records.
 
-use super::failures::{all_fine, refused, unchanged_if_any};
+use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::flags::{DryRun, pair};
 use super::offsets::{EARLIEST, LATEST, Lookups, Missing, Partition, Query};
 use super::sizes;
@@ -116,7 +117,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             if outcome.error != ErrorCode::None {
                 return Err(outcome.failure());
             }
-            print_line(&format!("{topic}: {partitions} partitions{}", told(dry_run.dry_run)));
+            print_line(&format!(
+                "{topic}: {partitions} partitions{}",
+                dry_run_suffix(dry_run.dry_run)
+            ));
             Ok(())
         }
         Verb::Delete { topics, if_exists } => delete(cluster, topics, if_exists).await,
@@ -124,7 +128,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     }
 }
 
-fn told(dry_run: bool) -> &'static str {
+fn dry_run_suffix(dry_run: bool) -> &'static str {
     if dry_run { " (dry run)" } else { "" }
 }
 
@@ -135,7 +139,7 @@ async fn list_topics(cluster: &mut Cluster, internal: bool, format: Format) -> R
     let mut failures = Vec::new();
     for topic in metadata.topics.iter().filter(|topic| internal || !topic.is_internal) {
         if topic.error_code != 0 {
-            failures.push(refused(
+            failures.push(format_error(
                 topic.name.as_deref().unwrap_or("a topic"),
                 topic.error_code,
                 None,
@@ -151,7 +155,7 @@ async fn list_topics(cluster: &mut Cluster, internal: bool, format: Format) -> R
         ]);
     }
     view.show(format);
-    all_fine(failures)
+    join_failures(failures)
 }
 
 const PARTITION_COLUMNS: [&str; 9] =
@@ -167,7 +171,7 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
     let failures = topics
         .iter()
         .filter(|topic| topic.error_code != 0)
-        .map(|topic| refused(&name(topic), topic.error_code, None));
+        .map(|topic| format_error(&name(topic), topic.error_code, None));
     let mut failures: Vec<String> = failures.collect();
     topics.retain(|topic| topic.error_code == 0);
     let partitions: Vec<Partition> = topics
@@ -225,7 +229,7 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
     if format == Format::Json {
         print_json(&Value::Array(shown));
     }
-    all_fine(failures)
+    join_failures(failures)
 }
 
 async fn create(
@@ -244,14 +248,15 @@ async fn create(
     }
     let what = if exists { "already exists" } else { "created" };
     if !dry_run {
-        until_known(cluster, &name).await?;
+        wait_for_leaders(cluster, &name).await?;
     }
-    print_line(&format!("{name}: {what}{}", told(dry_run)));
+    print_line(&format!("{name}: {what}{}", dry_run_suffix(dry_run)));
     Ok(())
 }
 
-/// Waits until brokers have heard of a topic from their controllers: who goes on with it at once is to find it.
-async fn until_known(cluster: &mut Cluster, name: &str) -> Result<(), String> {
+/// Polls for about five seconds until the metadata shows a leader for every partition of a new
+/// topic, so that a client that starts next finds the topic.
+async fn wait_for_leaders(cluster: &mut Cluster, name: &str) -> Result<(), String> {
     for _ in 0..50 {
         let metadata = cluster.metadata(Some(vec![name.to_owned()])).await?;
         let is_whole = |topic: &MetadataTopic| {
@@ -278,7 +283,11 @@ async fn delete(
         let failure = |topic: &MetadataTopic| match ErrorCode::from_code(topic.error_code) {
             ErrorCode::None | ErrorCode::LeaderNotAvailable => None,
             ErrorCode::UnknownTopicOrPartition if if_exists => None,
-            _ => Some(refused(topic.name.as_deref().unwrap_or("a topic"), topic.error_code, None)),
+            _ => Some(format_error(
+                topic.name.as_deref().unwrap_or("a topic"),
+                topic.error_code,
+                None,
+            )),
         };
         unchanged_if_any(metadata.topics.iter().filter_map(failure).collect())?;
     }
@@ -298,7 +307,7 @@ async fn delete(
     };
     let sent = topic_changes::send(cluster, request, on_outcome).await;
     failures.extend(sent.err());
-    all_fine(failures)
+    join_failures(failures)
 }
 
 async fn trim(
@@ -318,11 +327,11 @@ async fn trim(
     let asked = DeleteRecordsPartition { partition_index: partition, offset };
     let asked = DeleteRecordsTopic { name: topic.clone(), partitions: vec![asked] };
     let request = DeleteRecordsRequest { topics: vec![asked], timeout_ms: TIMEOUT_MS };
-    let response: DeleteRecordsResponse = cluster.ask_at(&leader, &request).await?;
+    let response: DeleteRecordsResponse = cluster.request_at(&leader, &request).await?;
     let result = response.topics.first().and_then(|topic| topic.partitions.first());
     let result = result.ok_or("the broker returned no result for the partition")?;
     if result.error_code != 0 {
-        return Err(refused(&format!("{topic}-{partition}"), result.error_code, None));
+        return Err(format_error(&format!("{topic}-{partition}"), result.error_code, None));
     }
     print_line(&format!("{topic}-{partition}: starts at offset {}", result.low_watermark));
     Ok(())

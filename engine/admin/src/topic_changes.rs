@@ -1,7 +1,7 @@
 //! Sends the requests that count against `controller_mutation_rate`, and retries the topics that
 //! the controller rejects with THROTTLING_QUOTA_EXCEEDED (KIP-599).
 
-use super::failures::{refused, report};
+use super::failures::{format_error, report};
 use super::units::display_seconds;
 use client::Cluster;
 use model::ErrorCode;
@@ -30,7 +30,7 @@ impl Outcome {
 
     /// The error as one line.
     pub(super) fn failure(&self) -> String {
-        refused(&self.topic, self.code, self.message.as_deref())
+        format_error(&self.topic, self.code, self.message.as_deref())
     }
 }
 
@@ -97,7 +97,7 @@ pub(super) async fn send<Q: TopicChange>(
 ) -> Result<(), String> {
     let deadline = clock::now() + cluster.settings().timeout();
     loop {
-        let (throttle_time_ms, outcomes) = Q::outcomes(cluster.ask_controller(&request).await?);
+        let (throttle_time_ms, outcomes) = Q::outcomes(cluster.request_controller(&request).await?);
         if throttle_time_ms > 0 {
             // The broker stops reading this connection, which would delay unrelated requests.
             cluster.disconnect();

@@ -1,6 +1,7 @@
-//! `weir transaction`.
+//! The `weir transaction` command, which lists, describes and aborts transactions, and lists
+//! producers.
 
-use super::failures::{all_fine, refused};
+use super::failures::{format_error, join_failures};
 use super::offsets::{leaders_of, offline_coordinators};
 use super::view::{Format, View, print_line};
 use clap::Subcommand;
@@ -66,7 +67,7 @@ pub(crate) enum Verb {
     },
 }
 
-/// Asked for when a transactional id is taken over for a moment.
+/// The maximum transaction timeout that `abort` requests when it takes over a transactional ID.
 const TIMEOUT_MS: i32 = 60_000;
 const ATTEMPTS: u32 = 100;
 const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(100);
@@ -102,9 +103,10 @@ async fn list(
         ..Default::default()
     };
     for node in cluster.nodes().to_vec() {
-        let response: ListTransactionsResponse = cluster.ask_at(&node.address, &request).await?;
+        let response: ListTransactionsResponse =
+            cluster.request_at(&node.address, &request).await?;
         if response.error_code != 0 {
-            return Err(refused(&node.address, response.error_code, None));
+            return Err(format_error(&node.address, response.error_code, None));
         }
         if let Some(unknown) = response.unknown_state_filters.first() {
             return Err(format!("{unknown:?} is not a transaction state"));
@@ -137,10 +139,11 @@ async fn describe(cluster: &mut Cluster, ids: Vec<String>, format: Format) -> Re
     for id in ids {
         let coordinator = cluster.transaction_coordinator_of(&id).await?;
         let request = DescribeTransactionsRequest { transactional_ids: vec![id] };
-        let response: DescribeTransactionsResponse = cluster.ask_at(&coordinator, &request).await?;
+        let response: DescribeTransactionsResponse =
+            cluster.request_at(&coordinator, &request).await?;
         for found in response.transaction_states {
             if found.error_code != 0 {
-                failures.push(refused(&found.transactional_id, found.error_code, None));
+                failures.push(format_error(&found.transactional_id, found.error_code, None));
                 continue;
             }
             let named = |topic: &wire::messages::TransactionTopic| {
@@ -164,7 +167,7 @@ async fn describe(cluster: &mut Cluster, ids: Vec<String>, format: Format) -> Re
     if !view.is_empty() || failures.is_empty() {
         view.show(format);
     }
-    all_fine(failures)
+    join_failures(failures)
 }
 
 /// Each partition of a topic, or `only` one, with its leader's address and its producers.
@@ -176,7 +179,7 @@ async fn producers_of(
     let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
     let described = metadata.topics.first().ok_or("the broker returned no result for the topic")?;
     if described.error_code != 0 {
-        return Err(refused(topic, described.error_code, None));
+        return Err(format_error(topic, described.error_code, None));
     }
     let (leaders, name, mut found) = (leaders_of(&metadata), topic.to_owned(), Vec::new());
     let mut indexes: Vec<i32> =
@@ -188,10 +191,10 @@ async fn producers_of(
             .ok_or_else(|| format!("{name}-{index}: the partition leader is unavailable"))?;
         let asked = DescribeProducersTopic { name: name.clone(), partition_indexes: vec![index] };
         let request = DescribeProducersRequest { topics: vec![asked] };
-        let response: DescribeProducersResponse = cluster.ask_at(&address, &request).await?;
+        let response: DescribeProducersResponse = cluster.request_at(&address, &request).await?;
         for partition in response.topics.into_iter().flat_map(|topic| topic.partitions) {
             if partition.error_code != 0 {
-                return Err(refused(&format!("{name}-{index}"), partition.error_code, None));
+                return Err(format_error(&format!("{name}-{index}"), partition.error_code, None));
             }
             found.push((index, address.clone(), partition.active_producers));
         }
@@ -229,15 +232,15 @@ async fn producers(
     Ok(())
 }
 
-/// Takes the id over: what it was doing is aborted.
+/// Aborts the open transaction of a transactional ID by fencing its producer with InitProducerId.
 async fn abort(cluster: &mut Cluster, id: &str) -> Result<(), String> {
     let coordinator = cluster.transaction_coordinator_of(id).await?;
-    // Taking over an id that nobody has would make it.
+    // InitProducerId would create an unknown transactional ID, so check first that it exists.
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
-    let response: DescribeTransactionsResponse = cluster.ask_at(&coordinator, &request).await?;
+    let response: DescribeTransactionsResponse = cluster.request_at(&coordinator, &request).await?;
     let known = response.transaction_states.first().ok_or("the broker returned no result")?;
     if known.error_code != 0 {
-        return Err(refused(id, known.error_code, None));
+        return Err(format_error(id, known.error_code, None));
     }
     let request = InitProducerIdRequest {
         transactional_id: Some(id.to_owned()),
@@ -245,7 +248,7 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Result<(), String> {
         ..Default::default()
     };
     for _ in 0..ATTEMPTS {
-        let response: InitProducerIdResponse = cluster.ask_at(&coordinator, &request).await?;
+        let response: InitProducerIdResponse = cluster.request_at(&coordinator, &request).await?;
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {
                 print_line(&format!(
@@ -256,7 +259,7 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Result<(), String> {
                 return Ok(());
             }
             ErrorCode::ConcurrentTransactions => timer::sleep(BETWEEN_ATTEMPTS).await,
-            _ => return Err(refused(id, response.error_code, None)),
+            _ => return Err(format_error(id, response.error_code, None)),
         }
     }
     Err(format!("{id}: the transaction is still completing; see `weir transaction describe`"))
@@ -288,7 +291,7 @@ async fn abort_hanging(
         ..Default::default()
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
-    let response: WriteTxnMarkersResponse = cluster.ask_at(&address, &request).await?;
+    let response: WriteTxnMarkersResponse = cluster.request_at(&address, &request).await?;
     let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
     let error = topics.flat_map(|topic| topic.partitions).map(|p| p.error_code).next();
     match error {
@@ -296,7 +299,7 @@ async fn abort_hanging(
             print_line(&format!("{place}: the transaction at offset {start_offset} is aborted"));
             Ok(())
         }
-        Some(error) => Err(refused(&place, error, None)),
+        Some(error) => Err(format_error(&place, error, None)),
         None => Err(format!("{place}: the broker returned no result")),
     }
 }

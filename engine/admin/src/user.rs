@@ -1,6 +1,6 @@
-//! `weir user`: who may log in by SCRAM.
+//! The `weir user` command, which manages SCRAM credentials.
 
-use super::failures::{all_fine, refused};
+use super::failures::{format_error, join_failures};
 use super::view::{Format, View, print_line};
 use auth::scram::Hash;
 use clap::{Subcommand, ValueEnum};
@@ -62,7 +62,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     match verb {
         Verb::List => {
             let mut view = View::new(&["USER", "MECHANISM", "ITERATIONS"]);
-            for (user, hash, iterations) in known(cluster).await? {
+            for (user, hash, iterations) in list_credentials(cluster).await? {
                 view.row(vec![json!(user), json!(hash.mechanism()), json!(iterations)]);
             }
             view.show(format);
@@ -71,7 +71,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Set { name, password_file, mechanism, iterations } => {
             let password = password_of(&password_file)?;
             let hashes = mechanism.map_or(Hash::ALL.to_vec(), |one| vec![one.hash()]);
-            // A request may change a user once.
+            // A request may alter each user only once, so send one request per mechanism.
             for (done, hash) in hashes.iter().enumerate() {
                 let upsertion = salted(&name, &password, *hash, iterations);
                 let altered = alter(cluster, Vec::new(), vec![upsertion]).await;
@@ -81,7 +81,8 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             Ok(())
         }
         Verb::Delete { name } => {
-            let mechanisms = known(cluster).await?.into_iter().filter(|(user, ..)| *user == name);
+            let mechanisms =
+                list_credentials(cluster).await?.into_iter().filter(|(user, ..)| *user == name);
             let mechanisms: Vec<Hash> = mechanisms.map(|(_, hash, _)| hash).collect();
             if mechanisms.is_empty() {
                 return Err(format!("{name}: the user does not exist"));
@@ -107,16 +108,16 @@ fn after_partial(why: String, changed: &[Hash]) -> String {
     }
 }
 
-async fn known(cluster: &mut Cluster) -> Result<Vec<(String, Hash, i32)>, String> {
+async fn list_credentials(cluster: &mut Cluster) -> Result<Vec<(String, Hash, i32)>, String> {
     let all = DescribeUserScramCredentialsRequest::default();
-    let told: DescribeUserScramCredentialsResponse = cluster.ask(&all).await?;
+    let told: DescribeUserScramCredentialsResponse = cluster.request(&all).await?;
     if told.error_code != 0 {
-        return Err(refused("users", told.error_code, told.error_message.as_deref()));
+        return Err(format_error("users", told.error_code, told.error_message.as_deref()));
     }
     let mut found = Vec::new();
     for user in told.results {
         if user.error_code != 0 {
-            return Err(refused(&user.user, user.error_code, user.error_message.as_deref()));
+            return Err(format_error(&user.user, user.error_code, user.error_message.as_deref()));
         }
         let infos = user.credential_infos.iter();
         let infos = infos.filter_map(|info| Some((Hash::of(info.mechanism)?, info.iterations)));
@@ -153,10 +154,10 @@ async fn alter(
     upsertions: Vec<ScramUpsertion>,
 ) -> Result<(), String> {
     let request = AlterUserScramCredentialsRequest { deletions, upsertions };
-    let told: AlterUserScramCredentialsResponse = cluster.ask_controller(&request).await?;
+    let told: AlterUserScramCredentialsResponse = cluster.request_controller(&request).await?;
     let failed = |one: &AlteredScramUser| {
-        let why = || refused(&one.user, one.error_code, one.error_message.as_deref());
+        let why = || format_error(&one.user, one.error_code, one.error_message.as_deref());
         (one.error_code != 0).then(why)
     };
-    all_fine(told.results.iter().filter_map(failed).collect())
+    join_failures(told.results.iter().filter_map(failed).collect())
 }

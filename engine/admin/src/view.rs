@@ -1,4 +1,4 @@
-//! Tables for people, JSON for programs, from the same rows.
+//! Renders the same rows as a table or as JSON.
 
 use clap::ValueEnum;
 use model::text::{is_unprintable, printable};
@@ -12,7 +12,7 @@ pub(crate) enum Format {
     Json,
 }
 
-/// Rows under named columns; a cell is a JSON value, shown plainly in a table.
+/// Rows under named columns. Each cell is a JSON value, which a table shows as plain text.
 pub struct View {
     columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
@@ -70,7 +70,7 @@ impl View {
         self.rows.is_empty()
     }
 
-    /// The rows as JSON objects.
+    /// Returns the rows as an array of JSON objects.
     pub(crate) fn json(&self) -> Value {
         let key = |column: &str| column.to_lowercase().replace('-', "_");
         let object = |row: &Vec<Value>| {
@@ -82,7 +82,7 @@ impl View {
         Value::Array(self.rows.iter().map(object).collect())
     }
 
-    /// The rows in columns as wide as they need; numbers to the right.
+    /// Formats the rows as a table with aligned columns. Numeric columns are right-aligned.
     pub fn table(&self) -> String {
         let shown: Vec<Vec<String>> = self.rows.iter().map(|row| self.table_cells(row)).collect();
         let width = |at: usize| {
@@ -137,7 +137,7 @@ pub fn warn(warning: &str) {
 
 /// Prints a JSON document.
 pub fn print_json(value: &Value) {
-    let text = serde_json::to_string_pretty(value).expect("a value becomes text");
+    let text = serde_json::to_string_pretty(value).expect("a JSON value serializes");
     print_json_text(&format!("{text}\n"));
 }
 

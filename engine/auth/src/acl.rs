@@ -2,7 +2,7 @@
 
 use crate::host::HostRange;
 
-/// The numbers of an enumeration of the protocol.
+/// Defines an enum together with its protocol codes.
 macro_rules! numbered {
     ($(#[$doc:meta])* $name:ident { $($(#[$of:meta])* $value:ident = $number:literal,)* }) => {
         $(#[$doc])*
@@ -11,13 +11,13 @@ macro_rules! numbered {
         pub enum $name { $($(#[$of])* $value = $number,)* }
 
         impl $name {
-            /// The one with this number, if there is one that a rule may have.
+            /// Parses a protocol code. Returns `None` unless the code is valid in an ACL.
             #[must_use]
             pub fn of(number: i8) -> Option<Self> {
                 match number { $($number => Some(Self::$value),)* _ => None }
             }
 
-            /// Its number in the protocol.
+            /// The protocol code.
             #[must_use]
             pub fn number(self) -> i8 {
                 self as i8
@@ -27,25 +27,25 @@ macro_rules! numbered {
 }
 
 numbered! {
-    /// What something may be done to.
+    /// The type of resource to which an ACL applies.
     Kind {
-        /// By its name.
+        /// A topic, identified by its name.
         Topic = 2,
-        /// Of any type.
+        /// A group of any type.
         Group = 3,
-        /// There is one, and it is called `CLUSTER`.
+        /// The cluster, whose resource name is always `CLUSTER`.
         Cluster = 4,
-        /// Of a producer.
+        /// A producer's transactional id.
         TransactionalId = 5,
-        /// None is made here; rules may speak of them.
+        /// A delegation token. Weir issues none, but ACLs may refer to them.
         DelegationToken = 6,
-        /// Whose tokens are made.
+        /// A user on whose behalf delegation tokens are created.
         User = 7,
     }
 }
 
 numbered! {
-    /// What is done.
+    /// The operation that an ACL allows or denies.
     #[allow(missing_docs)]
     Operation {
         All = 2,
@@ -65,12 +65,12 @@ numbered! {
     }
 }
 
-/// The name of the one cluster that there is.
+/// The resource name of the cluster.
 pub const CLUSTER: &str = "kafka-cluster";
-/// Any name, principal (behind `User:`) or host.
+/// The wildcard for a resource name, a principal name (after `User:`) or a host.
 pub const ANY: &str = "*";
 
-/// In filters: whatever there is.
+/// The filter code that matches any value.
 const ANY_NUMBER: i8 = 1;
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
@@ -81,19 +81,19 @@ const ALLOW: i8 = 3;
 /// An ACL binding: it allows or denies one operation on a resource pattern to a principal and host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acl {
-    /// Of what it speaks.
+    /// The resource type.
     pub kind: Kind,
-    /// Of all whose names begin with `name`, or of the one that has it.
+    /// Whether the pattern type is PREFIXED instead of LITERAL.
     pub is_prefix: bool,
-    /// `*` is all, if it is no prefix.
+    /// The resource name or prefix. A literal `*` matches every name.
     pub name: String,
     /// `User:NAME`, or `User:*`.
     pub principal: String,
     /// An IP address, a CIDR range, or `*`.
     pub host: String,
-    /// What is done.
+    /// The operation.
     pub operation: Operation,
-    /// It allows that, or forbids it.
+    /// True for ALLOW and false for DENY.
     pub allows: bool,
 }
 
@@ -110,7 +110,7 @@ impl Acl {
         permission: i8,
     ) -> Result<Self, String> {
         let acl = Self::stored(resource, principal, host, operation, permission)?;
-        // An ALLOW that matches nobody is harmless, and earlier releases stored it.
+        // An ALLOW that matches no client is harmless, and earlier releases stored it.
         if acl.allows { Ok(acl) } else { check_can_match(principal, host).map(|()| acl) }
     }
 
@@ -150,13 +150,13 @@ impl Acl {
         })
     }
 
-    /// LITERAL or PREFIXED.
+    /// The code of the pattern type, LITERAL or PREFIXED.
     #[must_use]
     pub fn pattern(&self) -> i8 {
         if self.is_prefix { PREFIXED } else { LITERAL }
     }
 
-    /// ALLOW or DENY.
+    /// The code of the permission type, ALLOW or DENY.
     #[must_use]
     pub fn permission(&self) -> i8 {
         if self.allows { ALLOW } else { DENY }
@@ -180,27 +180,28 @@ pub fn check_can_match(principal: &str, host: &str) -> Result<(), String> {
 /// The filter of a DescribeAcls or DeleteAcls request. An ACL must match every field that is set.
 #[derive(Clone, Debug, Default)]
 pub struct Filter<'f> {
-    /// Their resource's type, 1: any.
+    /// The resource type, or 1 for any.
     pub kind: i8,
-    /// 1: any, 2 (MATCH): all that speak of the resource of this name, 3: literal, 4: prefixed.
+    /// The pattern type: 1 for any, 2 (MATCH) for every pattern that applies to the named resource,
+    /// 3 for literal and 4 for prefixed.
     pub pattern: i8,
-    /// Their resource's name.
+    /// The resource name, or `None` for any.
     pub name: Option<&'f str>,
-    /// Their principal.
+    /// The principal, or `None` for any.
     pub principal: Option<&'f str>,
-    /// Their host.
+    /// The host, or `None` for any.
     pub host: Option<&'f str>,
-    /// 1: any.
+    /// The operation, or 1 for any.
     pub operation: i8,
-    /// 1: any.
+    /// The permission type, or 1 for any.
     pub permission: i8,
 }
 
 impl Filter<'_> {
-    /// Whether it can be understood.
+    /// Validates the filter's codes.
     ///
     /// # Errors
-    /// A number that means nothing.
+    /// A code is unknown.
     pub fn check(&self) -> Result<(), String> {
         let is_known = |number: i8, known: bool| number == ANY_NUMBER || known;
         let unknown = if !is_known(self.kind, Kind::of(self.kind).is_some()) {
@@ -217,7 +218,7 @@ impl Filter<'_> {
         Err(format!("{} {} is not valid", unknown.0, unknown.1))
     }
 
-    /// Whether it means this rule.
+    /// Whether the filter matches an ACL.
     #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
         let is = |wanted: i8, number: i8| wanted == ANY_NUMBER || wanted == number;
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_rules_are_made() {
+    fn invalid_acls_are_rejected() {
         for (resource, principal, operation, permission) in [
             ((1, LITERAL, "t"), "User:a", 3, ALLOW),
             ((2, MATCH, "t"), "User:a", 3, ALLOW),
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_find_what_speaks_of_a_name() {
+    fn filters_match_acls_by_pattern_type_and_name() {
         let all = [acl("orders", LITERAL), acl("ord", PREFIXED), acl("*", LITERAL)];
         let find = |pattern, name| {
             let any = Filter { kind: 1, operation: 1, permission: 1, ..Filter::default() };

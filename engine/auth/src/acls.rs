@@ -9,8 +9,8 @@ use crate::host::HostRange;
 use rpds::RedBlackTreeMapSync as Map;
 use std::collections::BTreeMap;
 
-/// The principal of rules for all.
-const EVERYBODY: &str = "User:*";
+/// The principal that matches every user.
+const WILDCARD_PRINCIPAL: &str = "User:*";
 
 /// The UUID that identifies an ACL in the metadata log.
 pub type AclId = [u8; 16];
@@ -50,24 +50,24 @@ pub struct Acls {
 }
 
 impl Acls {
-    /// Whether there are none.
+    /// Whether there are no ACLs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// How many there are.
+    /// The number of ACLs.
     #[must_use]
     pub fn len(&self) -> usize {
         self.all.size()
     }
 
-    /// All, by their ids.
+    /// All ACLs, in the order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = (&AclId, &Acl)> {
         self.all.iter()
     }
 
-    /// Whether there is such a rule.
+    /// Whether an identical ACL exists.
     #[must_use]
     pub fn has(&self, acl: &Acl) -> bool {
         let Some(of) = self.kinds.get(&acl.kind) else { return false };
@@ -76,7 +76,7 @@ impl Acls {
         known.is_some_and(|known| known.values().any(|known| known == acl))
     }
 
-    /// Adds one.
+    /// Adds an ACL, replacing any with the same id.
     pub fn insert(&mut self, id: AclId, acl: Acl) {
         self.remove(&id);
         let of = self.kinds.entry(acl.kind).or_default();
@@ -94,7 +94,7 @@ impl Acls {
         self.all.get(id)
     }
 
-    /// Takes one away. Whether it was there.
+    /// Removes an ACL. Returns whether it existed.
     pub fn remove(&mut self, id: &AclId) -> bool {
         let Some(acl) = self.all.get(id).cloned() else { return false };
         self.all.remove_mut(id);
@@ -103,7 +103,7 @@ impl Acls {
         if ids.is_empty() {
             self.by_principal.remove_mut(&acl.principal);
         }
-        let of = self.kinds.get_mut(&acl.kind).expect("there since it was added");
+        let of = self.kinds.get_mut(&acl.kind).expect("a stored ACL is indexed by type");
         if acl.is_prefix {
             take_one(&mut of.lengths, &acl.name.len());
         }
@@ -123,7 +123,7 @@ impl Acls {
         true
     }
 
-    /// Those that a filter means.
+    /// The ACLs that match a filter.
     #[must_use]
     pub fn find(&self, filter: &Filter<'_>) -> Vec<(AclId, Acl)> {
         let candidates: BTreeMap<&AclId, &Acl> = match (filter.name, filter.principal) {
@@ -152,22 +152,25 @@ impl Acls {
         ids.map(|id| (id, &self.all[id]))
     }
 
-    /// Whether somebody may do something; `None`: no rule speaks of it.
+    /// Whether the ACLs allow a client an operation on a resource. Returns `None` if no ACL applies
+    /// to the resource, for any principal.
     #[must_use]
     pub fn decide(
         &self,
-        who: &Identity,
+        client: &Identity,
         operation: Operation,
         kind: Kind,
         name: &str,
     ) -> Option<bool> {
         let of = self.kinds.get(&kind)?;
-        let (mut speaks, mut allowed) = (false, false);
+        let (mut has_acl, mut allowed) = (false, false);
         for pattern in of.matching(name) {
-            speaks = true;
-            let own = [&*who.principal, EVERYBODY].into_iter().filter_map(|one| pattern.get(one));
+            has_acl = true;
+            let own = [&*client.principal, WILDCARD_PRINCIPAL]
+                .into_iter()
+                .filter_map(|one| pattern.get(one));
             for acl in own.flat_map(BTreeMap::values) {
-                if is_of(acl, who) && covers(acl, operation) {
+                if applies_to(acl, client) && covers(acl, operation) {
                     if !acl.allows {
                         return Some(false);
                     }
@@ -175,17 +178,17 @@ impl Acls {
                 }
             }
         }
-        speaks.then_some(allowed)
+        has_acl.then_some(allowed)
     }
 
-    /// Whether there is any name of which somebody may do something.
+    /// Whether the ACLs allow a client the operation on at least one resource of this type.
     #[must_use]
-    pub fn allow_any(&self, who: &Identity, operation: Operation, kind: Kind) -> bool {
+    pub fn allow_any(&self, client: &Identity, operation: Operation, kind: Kind) -> bool {
         let of_kind = |acl: &&Acl| {
             let is_meant = acl.operation == operation || acl.operation == Operation::All;
-            acl.kind == kind && is_of(acl, who) && is_meant
+            acl.kind == kind && applies_to(acl, client) && is_meant
         };
-        let own = self.of_principal(&who.principal).chain(self.of_principal(EVERYBODY));
+        let own = self.of_principal(&client.principal).chain(self.of_principal(WILDCARD_PRINCIPAL));
         let (allowing, denying): (Vec<&Acl>, Vec<&Acl>) =
             own.map(|(_, acl)| acl).filter(of_kind).partition(|acl| acl.allows);
         let is_all = |acl: &Acl| !acl.is_prefix && acl.name == ANY;
@@ -211,23 +214,25 @@ fn entry<'m, V: Clone + Default>(map: &'m mut Map<String, V>, key: &str) -> &'m 
     map.get_mut(key).expect("the key was just inserted")
 }
 
-/// Counts one less; what is left of nothing goes.
+/// Decrements a count, and removes the key at zero.
 fn take_one<K: Ord>(counted: &mut BTreeMap<K, usize>, key: &K) {
-    let left = counted.get_mut(key).expect("counted when it was added");
+    let left = counted.get_mut(key).expect("an inserted key has a count");
     *left -= 1;
     if *left == 0 {
         counted.remove(key);
     }
 }
 
-/// Whether a rule is about somebody.
-fn is_of(acl: &Acl, who: &Identity) -> bool {
-    let is_named = acl.principal == EVERYBODY || acl.principal == who.principal;
-    let is_in_range = || HostRange::parse(&acl.host).is_some_and(|range| range.contains(&who.host));
-    is_named && (acl.host == ANY || acl.host == who.host || is_in_range())
+/// Whether an ACL's principal and host match a client.
+fn applies_to(acl: &Acl, client: &Identity) -> bool {
+    let is_named = acl.principal == WILDCARD_PRINCIPAL || acl.principal == client.principal;
+    let is_in_range =
+        || HostRange::parse(&acl.host).is_some_and(|range| range.contains(&client.host));
+    is_named && (acl.host == ANY || acl.host == client.host || is_in_range())
 }
 
-/// Whether a rule is about an operation. Who may do something with a thing may also see it; who may not, may perhaps.
+/// Whether an ACL covers an operation. An ALLOW also covers the implied Describe or
+/// DescribeConfigs, but a DENY does not.
 fn covers(acl: &Acl, operation: Operation) -> bool {
     use Operation as O;
     let implies = match operation {
@@ -246,7 +251,7 @@ mod tests {
     const ALLOW: bool = true;
     const DENY: bool = false;
 
-    fn who(principal: &str, host: &str) -> Identity {
+    fn client(principal: &str, host: &str) -> Identity {
         Identity { principal: principal.to_owned(), host: host.to_owned() }
     }
 
@@ -267,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forbidden_counts_more_than_what_is_allowed() {
+    fn deny_overrides_allow() {
         use Operation::{All, Alter, AlterConfigs, Describe, DescribeConfigs, Read, Write};
         let acls = of(&[
             ("orders", "User:a", "*", Read, ALLOW),
@@ -278,22 +283,25 @@ mod tests {
             ("open", "User:*", "*", AlterConfigs, ALLOW),
             ("six", "User:a", "0:0:0:0:0:0:0:1", Read, ALLOW),
         ]);
-        let (a, b, far) =
-            (who("User:a", "10.0.0.9"), who("User:b", "10.0.0.1"), who("User:b", "10.0.0.2"));
+        let (a, b, far) = (
+            client("User:a", "10.0.0.9"),
+            client("User:b", "10.0.0.1"),
+            client("User:b", "10.0.0.2"),
+        );
         let is = |who: &Identity, operation, name| acls.decide(who, operation, Kind::Topic, name);
         assert_eq!(is(&a, Read, "orders"), Some(true));
         assert_eq!(is(&a, Write, "orders"), Some(true));
         assert_eq!(is(&a, Alter, "orders"), Some(false));
-        assert_eq!(is(&a, Describe, "orders-2"), Some(true), "who may write may see");
+        assert_eq!(is(&a, Describe, "orders-2"), Some(true), "Write implies Describe");
         assert_eq!(is(&a, Read, "orders-2"), Some(false));
         assert_eq!(is(&a, Describe, "orders-secret"), Some(false));
         assert_eq!(is(&b, Read, "orders"), Some(true));
         assert_eq!(is(&b, Write, "orders"), Some(false));
-        assert_eq!(is(&b, Describe, "orders"), Some(true), "who may not write may see");
+        assert_eq!(is(&b, Describe, "orders"), Some(true), "denying Write leaves Describe");
         assert_eq!(is(&far, Read, "orders"), Some(false));
         assert_eq!(is(&a, DescribeConfigs, "open"), Some(true));
-        assert_eq!(is(&who("User:a", "::1"), Read, "six"), Some(true));
-        assert_eq!(is(&a, Read, "ör"), Some(false), "no part of a letter is looked for");
+        assert_eq!(is(&client("User:a", "::1"), Read, "six"), Some(true));
+        assert_eq!(is(&a, Read, "ör"), Some(false), "prefixes end at character boundaries");
         assert_eq!(acls.decide(&a, Alter, Kind::Cluster, CLUSTER), None);
     }
 
@@ -303,30 +311,30 @@ mod tests {
             ("t", "User:a", "10.0.0.0/8", Operation::Read, ALLOW),
             ("t", "User:a", "10.1.0.0/16", Operation::All, DENY),
         ]);
-        let may = |host| acls.decide(&who("User:a", host), Operation::Read, Kind::Topic, "t");
+        let may = |host| acls.decide(&client("User:a", host), Operation::Read, Kind::Topic, "t");
         assert_eq!(["10.2.0.1", "10.1.0.1", "11.0.0.1"].map(may), [true, false, false].map(Some));
     }
 
     #[test]
-    fn rules_go_with_their_ids() {
+    fn identical_acls_are_removed_separately_by_id() {
         let mut acls = of(&[
             ("t..", "User:a", "*", Operation::Read, ALLOW),
             ("t..", "User:a", "*", Operation::Read, ALLOW),
         ]);
-        let a = who("User:a", "x");
+        let a = client("User:a", "x");
         let may = |acls: &Acls| acls.decide(&a, Operation::Read, Kind::Topic, "t1");
         assert!(acls.remove(&[0; 16]) && !acls.remove(&[0; 16]));
-        assert_eq!(may(&acls), Some(true), "the other one says the same");
+        assert_eq!(may(&acls), Some(true), "the identical ACL remains");
         assert!(acls.remove(&[1; 16]));
         assert_eq!((may(&acls), acls), (None, Acls::default()));
     }
 
     #[test]
-    fn somebody_may_write_somewhere_or_nowhere() {
+    fn allow_any_needs_an_allowed_resource_that_is_not_denied() {
         use Operation::{All, Describe, Read, Write};
         let may = |rules: &[_]| {
             let acls = of(rules);
-            acls.allow_any(&who("User:a", "x"), Write, Kind::Topic)
+            acls.allow_any(&client("User:a", "x"), Write, Kind::Topic)
         };
         assert!(!may(&[]));
         assert!(may(&[("t", "User:a", "*", Write, ALLOW)]));

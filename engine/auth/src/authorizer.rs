@@ -8,17 +8,17 @@ use std::collections::BTreeSet;
 /// The node-local part of authorization, such as `super.users`. The ACLs are cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StandardAuthorizer {
-    /// `super.users`: they may do everything.
+    /// `super.users`: the principals that bypass all ACLs.
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_if_no_acl: bool,
 }
 
 impl StandardAuthorizer {
-    /// Reads `super.users`: principals with semicolons.
+    /// Parses `super.users`, a semicolon-separated list of principals.
     ///
     /// # Errors
-    /// One that is none.
+    /// An entry is not a principal.
     pub fn new(super_users: &str, allows_if_no_acl: bool) -> Result<Self, String> {
         // Kafka keeps a no-break space, which `str::trim` would remove.
         let named = super_users
@@ -35,37 +35,38 @@ impl StandardAuthorizer {
         }
     }
 
-    /// Whether somebody may do something.
+    /// Whether a client may perform an operation on a resource.
     #[must_use]
     pub fn allows(
         &self,
         acls: &Acls,
-        who: &Identity,
+        client: &Identity,
         operation: Operation,
         (kind, name): (Kind, &str),
     ) -> bool {
-        self.super_users.contains(&who.principal)
-            || acls.decide(who, operation, kind, name).unwrap_or(self.allows_if_no_acl)
+        self.super_users.contains(&client.principal)
+            || acls.decide(client, operation, kind, name).unwrap_or(self.allows_if_no_acl)
     }
 
-    /// The same of the cluster.
+    /// Whether a client may perform an operation on the cluster.
     #[must_use]
-    pub fn allows_on_cluster(&self, acls: &Acls, who: &Identity, operation: Operation) -> bool {
-        self.allows(acls, who, operation, (Kind::Cluster, CLUSTER))
+    pub fn allows_on_cluster(&self, acls: &Acls, client: &Identity, operation: Operation) -> bool {
+        self.allows(acls, client, operation, (Kind::Cluster, CLUSTER))
     }
 
-    /// Whether there may be any thing of a kind with which somebody may do something.
+    /// Whether a client may perform an operation on at least one resource of this type.
     #[must_use]
     pub fn allows_any(
         &self,
         acls: &Acls,
-        who: &Identity,
+        client: &Identity,
         operation: Operation,
         kind: Kind,
     ) -> bool {
-        // A name that nobody gives: who may do it there may do it wherever no rule speaks.
-        self.allows(acls, who, operation, (kind, "hardcode"))
-            || acls.allow_any(who, operation, kind)
+        // A placeholder name covers super users, wildcard ACLs and
+        // `allow.everyone.if.no.acl.found`.
+        self.allows(acls, client, operation, (kind, "hardcode"))
+            || acls.allow_any(client, operation, kind)
     }
 }
 
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn super_users_may_everything_and_others_what_is_said() {
+    fn super_users_bypass_acls_and_others_follow_the_default() {
         let guard = StandardAuthorizer::new("User:admin; User:CN=x,O=y", false).unwrap();
         let who = |name: &str| Identity { principal: name.to_owned(), host: "h".to_owned() };
         let may = |guard: &StandardAuthorizer, name| {

@@ -18,9 +18,9 @@ pub mod scram;
 pub struct Identity {
     /// `User:NAME`.
     pub principal: String,
-    /// The address that it comes from.
+    /// The client's IP address.
     pub host: String,
 }
 
-/// Whom nobody has asked who they are.
+/// The principal of an unauthenticated client.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";

@@ -11,20 +11,20 @@ const INVALID_TOKEN: &str = "{\"status\":\"invalid_token\"}";
 /// A SASL mechanism that a listener can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// Name and password (RFC 4616).
+    /// A user name and password (RFC 4616).
     Plain,
-    /// A proof that the password is known.
+    /// A challenge that proves knowledge of the password (RFC 5802).
     Scram(Hash),
     /// A signed token of an identity provider (RFC 7628).
     OauthBearer,
 }
 
 impl Mechanism {
-    /// All that are served.
+    /// All supported mechanisms.
     pub const ALL: [Self; 4] =
         [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OauthBearer];
 
-    /// Its name.
+    /// The mechanism's SASL name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -34,7 +34,7 @@ impl Mechanism {
         }
     }
 
-    /// The one of this name.
+    /// Looks up a mechanism by its SASL name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
@@ -44,16 +44,17 @@ impl Mechanism {
 /// The SASL mechanisms that a listener enables, with their configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Mechanisms {
-    /// Those that it takes.
+    /// The enabled mechanisms.
     pub served: Vec<Mechanism>,
     /// Passwords by user, for PLAIN.
     pub passwords: BTreeMap<String, String>,
-    /// By which strangers are asked for a proof as others are.
+    /// The key from which a stable fake salt is derived for unknown SCRAM users, so that they look
+    /// like existing ones.
     pub secret: Vec<u8>,
 }
 
 impl std::fmt::Debug for Mechanisms {
-    /// Without what is secret.
+    /// Omits the passwords and the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.served.fmt(f)
     }
@@ -75,14 +76,14 @@ pub struct SaslServer {
 /// The result of processing one SASL message from the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// To be answered with this; another message follows.
-    Answer(Vec<u8>),
-    /// The same, and it is this user.
-    Proved(Vec<u8>, String),
+    /// Send this reply and wait for another message.
+    Continue(Vec<u8>),
+    /// Send this reply. The client is authenticated as the given user.
+    Authenticated(Vec<u8>, String),
 }
 
 impl SaslServer {
-    /// Begins one.
+    /// Starts an exchange.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
         Self {
@@ -95,7 +96,7 @@ impl SaslServer {
         }
     }
 
-    /// Its mechanism.
+    /// The mechanism of this exchange.
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
@@ -125,11 +126,11 @@ impl SaslServer {
         self.rejection.as_deref()
     }
 
-    /// Reads the client's next message. `credential` finds a user's SCRAM credential, `validate`
-    /// checks a bearer token, and `nonce` is random text without a comma.
+    /// Processes the client's next message. `credential` finds a user's SCRAM credential,
+    /// `validate` checks a bearer token, and `nonce` is random text without a comma.
     ///
     /// # Errors
-    /// It is not whom it says to be.
+    /// The message is malformed, or authentication failed.
     pub fn step(
         &mut self,
         message: &[u8],
@@ -141,7 +142,7 @@ impl SaslServer {
         match (self.mechanism, self.challenge.take()) {
             (Mechanism::Plain, _) => {
                 let user = plain(message, &known.passwords, &mut self.claimed_user)?;
-                Ok(Step::Proved(Vec::new(), user))
+                Ok(Step::Authenticated(Vec::new(), user))
             }
             (Mechanism::Scram(hash), None) => {
                 let find = |user: &str| credential(hash, user);
@@ -150,11 +151,11 @@ impl SaslServer {
                 self.claimed_user = Some(challenge.user.clone());
                 self.credential.clone_from(&challenge.credential);
                 self.challenge = Some(challenge);
-                Ok(Step::Answer(answer))
+                Ok(Step::Continue(answer))
             }
             (Mechanism::Scram(_), Some(challenge)) => {
                 let user = challenge.user.clone();
-                challenge.prove(message).map(|answer| Step::Proved(answer, user))
+                challenge.prove(message).map(|answer| Step::Authenticated(answer, user))
             }
             (Mechanism::OauthBearer, _) => self.bearer(message, validate),
         }
@@ -179,17 +180,17 @@ impl SaslServer {
                     return Err("the authorization id must match the token's subject".to_owned());
                 }
                 self.token_remaining_ms = Some(remaining_ms);
-                Ok(Step::Proved(Vec::new(), subject))
+                Ok(Step::Authenticated(Vec::new(), subject))
             }
             Err(Rejection { subject, reason }) => {
                 (self.claimed_user, self.rejection) = (subject, Some(reason));
-                Ok(Step::Answer(INVALID_TOKEN.into()))
+                Ok(Step::Continue(INVALID_TOKEN.into()))
             }
         }
     }
 }
 
-/// The user of a message of PLAIN.
+/// Verifies a PLAIN message and returns the user name.
 fn plain(
     message: &[u8],
     passwords: &BTreeMap<String, String>,
@@ -204,7 +205,8 @@ fn plain(
     if !acts_for.is_empty() && acts_for != user {
         return Err("the authorization id must match the user name".to_owned());
     }
-    // Compared by their hashes, which takes as long whatever is right of it, also where there is no such user.
+    // Compare hashes, so that the time depends neither on how much of the password is right nor on
+    // whether the user exists.
     let mac = |text: &str| Hash::Sha256.mac(b"compared", text.as_bytes());
     let known = passwords.get(user);
     let expected = mac(known.map_or("", String::as_str));
@@ -220,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_and_a_password_must_be_right() {
+    fn plain_requires_the_correct_user_and_password() {
         let passwords =
             [("alice", "a-secret"), ("empty", "")].map(|(user, word)| (user.into(), word.into()));
         let known = Mechanisms { passwords: passwords.into(), ..Mechanisms::default() };
@@ -233,7 +235,7 @@ mod tests {
                 "nonce",
             )
         };
-        let proved = Ok(Step::Proved(Vec::new(), "alice".to_owned()));
+        let proved = Ok(Step::Authenticated(Vec::new(), "alice".to_owned()));
         assert_eq!(ask(b"\0alice\0a-secret"), proved);
         assert_eq!(ask(b"alice\0alice\0a-secret"), proved);
         for wrong in [
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn mechanisms_have_their_names() {
+    fn mechanism_names_round_trip() {
         for mechanism in Mechanism::ALL {
             assert_eq!(Mechanism::named(mechanism.name()), Some(mechanism));
         }

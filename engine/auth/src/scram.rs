@@ -6,7 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-/// Rounds that a password must have at least, and may have at most, as by Kafka.
+/// The allowed iteration counts, as in Kafka.
 pub const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=16_384;
 
 /// The hash function of a SCRAM mechanism.
@@ -19,7 +19,7 @@ pub enum Hash {
 }
 
 impl Hash {
-    /// All there are.
+    /// All supported hash functions.
     pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
 
     /// The mechanism's name.
@@ -31,7 +31,7 @@ impl Hash {
         }
     }
 
-    /// Its number in the protocol (KIP-554).
+    /// The mechanism's code in the protocol (KIP-554).
     #[must_use]
     pub fn number(self) -> i8 {
         match self {
@@ -40,7 +40,7 @@ impl Hash {
         }
     }
 
-    /// The one with this number.
+    /// Parses a mechanism code.
     #[must_use]
     pub fn of(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|hash| hash.number() == number)
@@ -63,7 +63,7 @@ impl Hash {
         hmac::sign(&hmac::Key::new(algorithm, key), text).as_ref().to_vec()
     }
 
-    /// The password after so many rounds.
+    /// Derives the SaltedPassword with PBKDF2 and this number of iterations.
     #[must_use]
     pub fn salted(self, password: &str, salt: &[u8], rounds: NonZeroU32) -> Vec<u8> {
         let algorithm = match self {
@@ -75,7 +75,7 @@ impl Hash {
         salted
     }
 
-    /// The client's key, and what a server keeps of it.
+    /// Derives the ClientKey and the StoredKey, its hash.
     #[must_use]
     pub fn client_keys(self, salted: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let client_key = self.mac(salted, b"Client Key");
@@ -87,7 +87,7 @@ impl Hash {
         digest::digest(self.digest(), client_key).as_ref().to_vec()
     }
 
-    /// What a server proves with that it knows the user.
+    /// Derives the ServerKey, with which the server proves that it has the credential.
     #[must_use]
     pub fn server_key(self, salted: &[u8]) -> Vec<u8> {
         self.mac(salted, b"Server Key")
@@ -100,11 +100,11 @@ impl Hash {
 pub struct Credential {
     /// The salt.
     pub salt: Vec<u8>,
-    /// A hash of the client's key.
+    /// The StoredKey, which is the hash of the ClientKey.
     pub stored_key: Vec<u8>,
-    /// The server's key.
+    /// The ServerKey.
     pub server_key: Vec<u8>,
-    /// Rounds.
+    /// The iteration count.
     pub iterations: u32,
     /// Its history in this process, which is not stored.
     pub lineage: Lineage,
@@ -132,7 +132,7 @@ impl std::fmt::Debug for Credential {
 }
 
 impl Credential {
-    /// What is kept of a salted password.
+    /// Derives the stored keys from a salted password.
     #[must_use]
     pub fn new(hash: Hash, salt: Vec<u8>, salted: &[u8], iterations: u32) -> Self {
         let (_, stored_key) = hash.client_keys(salted);
@@ -159,18 +159,20 @@ pub struct Challenge {
     pub user: String,
     /// The credential that the client must prove, if the user exists.
     pub(crate) credential: Option<Credential>,
-    /// All that is signed, but for the client's last message.
+    /// The AuthMessage, which both sides sign.
     signed: String,
-    /// What the client's last message must begin with.
+    /// The expected client-final message without its proof.
     expected: String,
 }
 
 impl Challenge {
-    /// Reads a client's first message. Beside the challenge what to answer. `credential` finds a user's; `nonce`: random text without a
-    /// comma; `secret`: whoever is not known is asked as if he were, always in the same way, so that nobody learns who is.
+    /// Parses the client-first message, and returns the state and the server-first message.
+    /// `credential` looks up a user, and `nonce` is random text without a comma. An unknown user
+    /// gets a stable fake salt derived from `secret`, so that the reply does not reveal which users
+    /// exist.
     ///
     /// # Errors
-    /// It is none, or asks for what there is not.
+    /// The message is malformed or requests an unsupported feature.
     pub fn new(
         hash: Hash,
         first: &[u8],
@@ -180,7 +182,7 @@ impl Challenge {
     ) -> Result<(Self, Vec<u8>), String> {
         let malformed = || "the SCRAM client-first message is malformed".to_owned();
         let text = std::str::from_utf8(first).map_err(|_| malformed())?;
-        // What binds the channel, for whom one acts, then the message itself.
+        // The parts are the channel binding flag, the authorization id and the bare message.
         let mut parts = text.splitn(3, ',');
         let (binding, acts_for, bare) = (parts.next(), parts.next(), parts.next());
         let (Some("n" | "y"), Some(acts_for), Some(bare)) = (binding, acts_for, bare) else {
@@ -214,10 +216,10 @@ impl Challenge {
         Ok((Self { hash, user, credential, signed, expected }, answer.into_bytes()))
     }
 
-    /// Reads the client's last message: what to answer if it knows the password.
+    /// Verifies the client-final message, and returns the server-final message.
     ///
     /// # Errors
-    /// It does not.
+    /// The message is malformed, the user is unknown, or the proof is wrong.
     pub fn prove(self, last: &[u8]) -> Result<Vec<u8>, String> {
         let wrong = || "wrong user or password".to_owned();
         let text = std::str::from_utf8(last).map_err(|_| wrong())?;
@@ -249,7 +251,7 @@ pub fn attribute(text: &str, name: char) -> Option<&str> {
     text.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// A name as SCRAM writes it.
+/// Escapes a user name for a SCRAM message.
 #[must_use]
 pub fn escaped(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
@@ -284,7 +286,7 @@ mod tests {
 
     /// The example of RFC 7677, seen from the server.
     #[test]
-    fn a_server_says_what_the_rfc_says() {
+    fn server_exchange_matches_the_rfc_7677_example() {
         let ours = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let begin = |first: &str| {
             Challenge::new(Hash::Sha256, first.as_bytes(), pencil, ours, b"secret").unwrap()
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_known_is_asked_in_the_same_way_each_time() {
+    fn unknown_user_gets_a_stable_fake_challenge() {
         let ask = |name: &str| {
             let first = format!("n,,n={name},r=x");
             let begun = Challenge::new(Hash::Sha512, first.as_bytes(), |_| None, "y", b"secret");
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_first_message_is_refused() {
+    fn invalid_client_first_message_is_rejected() {
         for first in [
             "",
             "n,,",

@@ -31,7 +31,7 @@ impl BrokerError {
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Request(error) => error.is_retriable(),
-            Self::Storage(error) => error.is_passing(),
+            Self::Storage(error) => error.is_transient(),
             Self::Unavailable(_) => true,
             Self::Corrupt(_) | Self::Configuration(_) => false,
             Self::Context(_, cause) => cause.is_retriable(),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub(crate) const ASSIGNORS: [&str; 2] = ["range", ROUND_ROBIN];
 const ROUND_ROBIN: &str = "roundrobin";
 
-/// Partitions by topic.
+/// The assigned partitions of each topic.
 pub(crate) type Assignment = BTreeMap<String, Vec<i32>>;
 
 /// One assignment for each subscription. Every partition of a subscribed topic goes to exactly one

@@ -1,5 +1,5 @@
-//! A cluster as a client sees it: brokers, leaders, coordinators, and a connection to each that is
-//! asked for something.
+//! A client's view of a cluster: its brokers, leaders and coordinators, with connections opened on
+//! demand.
 
 use crate::connection::Connection;
 use crate::error::{ClientError, ErrorKind};
@@ -19,25 +19,25 @@ use wire::messages::{
     OffsetFetchTopicResponse,
 };
 
-/// A broker.
+/// A broker from the cluster's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id.
+    /// The broker ID.
     pub id: i32,
-    /// HOST:PORT.
+    /// The advertised address, as HOST:PORT.
     pub address: String,
 }
 
-/// A topic as a client sees it.
+/// A topic and its partition leaders.
 #[derive(Clone, Debug)]
 pub struct TopicView {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Per partition, its leader's HOST:PORT.
+    /// The HOST:PORT of each partition's leader, by partition index.
     pub leaders: Vec<String>,
 }
 
-/// A cluster and the connections to it.
+/// The known brokers of a cluster, and the open connections to them.
 pub struct Cluster {
     servers: String,
     settings: Settings,
@@ -52,8 +52,9 @@ pub struct Cluster {
 /// `open_first` tries the next bootstrap broker in parallel after this time.
 const NEXT_BOOTSTRAP_AFTER: Duration = Duration::from_millis(500);
 
-/// Why a request failed that was for the controllers. The protocol has no error for a broker that reaches none.
-fn of_controllers(why: ClientError) -> ClientError {
+/// Adds a hint to the error of a request that needs the controller. The protocol has no error code
+/// for a broker that cannot reach one.
+fn with_controller_hint(why: ClientError) -> ClientError {
     if why.kind() != ErrorKind::Closed {
         return why;
     }
@@ -64,10 +65,11 @@ fn of_controllers(why: ClientError) -> ClientError {
 }
 
 impl Cluster {
-    /// Connects to the first of HOST:PORT[,...] that answers, and asks who else there is.
+    /// Connects to the first reachable bootstrap server in HOST:PORT[,...], and fetches the list of
+    /// brokers.
     ///
     /// # Errors
-    /// None of them answers.
+    /// No bootstrap server responds.
     pub async fn open(servers: &str, settings: &Settings) -> Result<Self, ClientError> {
         let mut cluster = Self::new(servers, settings);
         cluster.metadata(Some(Vec::new())).await?;
@@ -131,7 +133,7 @@ impl Cluster {
         &self.settings
     }
 
-    /// The brokers there were when last asked.
+    /// The brokers in the last metadata response.
     #[must_use]
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
@@ -190,19 +192,19 @@ impl Cluster {
         Err(last)
     }
 
-    /// Asks any broker.
+    /// Sends a request to any broker and returns the response.
     ///
     /// # Errors
-    /// As `Connection::ask`.
-    pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, ClientError> {
+    /// As `Connection::request`.
+    pub async fn request<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, ClientError> {
         let address = self.any_address().await?;
-        self.ask_at(&address, request).await
+        self.request_at(&address, request).await
     }
 
-    /// A group's committed offsets, asked of its coordinator.
+    /// Fetches a group's committed offsets from its coordinator.
     ///
     /// # Errors
-    /// As `committed_offsets`, or there is no coordinator.
+    /// As the function `committed_offsets`, or the group has no coordinator.
     pub async fn committed_offsets(
         &mut self,
         group: &str,
@@ -213,11 +215,11 @@ impl Cluster {
         self.on_connection(&address, fetch).await
     }
 
-    /// Asks the broker at an address.
+    /// Sends a request to the broker at `address` and returns the response.
     ///
     /// # Errors
-    /// As `Connection::ask`.
-    pub async fn ask_at<Q: Message, A: Message>(
+    /// As `Connection::request`.
+    pub async fn request_at<Q: Message, A: Message>(
         &mut self,
         address: &str,
         request: &Q,
@@ -231,7 +233,7 @@ impl Cluster {
         if self.last_address.is_empty() { &self.servers } else { &self.last_address }
     }
 
-    /// As `ask_at`, with another time limit.
+    /// As `request_at`, with another time limit.
     pub(crate) async fn request_within<Q: Message, A: Message>(
         &mut self,
         address: &str,
@@ -243,44 +245,46 @@ impl Cluster {
         self.on_connection(address, call).await
     }
 
-    /// Asks the controller, which creates and deletes topics.
+    /// Sends a request to the controller that the metadata names, or else to any broker.
     ///
     /// # Errors
-    /// As `Connection::ask`.
-    pub async fn ask_controller<Q: Message, A: Message>(
+    /// As `Connection::request`.
+    pub async fn request_controller<Q: Message, A: Message>(
         &mut self,
         request: &Q,
     ) -> Result<A, ClientError> {
         match self.nodes.iter().find(|node| node.id == self.controller).cloned() {
-            Some(node) => self.ask_at(&node.address, request).await.map_err(of_controllers),
-            None => self.ask_through(request).await,
+            Some(node) => {
+                self.request_at(&node.address, request).await.map_err(with_controller_hint)
+            }
+            None => self.request_forwarded(request).await,
         }
     }
 
-    /// Asks any broker what it hands on to the controllers.
+    /// Sends any broker a request that it forwards to the controller.
     ///
     /// # Errors
-    /// As `Connection::ask`.
-    pub async fn ask_through<Q: Message, A: Message>(
+    /// As `Connection::request`.
+    pub async fn request_forwarded<Q: Message, A: Message>(
         &mut self,
         request: &Q,
     ) -> Result<A, ClientError> {
-        self.ask(request).await.map_err(of_controllers)
+        self.request(request).await.map_err(with_controller_hint)
     }
 
-    /// Whether the broker asked last speaks an API at all.
+    /// Whether the broker at `any_address` supports an API in a version that the client can use.
     ///
     /// # Errors
-    /// No broker answers.
-    pub async fn speaks(&mut self, key: wire::ApiKey) -> Result<bool, ClientError> {
+    /// No broker responds.
+    pub async fn supports(&mut self, key: wire::ApiKey) -> Result<bool, ClientError> {
         let address = self.any_address().await?;
         Ok(self.connection(&address).await?.version(key, i16::MAX).is_ok())
     }
 
-    /// Topics, brokers and leaders; `None`: all topics.
+    /// Fetches the metadata of these topics, or of all if `None`, and updates the known brokers.
     ///
     /// # Errors
-    /// As `Connection::ask`.
+    /// As `Connection::request`.
     pub async fn metadata(
         &mut self,
         topics: Option<Vec<String>>,
@@ -291,7 +295,7 @@ impl Cluster {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let response: MetadataResponse = self.ask(&request).await?;
+        let response: MetadataResponse = self.request(&request).await?;
         self.nodes = response
             .brokers
             .iter()
@@ -301,26 +305,26 @@ impl Cluster {
         Ok(response)
     }
 
-    /// The address of a broker, by its id.
+    /// The address of the broker with this ID.
     #[must_use]
     pub fn address_of(&self, id: i32) -> Option<String> {
         self.nodes.iter().find(|node| node.id == id).map(|node| node.address.clone())
     }
 
-    /// The address of a group's coordinator; asks again for a while where it is not up yet.
+    /// The address of a group's coordinator. Retriable errors are retried for about 5 s.
     ///
     /// # Errors
-    /// There is none.
+    /// No coordinator was found.
     pub async fn coordinator_of(&mut self, group: &str) -> Result<String, ClientError> {
-        self.find(Coordinated::Group, group).await
+        self.find(CoordinatorType::Group, group).await
     }
 
-    /// The address of a transactional id's coordinator; asks again for a while.
+    /// The address of a transactional ID's coordinator. Retriable errors are retried for about 5 s.
     ///
     /// # Errors
-    /// There is none.
+    /// No coordinator was found.
     pub async fn transaction_coordinator_of(&mut self, id: &str) -> Result<String, ClientError> {
-        self.find(Coordinated::Transaction, id).await
+        self.find(CoordinatorType::Transaction, id).await
     }
 
     /// One attempt to find a group's coordinator.
@@ -328,12 +332,12 @@ impl Cluster {
         &mut self,
         group: &str,
     ) -> Result<Result<String, ErrorCode>, ClientError> {
-        self.look_up(Coordinated::Group, group).await
+        self.look_up(CoordinatorType::Group, group).await
     }
 
     async fn look_up(
         &mut self,
-        what: Coordinated,
+        what: CoordinatorType,
         key: &str,
     ) -> Result<Result<String, ErrorCode>, ClientError> {
         let address = self.any_address().await?;
@@ -342,7 +346,7 @@ impl Cluster {
         self.on_connection(&address, call).await
     }
 
-    async fn find(&mut self, what: Coordinated, key: &str) -> Result<String, ClientError> {
+    async fn find(&mut self, what: CoordinatorType, key: &str) -> Result<String, ClientError> {
         let mut last = String::new();
         for _ in 0..50 {
             match self.look_up(what, key).await? {
@@ -361,17 +365,18 @@ impl Cluster {
     }
 }
 
-/// A group's committed offsets of these topics (`None`: of all), or the error to act on. Older
-/// brokers are asked for one group, newer ones for a list of one (KIP-709).
+/// Fetches a group's committed offsets for these topics, or for all if `None`. The inner error is
+/// the broker's error code. The request fills in both the single-group form and the batched form of
+/// KIP-709.
 ///
 /// # Errors
-/// As `Connection::ask`.
+/// As `Connection::request`.
 pub async fn committed_offsets(
     coordinator: &mut Connection,
     group: &str,
     topics: Option<Vec<OffsetFetchTopic>>,
 ) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, ClientError> {
-    let asked = OffsetFetchGroup {
+    let batched = OffsetFetchGroup {
         group_id: group.to_owned(),
         topics: topics.clone(),
         ..Default::default()
@@ -379,10 +384,10 @@ pub async fn committed_offsets(
     let request = OffsetFetchRequest {
         group_id: group.to_owned(),
         topics,
-        groups: vec![asked],
+        groups: vec![batched],
         ..Default::default()
     };
-    let mut response: OffsetFetchResponse = coordinator.ask(&request).await?;
+    let mut response: OffsetFetchResponse = coordinator.request(&request).await?;
     let (topics, error) = match response.groups.pop() {
         Some(group) => (group.topics, group.error_code),
         None => (response.topics, response.error_code),
@@ -393,14 +398,14 @@ pub async fn committed_offsets(
     })
 }
 
-/// What a coordinator is asked for (the protocol's number).
+/// The key type of a FindCoordinator request, with its protocol number.
 #[derive(Clone, Copy)]
-enum Coordinated {
+enum CoordinatorType {
     Group = 0,
     Transaction = 1,
 }
 
-impl Coordinated {
+impl CoordinatorType {
     fn name(self) -> &'static str {
         match self {
             Self::Group => "group",
@@ -409,20 +414,20 @@ impl Coordinated {
     }
 }
 
-/// Asks who coordinates a group: HOST:PORT, or the error to act on.
+/// Looks up a group's coordinator. Returns its HOST:PORT, or the broker's error code.
 ///
 /// # Errors
-/// As `Connection::ask`.
+/// As `Connection::request`.
 pub async fn find_coordinator(
     connection: &mut Connection,
     group: &str,
 ) -> Result<Result<String, ErrorCode>, ClientError> {
-    find_coordinator_of(connection, Coordinated::Group, group).await
+    find_coordinator_of(connection, CoordinatorType::Group, group).await
 }
 
 async fn find_coordinator_of(
     connection: &mut Connection,
-    what: Coordinated,
+    what: CoordinatorType,
     key: &str,
 ) -> Result<Result<String, ErrorCode>, ClientError> {
     let request = FindCoordinatorRequest {
@@ -430,7 +435,7 @@ async fn find_coordinator_of(
         key_type: what as i8,
         coordinator_keys: vec![key.to_owned()],
     };
-    let response: FindCoordinatorResponse = connection.ask(&request).await?;
+    let response: FindCoordinatorResponse = connection.request(&request).await?;
     let (error, host, port) = match response.coordinators.into_iter().next() {
         Some(found) => (found.error_code, found.host, found.port),
         None => (response.error_code, response.host, response.port),
@@ -441,10 +446,11 @@ async fn find_coordinator_of(
     })
 }
 
-/// A connection to the first of HOST:PORT[,...] that answers, and its address.
+/// Connects to the first reachable server in HOST:PORT[,...]. Returns the connection and its
+/// address.
 ///
 /// # Errors
-/// None of them answers.
+/// No server responds.
 pub async fn open_any(
     servers: &str,
     settings: &Settings,
@@ -460,10 +466,11 @@ pub async fn open_any(
     Err(last)
 }
 
-/// The topic's partitions and leaders; `None` while it is unknown or a partition has no leader.
+/// Fetches a topic's partition leaders. Returns `None` if the topic is unknown or a partition has
+/// no leader.
 ///
 /// # Errors
-/// The broker does not answer.
+/// The request fails, or the ACLs deny access.
 pub async fn describe(
     connection: &mut Connection,
     topic: &str,
@@ -474,7 +481,7 @@ pub async fn describe(
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let response: MetadataResponse = connection.ask(&request).await?;
+    let response: MetadataResponse = connection.request(&request).await?;
     let Some(found) = response.topics.iter().find(|t| t.name.as_deref() == Some(topic)) else {
         return Ok(None);
     };
@@ -493,10 +500,10 @@ pub async fn describe(
     Ok(leaders.map(|leaders| TopicView { name: topic.to_owned(), leaders }))
 }
 
-/// Makes a topic and waits until every partition has a leader.
+/// Creates a topic and waits up to 10 s until every partition has a leader.
 ///
 /// # Errors
-/// The broker refuses, or does not answer.
+/// The request fails or is rejected, or the wait times out.
 pub async fn create(
     connection: &mut Connection,
     topic: &str,
@@ -513,7 +520,7 @@ pub async fn create(
     };
     let request =
         CreateTopicsRequest { topics: vec![new], timeout_ms: 30_000, validate_only: false };
-    let response: CreateTopicsResponse = connection.ask(&request).await?;
+    let response: CreateTopicsResponse = connection.request(&request).await?;
     if let Some(result) = response.topics.first().filter(|result| result.error_code != 0) {
         let error = ErrorCode::from_code(result.error_code);
         let refused = connection.refusal("Create", &format!("topic {topic}"), error);
@@ -529,10 +536,10 @@ pub async fn create(
     Err(ErrorKind::Unavailable.with(format!("topic {topic} has no leaders after 10 s")))
 }
 
-/// Deletes a topic.
+/// Sends DeleteTopics for a topic, ignoring the error code in the response.
 ///
 /// # Errors
-/// The broker does not answer.
+/// The broker does not respond.
 pub async fn delete(connection: &mut Connection, topic: &str) -> Result<(), ClientError> {
     let state = DeleteTopicState { name: Some(topic.to_owned()), ..Default::default() };
     let request = DeleteTopicsRequest {
@@ -540,14 +547,14 @@ pub async fn delete(connection: &mut Connection, topic: &str) -> Result<(), Clie
         topic_names: vec![topic.to_owned()],
         timeout_ms: 30_000,
     };
-    connection.ask::<_, DeleteTopicsResponse>(&request).await.map(drop)
+    connection.request::<_, DeleteTopicsResponse>(&request).await.map(drop)
 }
 
-/// The end offset of each of these partitions, asked of their leader; those with an error are left
-/// out.
+/// Fetches the latest offset of each partition from its leader. Partitions with an error are
+/// omitted.
 ///
 /// # Errors
-/// The broker does not answer.
+/// The broker does not respond.
 pub async fn end_offsets(
     connection: &mut Connection,
     topic: &str,
@@ -557,10 +564,10 @@ pub async fn end_offsets(
     offsets_at(connection, topic, partitions, LATEST).await
 }
 
-/// As `end_offsets`, the first offset of each.
+/// Like `end_offsets`, for the log start offsets.
 ///
 /// # Errors
-/// The broker does not answer.
+/// The broker does not respond.
 pub async fn start_offsets(
     connection: &mut Connection,
     topic: &str,
@@ -586,7 +593,7 @@ async fn offsets_at(
         partitions: partitions.iter().map(ask).collect(),
     };
     let request = ListOffsetsRequest { topics: vec![asked], ..Default::default() };
-    let response: ListOffsetsResponse = connection.ask(&request).await?;
+    let response: ListOffsetsResponse = connection.request(&request).await?;
     let found = response.topics.iter().flat_map(|topic| &topic.partitions);
     let good = found.filter(|p| p.error_code == 0 && p.offset >= 0);
     Ok(good.map(|p| (p.partition_index, p.offset)).collect())

@@ -1,9 +1,10 @@
-//! A connection to a broker as a Kafka client has it: negotiated versions, who one is, frames both ways.
+//! A client's connection to one broker: version negotiation, authentication, and request and
+//! response framing.
 
 use crate::error::{ClientError, ErrorKind};
 use crate::reach::{connect, connect_at};
 use crate::sasl::{Credentials, Exchange};
-use crate::settings::{Known, Settings};
+use crate::settings::{CredentialSource, Settings};
 use model::ErrorCode;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
@@ -25,25 +26,26 @@ use wire::messages::{
 };
 use wire::primitives::Reader;
 
-/// The last version in which offsets are of topics by name, and not by id.
+/// The last version of OffsetCommit and OffsetFetch that identifies topics by name.
 const OFFSETS_BY_NAME: i16 = 9;
 const RECEIVE_CHUNK_BYTES: usize = 4 * 1024 * 1024;
-/// A session is renewed once so much of it is over, as by Kafka's clients.
+/// A SASL session is renewed after this fraction of its lifetime, as in Kafka's clients.
 const RENEWED_AFTER: f64 = 0.85;
-/// How a TLS alert begins: what a listener with TLS says to a client without.
+/// The first bytes of a TLS alert, which a TLS listener sends to a plaintext client.
 const TLS_ALERT: [u8; 2] = [0x15, 0x03];
 
-/// A connected broker.
+/// An authenticated connection to a broker, with its negotiated API versions.
 pub struct Connection {
-    /// The stream itself, for those who frame requests themselves.
+    /// The underlying stream, for callers that frame their own requests.
     pub socket: Rc<Stream>,
     versions: BTreeMap<i16, (i16, i16)>,
     settings: Settings,
     correlation_id: i32,
-    answers: u64,
+    responses_received: u64,
     pool: ReceivePool,
     buffer: Option<ReceiveBuffer>,
-    /// The broker hangs up some time after that (KIP-368), or it was asked for.
+    /// The time at which the connection is due for renewal, because its SASL session will expire
+    /// (KIP-368) or `Settings::renew_after` has passed.
     renew_at: Option<Nanos>,
     /// From this time on, the next control request first renews the SASL session.
     reauthenticate_at: Option<Nanos>,
@@ -52,12 +54,14 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to HOST:PORT, says who it is, and asks which versions are spoken.
+    /// Connects to HOST:PORT, negotiates API versions and authenticates.
     ///
     /// # Errors
-    /// It cannot be reached, does not speak the protocol, or one side does not accept the other.
+    /// The broker is unreachable or does not speak the protocol, or TLS or SASL authentication
+    /// fails.
     pub async fn open(address: &str, settings: &Settings) -> Result<Self, ClientError> {
-        // Rare, and large: who may have to connect does not hold the memory for it all the time.
+        // The future is large and rarely needed. Boxing keeps it out of the future of every caller
+        // that may have to connect.
         Box::pin(Self::open_now(address, None, settings)).await
     }
 
@@ -99,7 +103,7 @@ impl Connection {
             versions: BTreeMap::new(),
             settings: settings.clone(),
             correlation_id: 0,
-            answers: 0,
+            responses_received: 0,
             buffer: Some(ReceiveBuffer::new(&mut pool)),
             pool,
             renew_at: None,
@@ -112,7 +116,8 @@ impl Connection {
             .await
             .map_err(|why| why.context(format_args!("broker {address}")))?;
         if let Some(after) = settings.renew_after {
-            // Not all at once: between half the time and one and a half.
+            // The time is spread between 0.5 and 1.5 times the setting, so that connections do not
+            // all renew at once.
             let at =
                 clock::now() + after.mul_f64(0.5 + (random::seed() >> 11) as f64 / 2f64.powi(53));
             connection.renew_at =
@@ -126,15 +131,15 @@ impl Connection {
         let security = std::sync::Arc::clone(&self.settings.security);
         let Some((mechanism, known)) = &security.login else { return Ok(()) };
         let credentials = match known {
-            Known::By(credentials) => credentials.clone(),
-            Known::Bearer(tokens) => Credentials::Bearer {
+            CredentialSource::Fixed(credentials) => credentials.clone(),
+            CredentialSource::Bearer(tokens) => Credentials::Bearer {
                 token: tokens.token().await.map_err(|why| ErrorKind::Credentials.with(why))?,
                 extensions: tokens.extensions.clone(),
             },
         };
         let authenticated = self.authenticate(mechanism, credentials).await;
         self.reauthenticate_at = self.renew_at;
-        if let (Known::Bearer(tokens), Err(why)) = (known, &authenticated)
+        if let (CredentialSource::Bearer(tokens), Err(why)) = (known, &authenticated)
             && why.code() == Some(ErrorCode::SaslAuthenticationFailed)
         {
             tokens.cache.on_rejected();
@@ -147,7 +152,7 @@ impl Connection {
     }
 
     /// Renews the SASL session if that is due. A caller that frames its own requests calls this
-    /// while no response is outstanding. The box breaks the recursion through `ask_within`.
+    /// while no response is outstanding. The box breaks the recursion through `request_in_version`.
     pub fn renew_session(
         &mut self,
     ) -> Option<Pin<Box<dyn Future<Output = Result<(), ClientError>> + '_>>> {
@@ -155,10 +160,14 @@ impl Connection {
         Some(Box::pin(self.start_session()))
     }
 
-    /// Says who one is (KIP-43, KIP-152).
-    async fn authenticate(&mut self, mechanism: &str, who: Credentials) -> Result<(), ClientError> {
-        let asked = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
-        let response: SaslHandshakeResponse = self.ask(&asked).await?;
+    /// Performs the SASL handshake and exchange (KIP-43, KIP-152).
+    async fn authenticate(
+        &mut self,
+        mechanism: &str,
+        credentials: Credentials,
+    ) -> Result<(), ClientError> {
+        let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
+        let response: SaslHandshakeResponse = self.request(&request).await?;
         if response.error_code != 0 {
             return Err(ErrorKind::Broker(ErrorCode::from_code(response.error_code)).with(
                 format!(
@@ -168,11 +177,11 @@ impl Connection {
             ));
         }
         let nonce = format!("{:016x}{:016x}", random::seed(), random::seed());
-        let mut exchange = Exchange::new(who, nonce);
+        let mut exchange = Exchange::new(credentials, nonce);
         let mut next = Some(exchange.first());
         while let Some(auth_bytes) = next {
-            let asked = SaslAuthenticateRequest { auth_bytes };
-            let response: SaslAuthenticateResponse = self.ask(&asked).await?;
+            let request = SaslAuthenticateRequest { auth_bytes };
+            let response: SaslAuthenticateResponse = self.request(&request).await?;
             if response.error_code != 0 {
                 let error = ErrorCode::from_code(response.error_code);
                 let why = response.error_message.unwrap_or_default();
@@ -184,13 +193,14 @@ impl Connection {
             self.renew_at = (lifetime_ms > 0.0)
                 .then(|| clock::now() + Duration::from_secs_f64(lifetime_ms / 1000.0));
             next = exchange
-                .answer(&response.auth_bytes)
+                .respond(&response.auth_bytes)
                 .map_err(|why| ErrorKind::Credentials.with(why))?;
         }
         Ok(())
     }
 
-    /// A refusal in words: who may not do what, or what is wrong. `operation` is Kafka's word for it.
+    /// Describes an error code for the user, naming the principal if authorization failed.
+    /// `operation` is the name of Kafka's ACL operation.
     #[must_use]
     pub fn refusal(&self, operation: &str, resource: &str, error: ErrorCode) -> ClientError {
         let name = error.name();
@@ -203,8 +213,8 @@ impl Connection {
             .with(format!("{operation} {resource}: {name}: {}", error.meaning()))
     }
 
-    /// Whether another connection is to take this one's place: the broker will soon hang up because of the time since the
-    /// login, or `renew_after` is over.
+    /// Whether a new connection should replace this one, because the SASL session will soon expire
+    /// or `renew_after` has passed.
     #[must_use]
     pub fn is_due_for_renewal(&self) -> bool {
         self.renew_at.is_some_and(|at| clock::now() >= at)
@@ -230,25 +240,25 @@ impl Connection {
     }
 
     async fn negotiate(&mut self) -> Result<(), ClientError> {
-        let asked = ApiVersionsRequest::default();
+        let request = ApiVersionsRequest::default();
         let response: ApiVersionsResponse =
-            self.ask_within(&asked, 0, self.settings.timeout()).await?;
+            self.request_in_version(&request, 0, self.settings.timeout()).await?;
         for api in response.api_keys {
             self.versions.insert(api.api_key, (api.min_version, api.max_version));
         }
         Ok(())
     }
 
-    /// The versions that the broker speaks, by the APIs' numbers: lowest and highest.
+    /// The lowest and highest version that the broker supports, by API key.
     #[must_use]
     pub fn versions(&self) -> &BTreeMap<i16, (i16, i16)> {
         &self.versions
     }
 
-    /// The highest version of an API that both sides speak and that is at most `max`.
+    /// The highest version of an API, at most `max`, that both sides support.
     ///
     /// # Errors
-    /// There is none.
+    /// There is no such version.
     pub fn version(&self, key: ApiKey, max: i16) -> Result<i16, ClientError> {
         let api = key.api();
         let (min, theirs) = self.versions.get(&(key as i16)).copied().unwrap_or((1, 0));
@@ -268,15 +278,17 @@ impl Connection {
         Ok(version)
     }
 
-    /// One control request and its answer, within 30 s or what the settings say.
+    /// Sends a request in the highest usable version, and waits up to `Settings::timeout` (default
+    /// 30 s) for the response.
     ///
     /// # Errors
-    /// No common version, no answer in time, a broken connection or a malformed answer.
-    pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, ClientError> {
+    /// There is no common version, the request times out, the connection fails, or the response is
+    /// malformed.
+    pub async fn request<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, ClientError> {
         self.request_within(request, self.settings.timeout()).await
     }
 
-    /// As `ask`, with another time limit.
+    /// As `request`, with another time limit.
     pub(crate) async fn request_within<Q: Message, A: Message>(
         &mut self,
         request: &Q,
@@ -287,14 +299,14 @@ impl Connection {
             key => key.api().version_max,
         };
         let version = self.version(Q::KEY, newest)?;
-        self.ask_within(request, version, limit).await
+        self.request_in_version(request, version, limit).await
     }
 
-    /// As `ask`, in a version and within a time of one's own.
+    /// As `request`, with an explicit version and time limit.
     ///
     /// # Errors
-    /// As `ask`.
-    pub async fn ask_within<Q: Message, A: Message>(
+    /// As `request`.
+    pub async fn request_in_version<Q: Message, A: Message>(
         &mut self,
         request: &Q,
         version: i16,
@@ -342,36 +354,37 @@ impl Connection {
                 ErrorKind::TimedOut.with(format!("no response to {name} within {seconds} s"))
             })?
             .map_err(|why| why.context(name).followed_by(self.advice()))?;
-        self.answers += 1;
+        self.responses_received += 1;
         let (_, body) = read_response_header(&frame, key, version).map_err(|error| {
             ErrorKind::Malformed.with(format!("malformed {name} response: {error}"))
         })?;
         Ok(frame.slice(frame.len() - body.rest().len()..frame.len()))
     }
 
-    /// What to do about a broker that hung up.
+    /// A hint for the user after the broker has closed the connection.
     fn advice(&self) -> &'static str {
-        // A listener with SASL answers which versions it speaks, and nothing else.
-        let stranger = self.answers == 1 && self.settings.security.login.is_none();
-        if stranger {
+        // A SASL listener responds to ApiVersions, and closes the connection at any other
+        // unauthenticated request.
+        let may_need_sasl = self.responses_received == 1 && self.settings.security.login.is_none();
+        if may_need_sasl {
             " (the listener may require SASL; check security.protocol, sasl.mechanism)"
         } else {
             ""
         }
     }
 
-    /// Starts a request frame and counts its correlation id.
+    /// Starts a request frame with the next correlation ID.
     pub fn begin(&mut self, out: &mut Vec<u8>, key: ApiKey, version: i16) {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         begin_request(out, key, version, self.correlation_id, &self.settings.client_id);
     }
 
-    /// The payload of the next response frame.
+    /// Receives the payload of the next response frame.
     ///
     /// # Errors
-    /// A broken connection or frame.
+    /// The connection fails, or the frame is invalid.
     pub async fn receive(&mut self) -> Result<SharedBytes, ClientError> {
-        let buffer = self.buffer.as_mut().expect("given away only with the connection");
+        let buffer = self.buffer.as_mut().expect("the receiver has not been taken");
         receive_frame(&self.socket, buffer, &mut self.pool).await
     }
 
@@ -380,20 +393,21 @@ impl Connection {
         self.pool.reuse_oversized();
     }
 
-    /// The receiving half, for a task of its own. Nothing can be asked afterwards.
+    /// Takes the receiving half, for use by a separate task. The connection cannot receive
+    /// responses afterwards.
     ///
     /// # Panics
-    /// When taken twice.
+    /// If called twice.
     pub fn take_receiver(&mut self) -> (Rc<Stream>, ReceiveBuffer, ReceivePool) {
         let pool = std::mem::replace(&mut self.pool, ReceivePool::new(RECEIVE_CHUNK_BYTES, 0));
         (Rc::clone(&self.socket), self.buffer.take().expect("taken once"), pool)
     }
 }
 
-/// The payload of the next response frame on a socket.
+/// Receives the payload of the next response frame from a stream.
 ///
 /// # Errors
-/// A broken connection or frame.
+/// The connection fails, or the frame is invalid.
 pub async fn receive_frame(
     socket: &Stream,
     buffer: &mut ReceiveBuffer,

@@ -97,7 +97,7 @@ async fn reported_by(
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let response: MetadataResponse = connection.ask(&request).await?;
+    let response: MetadataResponse = connection.request(&request).await?;
     let address = |id: i32| {
         let broker = response.brokers.iter().find(|broker| broker.node_id == id)?;
         Some(format!("{}:{}", broker.host, broker.port))

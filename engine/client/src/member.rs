@@ -135,7 +135,7 @@ impl GroupMember {
         Ok(())
     }
 
-    /// The committed offsets of those of these partitions that have one.
+    /// The committed offsets of these partitions. Partitions without one are omitted.
     ///
     /// # Errors
     /// As `join`.
@@ -193,7 +193,7 @@ impl GroupMember {
     pub async fn leave(&mut self) {
         let request = self.membership.leave_request();
         if let Some(address) = self.coordinator.take().filter(|_| !request.member_id.is_empty()) {
-            let _ = self.cluster.ask_at::<_, LeaveGroupResponse>(&address, &request).await;
+            let _ = self.cluster.request_at::<_, LeaveGroupResponse>(&address, &request).await;
         }
     }
 

@@ -1,6 +1,7 @@
 //! The default partitioner of Kafka's Java client for records with a key.
 
-/// The partition that Kafka's Java client gives a key: murmur2, positive, modulo.
+/// The partition that Kafka's Java client chooses for a key: the low 31 bits of its murmur2 hash,
+/// modulo the number of partitions.
 #[inline]
 #[must_use]
 pub fn partition_of_key(key: &[u8], partitions: usize) -> usize {
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_go_where_the_java_client_puts_them() {
+    fn murmur2_matches_the_java_client() {
         // From Kafka's UtilsTest.
         for (key, hash) in [
             ("21", -973_932_308),

@@ -1,4 +1,4 @@
-//! Reaching somebody at an address: connected, with TLS if that is asked for, and what to do if not.
+//! Opens TCP connections, optionally with TLS, and probes whether a process listens at an address.
 
 use crate::error::{ClientError, ErrorKind};
 use runtime::names;
@@ -16,13 +16,13 @@ use std::time::Duration;
 use transport::Stream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// What a TLS session receives at once.
+/// The size of the large chunks in which encrypted bytes are received.
 const RECEIVE_CHUNK_BYTES: usize = 256 * 1024;
 
-/// Connects to HOST:PORT, whichever of its addresses answers first in their order, with TLS if that is given.
+/// Resolves HOST:PORT and connects to the first address that responds, with TLS if `tls` is given.
 ///
 /// # Errors
-/// Why the last of them did not.
+/// The lookup fails, or no address responds; the message has the last failure.
 pub(crate) async fn connect(
     address: &str,
     tls: Option<&Arc<ClientConfig>>,
@@ -53,8 +53,8 @@ pub(crate) async fn connect_at(
             let session = ClientConnection::new(Arc::clone(config), name);
             let session = session.map_err(|error| ErrorKind::Tls.with(error.to_string()))?;
             let pool = Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, 1)));
-            let shaken = Stream::within_tls(socket, session.into(), pool).await;
-            shaken.map_err(ClientError::from)
+            let handshake = Stream::with_tls(socket, session.into(), pool).await;
+            handshake.map_err(ClientError::from)
         };
         match within(CONNECT_TIMEOUT, connecting).await {
             Some(Ok(stream)) => return Ok(stream),
@@ -68,12 +68,13 @@ pub(crate) async fn connect_at(
     Err(last)
 }
 
-/// Whether somebody takes connections at HOST:PORT.
+/// Whether a process accepts connections at HOST:PORT.
 pub async fn listens(address: &str) -> bool {
     connect(address, None).await.is_ok()
 }
 
-/// Whether the machine at HOST:PORT is there and says that no process listens: the one that did has ended.
+/// Whether every address of HOST:PORT refuses connections, which shows that the machine is up but
+/// the process has exited.
 pub async fn is_refused(address: &str) -> bool {
     let Ok(resolved) = names::resolve(address).await else { return false };
     for socket_address in resolved {
@@ -101,7 +102,7 @@ mod tests {
     use rustls::{RootCertStore, ServerConfig, ServerConnection};
     use std::collections::BTreeMap;
 
-    /// Who signs, and what it signed for a host: certificate and key as PEM.
+    /// A test certificate authority, with its certificate as PEM.
     struct Authority {
         pem: String,
         issuer: Issuer<'static, KeyPair>,
@@ -142,7 +143,7 @@ mod tests {
         (Arc::new(config.unwrap()), certificate)
     }
 
-    /// Sends a megabyte to a server that sends it back; what came, or why not.
+    /// Sends a megabyte to a TLS echo server. Returns the number of bytes echoed, or the error.
     fn echo(config: Arc<ServerConfig>, properties: &[(&str, &str)]) -> Result<usize, String> {
         let properties: BTreeMap<String, String> = properties
             .iter()
@@ -158,8 +159,8 @@ mod tests {
                 let session = ServerConnection::new(config).unwrap();
                 let mut pool = ReceivePool::new(RECEIVE_CHUNK_BYTES, 2);
                 let own = Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, 2)));
-                let shaken = Stream::within_tls(Rc::new(socket), session.into(), own).await;
-                let Ok(stream) = shaken else { return };
+                let handshake = Stream::with_tls(Rc::new(socket), session.into(), own).await;
+                let Ok(stream) = handshake else { return };
                 let mut buffer = ReceiveBuffer::new(&mut pool);
                 loop {
                     buffer.make_room(0, &mut pool);
@@ -190,11 +191,11 @@ mod tests {
             assert!(buffer.bytes() == sent, "what came back is what was sent");
             Ok(sent.len())
         });
-        done.expect("only the twin stops")
+        done.expect("only a simulated runtime stops")
     }
 
     #[test]
-    fn both_ends_know_each_other_or_nothing_is_sent() {
+    fn mutual_tls_requires_trusted_certificates_on_both_sides() {
         let (authority, other) = (Authority::new(), Authority::new());
         let (config, certificate) = server(&authority, "localhost");
         let (chain, key) = authority.sign("client");
@@ -206,7 +207,7 @@ mod tests {
         };
         let own = [("ssl.keystore.certificate.chain", &chain[..]), ("ssl.keystore.key", &key[..])];
         assert_eq!(with(&authority.pem, &own), Ok(1_000_000));
-        // Java trusts a certificate that is in the store itself.
+        // As in Java, a server certificate that is itself in the truststore is trusted.
         assert_eq!(with(&certificate, &own), Ok(1_000_000));
         let unknown = with(&other.pem, &own).unwrap_err();
         assert!(unknown.contains("ssl.truststore.location"), "{unknown}");
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_must_be_named_unless_that_is_switched_off() {
+    fn host_name_is_verified_unless_endpoint_identification_is_disabled() {
         let authority = Authority::new();
         let (config, _) = server(&authority, "broker.example");
         let (chain, key) = authority.sign("client");

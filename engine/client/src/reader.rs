@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits, Fetched};
+use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
@@ -60,7 +60,7 @@ pub enum OffsetSpec {
 /// The result of one fetch for one partition.
 #[derive(Clone, Debug)]
 pub struct PartitionRecords {
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
     /// The records in offset order. Control records and aborted records are left out.
     pub records: Vec<ConsumedRecord>,
@@ -238,7 +238,7 @@ impl TopicReader {
             Ok(connection) => connection,
             Err(why) => return Ok(Some(why)),
         };
-        let response: ListOffsetsResponse = match connection.ask(&request).await {
+        let response: ListOffsetsResponse = match connection.request(&request).await {
             Ok(response) => response,
             Err(why) => return Ok(Some(why.context(format_args!("broker {leader}")))),
         };
@@ -322,11 +322,11 @@ impl TopicReader {
     }
 
     fn send_fetches(&mut self) {
-        let mut by_leader: BTreeMap<String, Vec<FetchAsk>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<String, Vec<FetchPosition>> = BTreeMap::new();
         for (&partition, position) in &self.positions {
             let leader = self.routes.leader(partition);
             if let Some(leader) = leader.filter(|leader| !self.in_flight.contains_key(*leader)) {
-                let wanted = FetchAsk { partition, offset: position.offset };
+                let wanted = FetchPosition { partition, offset: position.offset };
                 by_leader.entry(leader.to_owned()).or_default().push(wanted);
             }
         }
@@ -425,7 +425,7 @@ impl TopicReader {
 async fn fetch_from(
     mut connection: Connection,
     topic: &str,
-    wanted: &[FetchAsk],
+    wanted: &[FetchPosition],
     options: ReadOptions,
     limit: Duration,
 ) -> FetchOutcome {

@@ -16,7 +16,7 @@ pub type Header = (String, Option<Vec<u8>>);
 /// A record that was read from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
-    /// Its offset.
+    /// The record's offset in its partition.
     pub offset: i64,
     /// Milliseconds since the Unix epoch, or -1 if the record has no timestamp.
     pub timestamp_ms: i64,

@@ -1,14 +1,16 @@
-//! SASL as Kafka's clients speak it: PLAIN, SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628). Messages only, nothing is sent.
+//! The client side of the SASL mechanisms PLAIN, SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628). This
+//! module builds and checks messages, and does no I/O.
 
 use auth::scram::{Hash, ITERATIONS, attribute, escaped};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::num::NonZeroU32;
 
-/// More rounds than this only keep the client busy; Kafka's default is 4096.
+/// The limit on SCRAM iterations, so that a server cannot keep the client busy. Kafka's default is
+/// 4096.
 const ITERATIONS_MAX: u32 = 10_000_000;
 
-/// Who one is, and by which mechanism one says so.
+/// The client's credentials for one SASL mechanism.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Credentials {
     Plain {
@@ -21,7 +23,7 @@ pub(crate) enum Credentials {
         password: String,
         is_delegation_token: bool,
     },
-    /// A token, and what goes with it (KIP-342).
+    /// An OAUTHBEARER token and its SASL extensions (KIP-342).
     Bearer {
         token: String,
         extensions: Vec<(String, String)>,
@@ -37,7 +39,7 @@ impl Credentials {
     }
 }
 
-/// An authentication under way.
+/// The client's state in one SASL exchange.
 pub(crate) struct Exchange {
     credentials: Credentials,
     nonce: String,
@@ -48,14 +50,14 @@ enum Step {
     First,
     /// OAUTHBEARER: the client has acknowledged the rejection of its token.
     Rejected,
-    /// SCRAM: the server's signature must be this one.
+    /// SCRAM: the client has sent its proof, and expects this server signature.
     Proved {
         signature: Vec<u8>,
     },
 }
 
 impl Exchange {
-    /// `nonce`: random text without a comma, for SCRAM.
+    /// Starts an exchange. `nonce` is the SCRAM client nonce: random text without a comma.
     pub(crate) fn new(credentials: Credentials, nonce: String) -> Self {
         Self { credentials, nonce, step: Step::First }
     }
@@ -69,7 +71,7 @@ impl Exchange {
         format!("n={name},r={}{token}", self.nonce)
     }
 
-    /// What the client says first.
+    /// The client's initial message.
     pub(crate) fn first(&self) -> Vec<u8> {
         match &self.credentials {
             Credentials::Plain { username, password } => {
@@ -84,11 +86,11 @@ impl Exchange {
         }
     }
 
-    /// What to say to the server's answer; `None`: it is over, and the server knows us.
+    /// The client's response to a server message, or `None` if authentication has succeeded.
     ///
     /// # Errors
-    /// The server refuses, or is not who it should be.
-    pub(crate) fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    /// The server rejects the client, or fails SCRAM verification.
+    pub(crate) fn respond(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let text = String::from_utf8_lossy(challenge).into_owned();
         match &self.credentials {
             Credentials::Plain { .. } => Ok(None),
@@ -108,9 +110,9 @@ impl Exchange {
                     Ok(Some(last.into_bytes()))
                 }
                 Step::Proved { signature } => {
-                    let told =
+                    let received =
                         attribute(&text, 'v').and_then(|text| BASE64_STANDARD.decode(text).ok());
-                    if told.as_ref() == Some(signature) {
+                    if received.as_ref() == Some(signature) {
                         return Ok(None);
                     }
                     let why =
@@ -121,7 +123,7 @@ impl Exchange {
         }
     }
 
-    /// The client's last message, and the signature that the server must answer with.
+    /// Computes the SCRAM client-final message and the expected server signature.
     fn prove(&self, hash: Hash, password: &str, first: &str) -> Result<(String, Vec<u8>), String> {
         let malformed = || format!("the SCRAM server-first message is malformed: {first:?}");
         let nonce = attribute(first, 'r').ok_or_else(malformed)?;
@@ -138,7 +140,7 @@ impl Exchange {
         }
         let salted = hash.salted(password, &salt, rounds);
         let (client_key, stored_key) = hash.client_keys(&salted);
-        // "biws" is "n,,": no channel is bound.
+        // "biws" is the Base64 form of "n,,", which means no channel binding.
         let bare = format!("c=biws,r={nonce}");
         let signed = format!("{},{first},{bare}", self.client_first_bare());
         let client_signature = hash.mac(&stored_key, signed.as_bytes());
@@ -156,7 +158,7 @@ mod tests {
 
     /// The example of RFC 7677.
     #[test]
-    fn scram_says_what_the_rfc_says() {
+    fn scram_exchange_matches_rfc_7677_example() {
         let credentials = Credentials::Scram {
             hash: Hash::Sha256,
             username: "user".to_owned(),
@@ -167,14 +169,15 @@ mod tests {
         let mut client = exchange();
         assert_eq!(client.first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-        let last = client.answer(challenge).unwrap().unwrap();
+        let last = client.respond(challenge).unwrap().unwrap();
         let expected = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                         p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
         assert_eq!(String::from_utf8(last).unwrap(), expected);
         let proof = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
-        assert_eq!(client.answer(proof), Ok(None));
-        assert!(exchange().answer(&challenge[..challenge.len() - 1]).is_err(), "409 iterations");
-        // A server that does not know the password, one that refuses, and one that answers somebody else.
+        assert_eq!(client.respond(proof), Ok(None));
+        assert!(exchange().respond(&challenge[..challenge.len() - 1]).is_err(), "409 iterations");
+        // These must fail: a wrong server signature, a rejection, a foreign nonce, too many
+        // iterations, and a malformed message.
         for (first, second) in [
             (&challenge[..], &b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G5="[..]),
             (&challenge[..], b"e=invalid-proof"),
@@ -183,7 +186,7 @@ mod tests {
             (b"\xff", b""),
         ] {
             let mut client = exchange();
-            let refused = client.answer(first).and_then(|_| client.answer(second));
+            let refused = client.respond(first).and_then(|_| client.respond(second));
             assert!(refused.is_err(), "{first:?} {second:?}");
         }
     }
@@ -204,8 +207,8 @@ mod tests {
         let mut bearer =
             Exchange::new(Credentials::Bearer { token: "T".to_owned(), extensions }, String::new());
         assert_eq!(bearer.first(), b"n,,\x01auth=Bearer T\x01logicalCluster=lkc-1\x01\x01");
-        assert_eq!(bearer.answer(b""), Ok(None));
-        assert_eq!(bearer.answer(b"{\"status\":\"invalid_token\"}"), Ok(Some(vec![1])));
-        assert!(bearer.answer(b"").is_err());
+        assert_eq!(bearer.respond(b""), Ok(None));
+        assert_eq!(bearer.respond(b"{\"status\":\"invalid_token\"}"), Ok(Some(vec![1])));
+        assert!(bearer.respond(b"").is_err());
     }
 }

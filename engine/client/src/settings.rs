@@ -1,4 +1,5 @@
-//! What a client says of itself and whom it trusts: Kafka's client properties (`--command-config`), read once.
+//! The client's settings, including TLS and SASL, read from Kafka's client properties
+//! (`--command-config`).
 
 use crate::client_file::{normalize, parse_client_file, unused};
 use crate::identity_provider::with_jvm_truststore;
@@ -16,21 +17,22 @@ use std::time::Duration;
 use transport::Reloadable;
 use transport::tls::{ClientTls, client_tls};
 
-/// What every connection of a client is opened with. Copies share it.
+/// The settings of all connections of a client. Clones share the `Security`.
 #[derive(Clone, Default)]
 pub struct Settings {
-    /// Its name in requests.
+    /// The `client.id` in request headers.
     pub client_id: String,
-    /// How it is known, and whom it trusts.
+    /// The TLS and SASL configuration.
     pub security: Arc<Security>,
-    /// After so long a connection is due for renewal, though the broker would keep it.
+    /// The average age at which a connection is due for renewal, even if the broker would keep it
+    /// open.
     pub renew_after: Option<Duration>,
-    /// How long an answer is waited for, unless it is said; none: 30 s.
-    pub answer_within: Option<Duration>,
+    /// The default request timeout. `None` means 30 s.
+    pub request_timeout: Option<Duration>,
 }
 
 impl Settings {
-    /// A client of this name without security.
+    /// Settings with this client ID, and without TLS or SASL.
     #[must_use]
     pub fn plaintext(client_id: &str) -> Self {
         Self { client_id: client_id.to_owned(), ..Self::default() }
@@ -39,7 +41,7 @@ impl Settings {
     /// How long the client waits for a response, and retries transient failures.
     #[must_use]
     pub fn timeout(&self) -> Duration {
-        self.answer_within.unwrap_or(Duration::from_secs(30))
+        self.request_timeout.unwrap_or(Duration::from_secs(30))
     }
 
     /// The timeout as the `timeout_ms` field of a request.
@@ -49,14 +51,14 @@ impl Settings {
     }
 }
 
-/// A file of Kafka's client properties, as `--command-config` names it.
+/// A file of Kafka client properties, as given with `--command-config`.
 #[derive(Clone, Debug)]
 pub struct CommandConfig {
-    /// Where it is.
+    /// The path of the file.
     pub path: PathBuf,
-    /// What it says of security.
+    /// The file's TLS and SASL configuration.
     pub security: Arc<Security>,
-    /// Properties in it that mean nothing here.
+    /// The names of the file's properties that this client ignores.
     pub unused: Vec<String>,
     /// The file's `bootstrap.servers`, or librdkafka's `metadata.broker.list`.
     pub bootstrap_servers: Option<String>,
@@ -92,11 +94,11 @@ impl CommandConfig {
     }
 }
 
-/// TLS and SASL, as far as a cluster wants them.
+/// A client's TLS and SASL configuration. Both are optional.
 #[derive(Default)]
 pub struct Security {
     pub(crate) tls: Option<Arc<Reloadable<ClientTls>>>,
-    pub(crate) login: Option<(&'static str, Known)>,
+    pub(crate) login: Option<(&'static str, CredentialSource)>,
 }
 
 impl Security {
@@ -121,7 +123,7 @@ impl Security {
     /// Whether the client authenticates with OAUTHBEARER.
     #[must_use]
     pub fn uses_tokens(&self) -> bool {
-        matches!(self.login, Some((_, Known::Bearer(_))))
+        matches!(self.login, Some((_, CredentialSource::Bearer(_))))
     }
 
     /// Obtains an OAUTHBEARER token if one is due, so that connections need not wait for it.
@@ -129,31 +131,34 @@ impl Security {
     /// # Errors
     /// The last attempt failed. The previous token may still be valid.
     pub async fn renew_token(&self) -> Result<(), String> {
-        let Some((_, Known::Bearer(tokens))) = &self.login else { return Ok(()) };
+        let Some((_, CredentialSource::Bearer(tokens))) = &self.login else { return Ok(()) };
         tokens.token().await?;
         tokens.cache.failure().map_or(Ok(()), Err)
     }
 
-    /// The principal by which a cluster's ACLs know this client, as far as the client can tell.
+    /// The principal that the cluster's ACLs see, or a description if the client cannot determine
+    /// it.
     #[must_use]
     pub fn principal(&self) -> String {
         match &self.login {
-            Some((_, Known::By(credentials))) => format!("User:{}", credentials.username()),
-            Some((_, Known::Bearer(_))) => "the token's user".to_owned(),
+            Some((_, CredentialSource::Fixed(credentials))) => {
+                format!("User:{}", credentials.username())
+            }
+            Some((_, CredentialSource::Bearer(_))) => "the token's user".to_owned(),
             None if self.tls.is_some() => "the certificate's user".to_owned(),
             None => "User:ANONYMOUS".to_owned(),
         }
     }
 }
 
-/// Who one is: always the same, or by a token that ends.
-pub(crate) enum Known {
-    By(Credentials),
+/// The source of SASL credentials: fixed ones, or OAUTHBEARER tokens that expire.
+pub(crate) enum CredentialSource {
+    Fixed(Credentials),
     Bearer(Tokens),
 }
 
 impl std::fmt::Debug for Security {
-    /// Without what is secret.
+    /// Omits secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mechanism = self.login.as_ref().map_or("none", |(name, _)| name);
         write!(f, "TLS {}, SASL {mechanism}", if self.tls.is_some() { "on" } else { "off" })
@@ -163,7 +168,7 @@ impl std::fmt::Debug for Security {
 const MECHANISMS: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
 
 impl Security {
-    /// As these properties say.
+    /// Builds the configuration from client properties.
     ///
     /// # Errors
     /// The message names the invalid setting and the remedy.
@@ -189,7 +194,9 @@ impl Security {
     }
 }
 
-fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Known), String> {
+fn login_of(
+    properties: &BTreeMap<String, String>,
+) -> Result<(&'static str, CredentialSource), String> {
     let mechanism = properties.get("sasl.mechanism").map(|name| name.to_ascii_uppercase());
     let mechanism = mechanism.ok_or_else(|| {
         format!("set sasl.mechanism to {MECHANISMS}; its default, GSSAPI, is not supported")
@@ -203,9 +210,9 @@ fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Know
             "sasl.mechanism={mechanism} needs sasl.jaas.config, or sasl.username and sasl.password"
         )
     };
-    let scram = |hash| -> Result<Known, String> {
+    let scram = |hash| -> Result<CredentialSource, String> {
         let login = jaas.as_ref().ok_or_else(absent)?;
-        Ok(Known::By(Credentials::Scram {
+        Ok(CredentialSource::Fixed(Credentials::Scram {
             hash,
             username: login.option("username")?,
             password: login.option("password")?,
@@ -216,7 +223,7 @@ fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Know
         "PLAIN" => {
             let login = jaas.as_ref().ok_or_else(absent)?;
             let (username, password) = (login.option("username")?, login.option("password")?);
-            ("PLAIN", Known::By(Credentials::Plain { username, password }))
+            ("PLAIN", CredentialSource::Fixed(Credentials::Plain { username, password }))
         }
         "SCRAM-SHA-256" => ("SCRAM-SHA-256", scram(Hash::Sha256)?),
         "SCRAM-SHA-512" => ("SCRAM-SHA-512", scram(Hash::Sha512)?),
@@ -226,7 +233,7 @@ fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Know
             let login = jaas.as_ref().or(properties.get(TOKEN_URL).map(|_| &empty));
             let login =
                 login.ok_or_else(|| format!("sasl.mechanism=OAUTHBEARER needs {TOKEN_URL}"))?;
-            ("OAUTHBEARER", Known::Bearer(Tokens::of(login, properties)?))
+            ("OAUTHBEARER", CredentialSource::Bearer(Tokens::of(login, properties)?))
         }
         _ => return Err(format!("this sasl.mechanism is not supported; use {MECHANISMS}")),
     })

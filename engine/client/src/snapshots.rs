@@ -1,4 +1,4 @@
-//! A snapshot of the metadata log, fetched from the controller that leads (KIP-630).
+//! Fetches a snapshot of the metadata log from the active controller (KIP-630).
 
 use crate::Connection;
 use crate::error::ClientError;
@@ -10,48 +10,48 @@ use wire::messages::{
 
 const BYTES_MAX: i32 = 8 * 1024 * 1024;
 
-/// Who fetches.
+/// The identity of the node that fetches a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetcher<'f> {
-    /// Its node id.
+    /// The node ID.
     pub replica_id: i32,
-    /// A controller's directory; of a broker none.
+    /// The controller's directory ID. A broker has none.
     pub directory_id: TopicId,
-    /// Of which cluster.
+    /// The cluster ID.
     pub cluster_id: &'f str,
-    /// The epoch of the leader that is asked.
+    /// The epoch of the leader that receives the request.
     pub leader_epoch: i32,
 }
 
-/// The whole file of a snapshot.
+/// Downloads a whole snapshot file.
 ///
 /// # Errors
-/// It is not there any more, or another controller leads.
+/// The request fails, the snapshot no longer exists, or the leader has changed.
 pub async fn fetch_snapshot(
     connection: &mut Connection,
-    who: Fetcher<'_>,
+    fetcher: Fetcher<'_>,
     id: &SnapshotId,
 ) -> Result<Vec<u8>, ClientError> {
     let mut bytes = Vec::new();
     loop {
         let partition = FetchSnapshotPartition {
-            current_leader_epoch: who.leader_epoch,
+            current_leader_epoch: fetcher.leader_epoch,
             snapshot_id: id.clone(),
             position: bytes.len() as i64,
-            replica_directory_id: who.directory_id,
+            replica_directory_id: fetcher.directory_id,
             ..Default::default()
         };
         let name = METADATA_TOPIC.to_owned();
         let request = FetchSnapshotRequest {
-            replica_id: who.replica_id,
+            replica_id: fetcher.replica_id,
             max_bytes: BYTES_MAX,
             topics: vec![FetchSnapshotTopic { name, partitions: vec![partition] }],
-            cluster_id: Some(who.cluster_id.to_owned()),
+            cluster_id: Some(fetcher.cluster_id.to_owned()),
         };
-        let mut answer: FetchSnapshotResponse = connection.ask(&request).await?;
-        let found = answer.topics.pop().and_then(|mut topic| topic.partitions.pop());
-        let error = found.as_ref().map_or(answer.error_code, |found| found.error_code);
-        // That it is gone is told as an unknown error: another one is offered then.
+        let mut response: FetchSnapshotResponse = connection.request(&request).await?;
+        let found = response.topics.pop().and_then(|mut topic| topic.partitions.pop());
+        let error = found.as_ref().map_or(response.error_code, |found| found.error_code);
+        // A deleted snapshot is reported as an unknown error. The leader then offers another one.
         let found =
             found.filter(|found| found.error_code == 0 && !found.unaligned_records.is_empty());
         let found = found.ok_or_else(|| {

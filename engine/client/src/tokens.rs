@@ -1,4 +1,5 @@
-//! Tokens for OAUTHBEARER: unsecured ones made here, for trials; read from a file; or fetched by client credentials.
+//! Obtains OAUTHBEARER tokens: from a file, from a token endpoint with client credentials, or as
+//! unsecured tokens for testing.
 
 use crate::identity_provider::{
     TRUSTSTORE_SETTINGS, check_allowed, file_of, has_truststore, inherited_settings, read_file,
@@ -36,12 +37,12 @@ const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 pub(crate) struct Tokens {
     source: Arc<Source>,
     pub(crate) cache: TokenCache,
-    /// What is sent with a token (KIP-342).
+    /// The SASL extensions that are sent with a token (KIP-342).
     pub(crate) extensions: Vec<(String, String)>,
 }
 
 enum Source {
-    /// The claims of a token that nobody signed.
+    /// An unsigned token with these claims.
     Unsecured {
         claims: Vec<(String, Value)>,
         lifetime_s: i64,
@@ -57,7 +58,7 @@ enum Source {
 }
 
 impl Tokens {
-    /// As Kafka's properties and the login module's options say.
+    /// Configures the token source from the client properties and the JAAS options.
     pub(crate) fn of(login: &Login, properties: &BTreeMap<String, String>) -> Result<Self, String> {
         let extension = |(name, value): (&String, &String)| {
             Some((name.strip_prefix("extension_")?.to_owned(), value.clone()))
@@ -118,7 +119,7 @@ impl Tokens {
             if let Some(claim) = name.strip_prefix("unsecuredLoginStringClaim_") {
                 claims.push((claim.to_owned(), json!(value)));
             } else if let Some(claim) = name.strip_prefix("unsecuredLoginListClaim_") {
-                // The first character says what stands between the elements.
+                // The first character is the delimiter.
                 let between = value.chars().next().unwrap_or(',');
                 let elements: Vec<&str> = value.split(between).skip(1).collect();
                 claims.push((claim.to_owned(), json!(elements)));
@@ -198,7 +199,7 @@ fn read_response(response: &str, now_ms: i64) -> Option<Issued> {
     Some(Issued { token, lifetime })
 }
 
-/// A JWS without a signature (RFC 7515, appendix A.5).
+/// Builds an unsecured JWS (RFC 7515, appendix A.5).
 fn unsecured(claims: &[(String, Value)], now_ms: i64, lifetime_s: i64) -> String {
     let mut all = serde_json::Map::new();
     all.insert("iat".to_owned(), json!(now_ms / 1000));
@@ -217,14 +218,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unsecured_token_has_its_claims_and_its_time() {
+    fn unsecured_token_has_configured_claims_and_lifetime() {
         let options = "unsecuredLoginStringClaim_sub=alice unsecuredLoginListClaim_scope=\"|a|b\" \
                        unsecuredLoginNumberClaim_n=4 unsecuredLoginLifetimeSeconds=60 extension_x=y";
         let tokens =
             Tokens::of(&login(options), &BTreeMap::new()).unwrap_or_else(|why| panic!("{why}"));
         assert_eq!(tokens.extensions, [("x".to_owned(), "y".to_owned())]);
         let Source::Unsecured { claims, lifetime_s } = &*tokens.source else {
-            panic!("it is unsecured")
+            panic!("expected an unsecured token source")
         };
         let token = unsecured(claims, 5_000, *lifetime_s);
         let parts: Vec<&str> = token.split('.').collect();

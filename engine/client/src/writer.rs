@@ -141,7 +141,7 @@ impl TopicWriter {
     /// Checks that the topic has this partition.
     ///
     /// # Errors
-    /// It does not.
+    /// The partition does not exist.
     pub fn check_partition(&self, partition: i32) -> Result<(), ClientError> {
         self.routes.check(partition)
     }
@@ -241,7 +241,7 @@ impl TopicWriter {
         let exchange = async {
             let mut connection = connecting.await?;
             let request = InitProducerIdRequest::default();
-            let response: InitProducerIdResponse = connection.ask(&request).await?;
+            let response: InitProducerIdResponse = connection.request(&request).await?;
             Ok::<_, ClientError>((connection, response))
         };
         let (connection, response) = match exchange.await {
@@ -443,5 +443,5 @@ async fn round_trip(connection: &mut Connection) -> Result<(), ClientError> {
         client_software_name: "weir".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    connection.ask::<_, ApiVersionsResponse>(&request).await.map(drop)
+    connection.request::<_, ApiVersionsResponse>(&request).await.map(drop)
 }

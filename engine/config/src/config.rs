@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::listener_security::ListenerSecurity;
 
-/// Three files of at least four frames.
+/// The minimum journal size, which is three files of at least four frames each.
 const JOURNAL_BYTES_MIN: u64 = 24 * 1024 * 1024;
 /// Kafka's largest default batch, and space for the request around it.
 const RECEIVE_CHUNK_BYTES: usize = 1024 * 1024 + 64 * 1024;
@@ -51,20 +51,20 @@ pub enum PinThreads {
 /// The value of `weir.tail.shared`: where the tail cache is mapped so that it survives a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailShared {
-    /// Where the machine has such memory.
+    /// Use shared memory if the machine has it.
     Auto,
-    /// Nowhere: they are the process's own.
+    /// Use private memory, which does not survive a crash.
     Nowhere,
-    /// In this directory of a memory file system.
+    /// Use this directory on a memory file system.
     In(PathBuf),
 }
 
 /// The source cluster that a shadow broker replicates (`weir.shadow.of`).
 #[derive(Clone, Debug)]
 pub struct ShadowOf {
-    /// HOST:PORT, with commas.
+    /// The bootstrap servers of the source cluster, as comma-separated HOST:PORT.
     pub servers: String,
-    /// How it is reached.
+    /// The TLS and SASL settings for the source cluster.
     pub security: Arc<client::Security>,
     /// The controllers from which SCRAM users are copied.
     pub controllers: Vec<String>,
@@ -75,9 +75,9 @@ pub struct ShadowOf {
 /// The rules for naming and creating dead letter topics.
 #[derive(Clone, Debug)]
 pub struct DeadLetterTopics {
-    /// Their names begin so.
+    /// The prefix that the name of a dead letter topic must have.
     pub prefix: String,
-    /// One that is not there is made.
+    /// Whether a missing dead letter topic is created automatically.
     pub creates_topics: bool,
 }
 
@@ -90,22 +90,22 @@ pub struct Config {
     pub cluster_id: Option<String>,
     /// The limit of the default number of shards where no CPU quota applies.
     pub default_shards_max: usize,
-    /// Per shard and directory; 0: none.
+    /// The journal size per shard and log directory. 0 disables the journal.
     pub journal_bytes: u64,
     pub retention_check_ms: u64,
     /// `None` disables scrubbing.
     pub scrub_interval: Option<Duration>,
     pub scrub_bytes_per_s: u64,
-    /// Of moves between directories, unless the cluster says otherwise.
+    /// The rate limit for moves between log directories, unless a dynamic config overrides it.
     pub move_bytes_per_s: u64,
     pub listeners: Vec<ListenerSetting>,
-    /// How each of them lets clients in.
+    /// The TLS and SASL settings of each of `listeners`.
     pub listener_security: Vec<ListenerSecurity>,
     /// The key set of each served listener that enables OAUTHBEARER.
     pub key_sets: Vec<KeySetConfig>,
-    /// Whose rights are looked at; none: everybody may do everything.
-    pub guard: Option<Arc<StandardAuthorizer>>,
-    /// Where Prometheus may ask.
+    /// The ACL authorizer. `None` allows every operation.
+    pub authorizer: Option<Arc<StandardAuthorizer>>,
+    /// The address of the Prometheus metrics endpoint.
     pub metrics_listen: Option<SocketAddr>,
     /// Whether the metrics also appear under the names of Strimzi's dashboards and kafka_exporter.
     pub kafka_metric_names: bool,
@@ -142,7 +142,7 @@ pub struct Config {
     /// The lines that the broker logs about its configuration once it starts.
     pub warnings: Vec<String>,
     pub queued_request_bytes_max: usize,
-    pub queued_answer_bytes_max: usize,
+    pub queued_response_bytes_max: usize,
     pub groups: CoordinatorConfig,
     pub offsets_partitions: i32,
     pub offsets_check_ms: u64,
@@ -150,9 +150,10 @@ pub struct Config {
     pub share_states_partitions: i32,
     pub share_states_prune_ms: u64,
     pub cleaner_backoff_ms: u64,
-    /// Per shard, while it compacts.
+    /// The size of each shard's offset map during compaction.
     pub cleaner_map_bytes: usize,
-    /// A topic asked for with more replicas than there are brokers gets as many as there are.
+    /// Whether a requested replication factor above the broker count is reduced to the broker
+    /// count.
     pub clamps_replication: bool,
     pub transactions: TransactionConfig,
     pub transactions_partitions: i32,
@@ -180,7 +181,7 @@ pub struct Config {
     pub journal_read_bytes_max: usize,
     /// The values in force of the settings that were reduced to fit the host.
     pub derived: BTreeMap<&'static str, String>,
-    /// What was set by file or flag, by name: for DescribeConfigs.
+    /// The settings from the config file and flags, by name, for DescribeConfigs.
     pub set: BTreeMap<String, String>,
     /// The same without secrets and without the values of config providers.
     pub redacted: BTreeMap<String, String>,
@@ -214,10 +215,10 @@ impl Config {
         Ok(())
     }
 
-    /// Builds the settings from names and values; a later value wins.
+    /// Builds the configuration from name and value pairs. A later value overrides an earlier one.
     ///
     /// # Errors
-    /// As `read`.
+    /// The same as `read`.
     pub fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
         let mut sources = Sources::default();
         pairs.into_iter().for_each(|(name, value)| sources.set(&name, &value));
@@ -289,7 +290,7 @@ impl Config {
                 .iter()
                 .map(|one| values.listener_limits(&one.name))
                 .collect(),
-            guard: values.guard()?.map(Arc::new),
+            authorizer: values.guard()?.map(Arc::new),
             listeners,
             metrics_listen: values.metrics_listen()?,
             kafka_metric_names: values.kafka_metric_names()?,
@@ -320,7 +321,7 @@ impl Config {
             initial_users: initial_users::parse(get(INITIAL_USERS))?,
             warnings: Vec::new(),
             queued_request_bytes_max: number("queued.max.request.bytes") as usize,
-            queued_answer_bytes_max: number("weir.queued.max.answer.bytes") as usize,
+            queued_response_bytes_max: number("weir.queued.max.answer.bytes") as usize,
             groups: values.groups()?,
             offsets_partitions: number("offsets.topic.num.partitions") as i32,
             offsets_check_ms: number("offsets.retention.check.interval.ms") as u64,
@@ -524,7 +525,8 @@ impl Values {
         match self.text("weir.tail.shared") {
             "auto" => TailShared::Auto,
             "none" | "" => TailShared::Nowhere,
-            // The next start, or a repair, may have another working directory.
+            // Use an absolute path, because the next start or a repair may have another working
+            // directory.
             dir => TailShared::In(std::path::absolute(dir).unwrap_or_else(|_| dir.into())),
         }
     }
@@ -647,7 +649,8 @@ impl Values {
         })
     }
 
-    /// How long members may be silent, and how often they are told to come.
+    /// Returns a group type's session timeout and heartbeat interval, and checks that the interval
+    /// is shorter.
     fn session_of(&self, session: &str, interval: &str) -> Result<(i64, i64), String> {
         let (session_ms, interval_ms) = (self.number(session), self.number(interval));
         if session_ms <= interval_ms {
@@ -687,7 +690,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_values_are_named_with_what_is_allowed() {
+    fn invalid_value_error_names_setting_and_allowed_values() {
         for (name, value, said) in [
             ("node.id", "x", "whole number from 0"),
             ("log.segment.bytes", "5", "from 1024"),
@@ -709,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_needs_controllers_and_what_it_can_serve() {
+    fn clustered_broker_requires_controllers_and_supported_settings() {
         let with = |name: &str, value: &str| {
             let member = [
                 ("process.roles", "broker"),
@@ -720,8 +723,8 @@ mod tests {
         };
         let selector = "replica.selector.class";
         let kafkas = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
-        assert!(with(selector, kafkas).unwrap().sends_to_nearest);
-        assert!(!with(selector, "").unwrap().sends_to_nearest);
+        assert!(with(selector, kafkas).unwrap().selects_replica_by_rack);
+        assert!(!with(selector, "").unwrap().selects_replica_by_rack);
         for (name, value, said) in [
             (selector, "com.example.Mine", "RackAwareReplicaSelector"),
             ("controller.quorum.bootstrap.servers", "", "needs"),
@@ -737,16 +740,16 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_has_a_listener_of_its_own() {
+    fn controller_has_dedicated_listener() {
         let roles = ("process.roles", "broker,controller");
         let alone = config(&[roles]).unwrap();
         let here = alone.controller.unwrap();
         assert_eq!((here.listener.address.port(), here.servers.len()), (9093, 0));
         let copies = |config: &Config| {
             let topics = &config.member.as_ref().unwrap().internal_topics;
-            [1, 2, 5].map(|brokers| topics["__consumer_offsets"].among(brokers).0)
+            [1, 2, 5].map(|brokers| topics["__consumer_offsets"].replication_for(brokers).0)
         };
-        assert_eq!(copies(&config(&[roles]).unwrap()), [1, 2, 3], "others may have joined it");
+        assert_eq!(copies(&config(&[roles]).unwrap()), [1, 2, 3], "more brokers may join");
         let voters = ("controller.quorum.voters", "1@a:9093, 2@b:9093,3@[::1]:9093");
         let said = config(&[roles, voters]).unwrap_err();
         assert!(said.contains("no controller listener"), "{said}");

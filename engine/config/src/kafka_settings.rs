@@ -16,7 +16,7 @@ pub enum Class {
     Refused,
 }
 
-/// One row of the table.
+/// One row of `kafka_settings.txt`.
 #[derive(Clone, Copy, Debug)]
 pub struct KafkaSetting {
     /// How Weir treats the setting.

@@ -5,21 +5,22 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use transport::Protocol;
 
-/// What a listener is called that has no name.
+/// The name of a listener that is configured without one.
 pub(crate) const PLAINTEXT: &str = "PLAINTEXT";
 
 /// The configuration of one listener, before its address is bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerSetting {
-    /// Its name, in capitals.
+    /// The listener name, in upper case.
     pub name: String,
-    /// What it speaks.
+    /// The security protocol.
     pub protocol: Protocol,
-    /// The host as it was given; empty: all addresses.
+    /// The host as configured. An empty host means all interfaces.
     pub host: String,
-    /// What it resolves to.
+    /// The resolved socket address to bind.
     pub address: SocketAddr,
-    /// What its clients are told to connect to; `None`: what it listens on. Port 0: the port listened on.
+    /// The address that is advertised to clients, or `None` to advertise the bound address. Port 0
+    /// stands for the bound port.
     pub advertised: Option<Endpoint>,
 }
 
@@ -38,9 +39,9 @@ impl ListenerSetting {
 /// A host and a port. An IPv6 host is stored without brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// A name or an address.
+    /// A host name or an IP address.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
 }
 
@@ -61,10 +62,11 @@ impl std::fmt::Display for Endpoint {
     }
 }
 
-/// Reads the three settings.
+/// Parses `listeners` and `advertised.listeners`, and looks up each listener's protocol in
+/// `protocols`.
 ///
 /// # Errors
-/// What is wrong with which of them; one line.
+/// One line that names the invalid setting and the problem.
 pub(crate) fn read(
     listeners: &str,
     advertised: &str,
@@ -116,7 +118,7 @@ pub(crate) fn listener_name(element: &str) -> &str {
     element.split_once("://").map_or(PLAINTEXT, |(name, _)| name)
 }
 
-/// A list of endpoints with the names of their listeners.
+/// Parses a list of `[NAME://]HOST:PORT` into listener names and endpoints.
 pub(crate) fn named(setting: &str, text: &str) -> Result<Vec<(String, Endpoint)>, String> {
     let mut found: Vec<(String, Endpoint)> = Vec::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -137,10 +139,10 @@ pub(crate) fn named(setting: &str, text: &str) -> Result<Vec<(String, Endpoint)>
     Ok(found)
 }
 
-/// Reads `HOST:PORT`.
+/// Parses `HOST:PORT`.
 ///
 /// # Errors
-/// It is none; one line.
+/// The text is not of that form. The message is one line.
 pub(crate) fn endpoint(setting: &str, text: &str) -> Result<Endpoint, String> {
     let is_not =
         || format!("{setting}={text:?} is not HOST:PORT, such as 127.0.0.1:9092 or [::1]:9092");
@@ -156,10 +158,10 @@ pub(crate) fn endpoint(setting: &str, text: &str) -> Result<Endpoint, String> {
     Ok(Endpoint { host: host.to_owned(), port })
 }
 
-/// The address of an endpoint; of an empty host all addresses.
+/// Resolves an endpoint to a socket address. An empty host resolves to the IPv4 wildcard.
 ///
 /// # Errors
-/// It cannot be resolved; one line.
+/// The host cannot be resolved. The message is one line.
 pub(crate) fn resolve(of: &str, endpoint: &Endpoint) -> Result<SocketAddr, String> {
     let host = if endpoint.host.is_empty() { "0.0.0.0" } else { &endpoint.host };
     let found = runtime::names::resolve_blocking(host, endpoint.port);
@@ -171,7 +173,7 @@ pub(crate) fn resolve(of: &str, endpoint: &Endpoint) -> Result<SocketAddr, Strin
         .ok_or_else(|| format!("{of}: {host} has no address"))
 }
 
-/// `NAME:PROTOCOL` pairs; the four protocols stand for themselves.
+/// Parses `NAME:PROTOCOL` pairs. By default, each of the four protocol names maps to itself.
 pub(crate) fn protocol_map(text: &str) -> Result<BTreeMap<String, Protocol>, String> {
     let itself = |protocol: Protocol| (protocol.name().to_owned(), protocol);
     let mut map: BTreeMap<String, Protocol> = Protocol::ALL.into_iter().map(itself).collect();
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn each_listener_tells_its_own_address() {
+    fn each_listener_has_its_own_advertised_address() {
         let found = read(
             "INTERNAL://127.0.0.1:1, external://[::1]:2,PLAINTEXT://localhost:0",
             "EXTERNAL://kafka.example:9",
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_taken_as_clients_are_told_them() {
+    fn advertised_addresses_accept_kafka_syntax() {
         let told =
             |text: &str| read("[::1]:7", text, "").map(|mut f| f.remove(0).advertised.unwrap());
         let is = |host: &str, port| Ok(Endpoint { host: host.to_owned(), port });
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_listener_error_names_the_problem() {
         for (listeners, advertised, map, said) in [
             ("nonsense", "", "", "HOST:PORT"),
             ("", "", "", "names no listener"),

@@ -22,9 +22,10 @@ pub use model::log_event::put_field;
 const QUEUE_ENTRIES: usize = 4096;
 /// Lines of a burst that share one entry.
 const ENTRY_LINES_MAX: u64 = 32;
-/// Lines of one cause, and one peer where there is one, that each thread writes in `QUIET`.
+/// The maximum number of lines per cause and peer that each thread writes within
+/// `RATE_LIMIT_INTERVAL`.
 const LINES_MAX: u64 = 10;
-const QUIET: Duration = Duration::from_secs(10);
+const RATE_LIMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest time that the exiting process waits for the reader of the log.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 /// Causes and peers that a thread distinguishes.
@@ -122,14 +123,14 @@ struct Log {
 
 static LOG: OnceLock<Log> = OnceLock::new();
 
-/// Starts the thread that writes the lines. Until then, each caller writes its own.
+/// Starts the thread that writes the log. Before this call, each caller writes its lines directly.
 ///
 /// # Errors
-/// No thread could be started.
+/// The thread cannot be started.
 pub fn start() -> Result<(), String> {
     let (queue, lines) = sync_channel(QUEUE_ENTRIES);
     if LOG.set(Log { queue, dropped: AtomicU64::new(0) }).is_ok() {
-        let spawned = thread::spawn("weir-log", None, move || write_for_ever(&lines));
+        let spawned = thread::spawn("weir-log", None, move || run_writer(&lines));
         spawned.map_err(|error| format!("cannot start the thread weir-log: {error}"))?;
         let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
@@ -147,12 +148,12 @@ pub fn start() -> Result<(), String> {
     Ok(())
 }
 
-/// A closed standard error is no reason to stop serving.
+/// Writes to stderr and ignores errors, because a closed stderr must not stop the broker.
 fn write(text: &str) {
     drop(std::io::stderr().lock().write_all(text.as_bytes()));
 }
 
-fn write_for_ever(lines: &Receiver<Entry>) {
+fn run_writer(lines: &Receiver<Entry>) {
     let mut bursts: Vec<Suppressed> = Vec::new();
     loop {
         let entry = match bursts.is_empty() {
@@ -193,7 +194,7 @@ pub fn flush() {
     let until = clock::now() + FLUSH_MAX;
     while clock::now() < until {
         let (done, is_done) = sync_channel(1);
-        // A full queue has no place for it either: a moment later it may.
+        // If the queue is full, retry after a short pause.
         match log.queue.try_send(Entry::Flush(done)) {
             Ok(()) => {
                 let _ = is_done.recv_timeout(FLUSH_MAX);
@@ -247,7 +248,7 @@ pub fn lines<'a>(module: &str, events: impl Iterator<Item = (Level, &'a str)>) {
     let (mut entry, mut count) = (String::new(), 0);
     for (level, text) in events.filter(|(level, _)| is_enabled(*level)) {
         let text = formatted(level, module, text);
-        if !runtime::world::say(&text) {
+        if !runtime::world::record_log_line(&text) {
             entry.push_str(&text);
             count += 1;
         }
@@ -301,7 +302,7 @@ pub fn limited(
     let key = (level, cause, peer.map(|peer| peer.ip()));
     let (count, until, lines) = RECENT.with_borrow_mut(|all| {
         if all.len() >= CAUSES_MAX {
-            all.retain(|_, recent| now < recent.since + QUIET);
+            all.retain(|_, recent| now < recent.since + RATE_LIMIT_INTERVAL);
         }
         // Peers beyond the limit share one entry.
         let key = if all.len() >= CAUSES_MAX && !all.contains_key(&key) {
@@ -311,11 +312,11 @@ pub fn limited(
         };
         let new = || Recent { since: now, lines: 0, suppressed: Arc::default() };
         let recent = all.entry(key).or_insert_with(new);
-        if now >= recent.since + QUIET {
+        if now >= recent.since + RATE_LIMIT_INTERVAL {
             (recent.since, recent.lines) = (now, 0);
         }
         recent.lines += 1;
-        (recent.lines, recent.since + QUIET, Arc::clone(&recent.suppressed))
+        (recent.lines, recent.since + RATE_LIMIT_INTERVAL, Arc::clone(&recent.suppressed))
     });
     if count <= LINES_MAX {
         return match lines.swap(0, Ordering::Relaxed) {

@@ -15,92 +15,97 @@ use transport::listener_security::ListenerSecurity;
 /// The settings of a broker in a KRaft cluster. A standalone broker has none.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// HOST:PORT of its controllers, with commas.
+    /// The controller addresses, as comma-separated HOST:PORT.
     pub controllers: String,
-    /// The listener by which brokers reach each other.
+    /// The name of the inter-broker listener.
     pub listener: String,
-    /// How this one is let in there.
+    /// The TLS and SASL settings for connections to other brokers.
     pub to_brokers: Arc<Security>,
-    /// And at the controllers.
+    /// The TLS and SASL settings for connections to controllers.
     pub to_controllers: Arc<Security>,
-    /// Where this one stands.
+    /// The value of `broker.rack`.
     pub rack: Option<String>,
-    /// Whether its leaders send consumers to replicas that are nearer to them.
-    pub sends_to_nearest: bool,
-    /// It only copies: it is never in sync, and never leads.
+    /// Whether leaders direct consumers to a replica in the consumer's rack (KIP-392).
+    pub selects_replica_by_rack: bool,
+    /// Whether this broker hosts only shadow replicas, which never join the ISR or lead.
     pub stays_fenced: bool,
-    /// How often it says that it lives.
+    /// The interval between heartbeats to the controller.
     pub heartbeat_every: Duration,
-    /// After so long without all that there is a follower is not in sync.
+    /// The leader removes a follower from the ISR if it has not caught up within this time.
     pub lag_ms_max: u64,
-    /// A follower that holds up the others for so long is not, either; `None`: it may.
+    /// A replica that delays acks=all writes for this time leaves the ISR. `None` disables the
+    /// check.
     pub slow_after: Option<Duration>,
-    /// After so long without a heartbeat the controllers take this broker for gone.
+    /// The controller fences this broker after this time without a heartbeat.
     pub session: Duration,
-    /// How often it notes what is committed.
-    pub note_committed_every: Duration,
-    /// How the topics are made that coordinators need, by name.
+    /// The interval between high watermark checkpoints.
+    pub high_watermark_checkpoint_interval: Duration,
+    /// The replication settings of the coordinators' internal topics, by topic name.
     pub internal_topics: BTreeMap<&'static str, InternalTopic>,
 }
 
 /// The settings of the controller that runs in this process.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
-    /// Where it listens.
+    /// The controller listener.
     pub listener: ListenerSetting,
-    /// How it lets others in.
+    /// The TLS and SASL settings of that listener.
     pub listener_security: ListenerSecurity,
-    /// How it is let in at other controllers.
+    /// The TLS and SASL settings for connections to other controllers.
     pub to_controllers: Arc<Security>,
-    /// HOST:PORT of all controllers; none: it is alone.
+    /// The HOST:PORT of every controller. The list is empty if this is the only controller.
     pub servers: Vec<String>,
-    /// Their ids, if they were given.
+    /// The node IDs of `servers`, if `controller.quorum.voters` is set.
     pub ids: Option<Vec<i32>>,
     /// Whether the settings name no controller other than this one.
     pub is_sole: bool,
     /// The SCRAM user of the listener, which is the one that the nodes themselves use.
     pub listener_users: SecurityMetadata,
-    /// Whether it is to vote in a cluster that was there before it.
-    pub joins: bool,
-    /// Where its log is.
+    /// Whether this controller becomes a voter of an existing cluster automatically.
+    pub auto_joins: bool,
+    /// The directory that holds the metadata log.
     pub dir: PathBuf,
-    /// An election without end by then begins anew.
+    /// An undecided election restarts after this time.
     pub election_timeout_ms: u64,
-    /// One that is silent for so long is replaced.
+    /// The voters elect a new active controller after this time without a response from the current
+    /// one.
     pub fetch_timeout_ms: u64,
-    /// Its log is written anew when it has grown by so much.
+    /// The controller writes a snapshot after the metadata log has grown by this many bytes.
     pub snapshot_after_bytes: usize,
-    /// A broker that is silent for so long is fenced.
+    /// The controller fences a broker after this time without a heartbeat.
     pub session_ms: u64,
-    /// Copies of topics that ask for no number.
+    /// The default replication factor of new topics.
     pub replication_factor: i16,
-    /// How often leadership goes back to the first replicas.
+    /// The interval between automatic preferred leader elections, or `None` if they are disabled.
     pub balance_every_ms: Option<u64>,
-    /// Connections that it has at most; the start knows how many files may be open.
+    /// The maximum number of connections. Startup derives it from the open file limit.
     pub connections_max: usize,
 }
 
 /// The partition and replication settings with which an internal topic is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InternalTopic {
-    /// Copies of each partition, where there are so many brokers.
-    copies: i16,
-    /// With fewer brokers than this it is not made.
-    copies_min: i16,
-    in_sync_min: Option<i64>,
+    /// The replication factor if the cluster has enough brokers.
+    replication_factor: i16,
+    /// The lowest replication factor. The topic is not created while there are fewer brokers.
+    replication_factor_min: i16,
+    min_isr: Option<i64>,
 }
 
 impl InternalTopic {
-    /// Copies of each partition in a cluster of so many brokers, and `min.insync.replicas`; as of any topic if there is none.
+    /// Returns the replication factor and `min.insync.replicas` for a cluster with `brokers`
+    /// brokers. `None` means that the topic inherits the default `min.insync.replicas`.
     #[must_use]
-    pub fn among(&self, brokers: usize) -> (i16, Option<i64>) {
-        let copies = i16::try_from(brokers).unwrap_or(i16::MAX).clamp(self.copies_min, self.copies);
+    pub fn replication_for(&self, brokers: usize) -> (i16, Option<i64>) {
+        let copies = i16::try_from(brokers)
+            .unwrap_or(i16::MAX)
+            .clamp(self.replication_factor_min, self.replication_factor);
         // A lowered value would stay on the topic after the cluster has grown, so the topic inherits the cluster's instead.
-        (copies, self.in_sync_min.filter(|min| *min <= i64::from(copies)))
+        (copies, self.min_isr.filter(|min| *min <= i64::from(copies)))
     }
 }
 
-/// Whether all of a list are HOST:PORT.
+/// Checks that each entry of a comma-separated list is HOST:PORT.
 pub(crate) fn check_addresses(setting: &str, servers: &str) -> Result<(), String> {
     let is_address = |server: &str| {
         let port = server.trim().rsplit_once(':').map(|(_, port)| port.parse::<u16>());
@@ -118,8 +123,8 @@ pub(super) const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
 pub(super) const SERVERS: &str = "controller.quorum.bootstrap.servers";
 pub(super) const VOTERS: &str = "controller.quorum.voters";
-/// Where a controller listens that has no others, unless told otherwise.
-const ALONE_AT: &str = "127.0.0.1:9093";
+/// The default controller listener address of a combined node that has no other controllers.
+const SOLE_CONTROLLER_ADDRESS: &str = "127.0.0.1:9093";
 
 /// The roles that `process.roles` enables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -198,7 +203,8 @@ impl Values {
             _ if !roles.controller => None,
             Some(place) => Some(all.remove(place)),
             None if self.named()?.servers.is_empty() && roles.broker => {
-                listeners::read(&format!("{own}://{ALONE_AT}"), "", &protocols)?.pop()
+                listeners::read(&format!("{own}://{SOLE_CONTROLLER_ADDRESS}"), "", &protocols)?
+                    .pop()
             }
             None => {
                 return Err(format!(
@@ -265,7 +271,7 @@ impl Values {
         Ok(Named { servers, ids: Some(ids) })
     }
 
-    /// The controller that runs in this process.
+    /// Builds the settings of the controller that runs in this process.
     pub(super) fn controller(
         &self,
         mut listener: ListenerSetting,
@@ -298,7 +304,7 @@ impl Values {
             listener,
             servers,
             ids,
-            joins: self.flag("controller.quorum.auto.join.enable"),
+            auto_joins: self.flag("controller.quorum.auto.join.enable"),
             dir: if metadata_dir.is_empty() { log_dir.to_owned() } else { metadata_dir.into() },
             election_timeout_ms: number("controller.quorum.election.timeout.ms"),
             fetch_timeout_ms: number("controller.quorum.fetch.timeout.ms"),
@@ -339,7 +345,8 @@ impl Values {
         let controllers = self.controller_listener_name();
         let protocol = self.protocols(true)?.get(&controllers).copied().unwrap_or_default();
         let to_controllers = self.client_security(&controllers, protocol, TO_CONTROLLERS)?;
-        // A cluster that begins with few nodes has no more for a while.
+        // A cluster that bootstraps with few combined nodes may have no further brokers for some
+        // time, so internal topics do not wait for more.
         let awaited = if roles.controller { servers.len().max(1) as i16 } else { i16::MAX };
         let time = |name| Duration::from_millis(self.number(name) as u64);
         let heartbeat_every = time("broker.heartbeat.interval.ms");
@@ -349,14 +356,17 @@ impl Values {
             to_brokers: self.client_security(&listener.name, listener.protocol, TO_BROKERS)?,
             to_controllers,
             rack: (!rack.is_empty()).then(|| rack.to_owned()),
-            sends_to_nearest: self.sends_to_nearest()?,
+            selects_replica_by_rack: self.selects_replica_by_rack()?,
             stays_fenced,
             heartbeat_every,
             lag_ms_max: self.number("replica.lag.time.max.ms") as u64,
             slow_after: Some(time("weir.replica.slow.ms")).filter(|after| !after.is_zero()),
-            // Where a longer one is set on the controllers alone, heartbeats may be rare.
+            // If only the controllers are configured with a longer session, the heartbeat interval
+            // may exceed this broker's value.
             session: time("broker.session.timeout.ms").max(2 * heartbeat_every),
-            note_committed_every: time("replica.high.watermark.checkpoint.interval.ms"),
+            high_watermark_checkpoint_interval: time(
+                "replica.high.watermark.checkpoint.interval.ms",
+            ),
             internal_topics: self.internal_topics(awaited),
         }))
     }
@@ -406,7 +416,11 @@ impl Values {
             let is_set = self.set.contains_key(copies);
             let copies_min = if is_set { wanted } else { wanted.min(awaited) };
             let in_sync_min = in_sync_min.map(|name| self.number(name));
-            InternalTopic { copies: wanted, copies_min, in_sync_min }
+            InternalTopic {
+                replication_factor: wanted,
+                replication_factor_min: copies_min,
+                min_isr: in_sync_min,
+            }
         };
         BTreeMap::from([
             (OFFSETS_TOPIC, topic("offsets.topic.replication.factor", None)),
@@ -427,7 +441,7 @@ impl Values {
         ])
     }
 
-    fn sends_to_nearest(&self) -> Result<bool, String> {
+    fn selects_replica_by_rack(&self) -> Result<bool, String> {
         let class = self.text("replica.selector.class");
         match class.strip_prefix("org.apache.kafka.common.replica.").unwrap_or(class) {
             "" | "LeaderSelector" => Ok(false),

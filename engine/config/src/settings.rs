@@ -1,4 +1,5 @@
-//! Every setting of the broker, declared once: flags, TOML keys, `--help` and DescribeConfigs.
+//! The single declaration of every broker setting, from which the flags, TOML keys, `--help` and
+//! DescribeConfigs are derived.
 
 use Kind::{Flag, Int, Long, OfTopics, Secret, Text};
 use metadata::log_level::{self, LOG_LEVEL};
@@ -14,9 +15,9 @@ const MAX: i64 = i64::MAX;
 pub struct Setting {
     /// The section of `--help` and of the reference. Settings with one heading are adjacent.
     pub heading: &'static str,
-    /// Kafka's name where Kafka has one: the TOML key and the long flag.
+    /// The TOML key and the long flag. It is Kafka's name if Kafka has the setting.
     pub name: &'static str,
-    /// A second, shorter flag.
+    /// An alternative, shorter flag.
     pub alias: Option<&'static str>,
     /// The default value.
     pub default: &'static str,
@@ -29,11 +30,11 @@ pub struct Setting {
 /// The type of a setting's values. The string is the value's placeholder in `--help`.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// A whole number in this range, of 32 bits in Kafka.
+    /// An integer in this inclusive range, of Kafka's type INT.
     Int(&'static str, i64, i64),
-    /// A whole number in this range, of 64 bits in Kafka.
+    /// An integer in this inclusive range, of Kafka's type LONG.
     Long(&'static str, i64, i64),
-    /// true or false.
+    /// A boolean, `true` or `false`.
     Flag,
     /// Text that is validated where the setting is used.
     Text(&'static str),
@@ -44,7 +45,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// What `--help` calls its values.
+    /// The placeholder for the value in `--help`.
     #[must_use]
     pub fn value_name(self) -> &'static str {
         match self {
@@ -73,7 +74,7 @@ macro_rules! settings {
         [$heading:literal]
         $($name:literal $(/ $alias:literal)? = $default:expr, $kind:expr, $about:literal;)*
     )*) => {
-        /// The settings, in the order of `--help`.
+        /// All settings, in the order of `--help`.
         pub const SETTINGS: &[Setting] = &[$($(Setting {
             heading: $heading,
             name: $name,
@@ -718,17 +719,17 @@ settings! {
 }
 
 impl Setting {
-    /// The setting of this name.
+    /// Looks up a setting by name.
     pub(crate) fn find(name: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.name == name)
     }
 
-    /// The topic setting that comes from this one.
+    /// The topic config whose default this setting provides, if any.
     pub fn of_topics(&self) -> Option<&'static TopicSetting> {
         TOPIC_SETTINGS.iter().find(|topic| topic.from_broker == Some(self.name))
     }
 
-    /// A value as it is kept and told.
+    /// Validates a value and returns its canonical form, in which it is stored and reported.
     pub(super) fn read(&self, value: &str) -> Result<String, String> {
         let name = self.name;
         let read = match self.kind {
@@ -773,7 +774,7 @@ mod tests {
     }
 
     #[test]
-    fn what_topics_take_over_has_its_topic_setting() {
+    fn topic_defaults_have_topic_setting_and_all_defaults_are_valid() {
         for setting in SETTINGS {
             let is_of_topics = matches!(setting.kind, OfTopics(_));
             assert!(!is_of_topics || setting.of_topics().is_some(), "{}", setting.name);

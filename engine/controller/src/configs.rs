@@ -21,36 +21,36 @@ use wire::metadata_records::{ConfigRecord, MetadataRecord};
 type Named<'n> = (i8, &'n String);
 
 impl Controller {
-    /// Replaces all that is set on each resource.
+    /// Handles AlterConfigs, which replaces all dynamic settings of each resource.
     pub async fn alter_configs(
         &mut self,
-        asked: &AlterConfigsRequest,
-        rest: &mut impl AsyncFnMut(),
+        request: &AlterConfigsRequest,
+        yield_now: &mut impl AsyncFnMut(),
     ) -> AlterConfigsResponse {
         let named: Vec<Named<'_>> =
-            asked.resources.iter().map(|one| (one.resource_type, &one.resource_name)).collect();
-        let responses = self.change_each(&named, asked.validate_only, rest, |me, place| {
-            let one = &asked.resources[place];
+            request.resources.iter().map(|one| (one.resource_type, &one.resource_name)).collect();
+        let responses = self.change_each(&named, request.validate_only, yield_now, |me, place| {
+            let one = &request.resources[place];
             check_whole(&one.configs)?;
-            me.change_one(named[place], asked.validate_only, |set, _| {
+            me.change_one(named[place], request.validate_only, |set, _| {
                 alterations::replace(one.resource_type, set, &one.configs)
             })
         });
         AlterConfigsResponse { responses: responses.await, ..Default::default() }
     }
 
-    /// Changes single settings of each resource.
+    /// Handles IncrementalAlterConfigs, which changes individual settings of each resource.
     pub async fn incremental_alter_configs(
         &mut self,
-        asked: &IncrementalAlterConfigsRequest,
-        rest: &mut impl AsyncFnMut(),
+        request: &IncrementalAlterConfigsRequest,
+        yield_now: &mut impl AsyncFnMut(),
     ) -> IncrementalAlterConfigsResponse {
         let named: Vec<Named<'_>> =
-            asked.resources.iter().map(|one| (one.resource_type, &one.resource_name)).collect();
-        let responses = self.change_each(&named, asked.validate_only, rest, |me, place| {
-            let one = &asked.resources[place];
+            request.resources.iter().map(|one| (one.resource_type, &one.resource_name)).collect();
+        let responses = self.change_each(&named, request.validate_only, yield_now, |me, place| {
+            let one = &request.resources[place];
             check_changes(one.resource_type, &one.configs)?;
-            me.change_one(named[place], asked.validate_only, |set, on_broker| {
+            me.change_one(named[place], request.validate_only, |set, on_broker| {
                 one.configs.iter().try_for_each(|change| {
                     alterations::apply(one.resource_type, change, set, on_broker)
                 })
@@ -63,14 +63,14 @@ impl Controller {
         &mut self,
         named: &[Named<'_>],
         validate_only: bool,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
         change: impl Fn(&mut Self, usize) -> Result<(), Refusal>,
     ) -> Vec<AlterConfigsResourceResponse> {
-        let twice = repeated(named.iter(), rest).await;
-        let (mut responses, mut told) = (Vec::new(), BTreeSet::new());
+        let twice = repeated(named.iter(), yield_now).await;
+        let (mut responses, mut handled) = (Vec::new(), BTreeSet::new());
         for (place, one) in named.iter().enumerate() {
-            rest().await;
-            if !told.insert(one) {
+            yield_now().await;
+            if !handled.insert(one) {
                 continue;
             }
             let changed = match twice.contains(one) {
@@ -80,7 +80,7 @@ impl Controller {
                 }
                 // As in Kafka, an unknown resource type is reported before any invalid setting.
                 false if !matches!(one.0, RESOURCE_TOPIC | RESOURCE_GROUP | RESOURCE_BROKER) => {
-                    self.check_there(*one)
+                    self.check_exists(*one)
                 }
                 false => change(self, place),
             };
@@ -102,8 +102,8 @@ impl Controller {
         responses
     }
 
-    /// Whether there is such a resource.
-    fn check_there(&self, (resource_type, name): Named<'_>) -> Result<(), Refusal> {
+    /// Checks that the resource exists and can be configured.
+    fn check_exists(&self, (resource_type, name): Named<'_>) -> Result<(), Refusal> {
         match resource_type {
             RESOURCE_TOPIC if self.state.names.contains_key(name) => Ok(()),
             RESOURCE_TOPIC => Err(alterations::no_topic(name)),
@@ -171,7 +171,7 @@ impl Controller {
         change: impl FnOnce(&mut SettingValues, &SettingValues) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let (resource_type, name) = named;
-        if let Err(refusal) = self.check_there(named) {
+        if let Err(refusal) = self.check_exists(named) {
             if self.is_standalone && resource_type == RESOURCE_BROKER {
                 // Tools clear the throttles of each broker id that weir.shards.as.brokers advertises.
                 let mut set = SettingValues::new();
@@ -179,7 +179,7 @@ impl Controller {
                 return if set.is_empty() { Ok(()) } else { Err(refusal) };
             }
             if refusal.0 == ErrorCode::UnknownTopicOrPartition {
-                // What is asked is looked at before, as by Kafka.
+                // As in Kafka, an invalid setting is reported before an unknown topic.
                 change(&mut SettingValues::new(), &self.on_brokers())?;
             }
             return Err(refusal);
@@ -234,7 +234,8 @@ fn rejects_every_client(settings: &SettingValues) -> bool {
         && settings.get(PER_IP_OVERRIDES).is_none_or(String::is_empty)
 }
 
-/// Who may lead next depends on `min.insync.replicas`: it is the same on all brokers (KIP-966).
+/// Keeps `min.insync.replicas` the same on all brokers, because the eligible leader replicas depend
+/// on it (KIP-966).
 fn check_in_sync_min(
     broker: &str,
     before: &SettingValues,

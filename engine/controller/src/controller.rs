@@ -1,4 +1,4 @@
-//! The state of the active controller, and how its decisions become records.
+//! The active controller's state machine, which turns decisions into metadata records.
 
 use crate::events::{Event, Events};
 use crate::mutation_quota::{MutationBuckets, MutationQuota, Requester};
@@ -18,9 +18,9 @@ use wire::metadata_records::{
     RegisterBrokerRecord,
 };
 
-/// The levels of features that a new cluster has: the lowest with which everything works, so that brokers of Apache Kafka
-/// from 4.2 on may join.
-const FIRST_LEVELS: [(&str, i16); 6] = [
+/// The feature levels of a new cluster. They are the lowest at which everything works, so that
+/// brokers of Apache Kafka 4.2 and later can join.
+const INITIAL_FEATURE_LEVELS: [(&str, i16); 6] = [
     (METADATA_VERSION, 29),
     (ELIGIBLE_LEADERS, 1),
     (CONSUMER_GROUPS, 1),
@@ -37,11 +37,11 @@ pub struct Defaults {
     pub partitions: i32,
     /// `default.replication.factor`.
     pub replication_factor: i16,
-    /// Settings by their names at brokers.
+    /// The statically configured broker settings, by name.
     pub on_broker: SettingValues,
-    /// A broker that is silent for so long is fenced.
+    /// The controller fences a broker that sends no heartbeat within this time.
     pub session_ms: u64,
-    /// How often leadership goes back to the first replicas; none: only when somebody asks for it.
+    /// The interval of automatic preferred leader elections, or `None` if they are disabled.
     pub balance_every_ms: Option<u64>,
     /// A client may use the `controller_mutation_rate` of this many seconds at once.
     pub mutation_burst_s: u64,
@@ -65,17 +65,19 @@ impl Defaults {
 
 /// What the controller remembers of a broker's last heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Heard {
-    /// If nothing more is heard, it is gone then.
+pub(crate) struct BrokerSession {
+    /// When the session expires. Each heartbeat and each registration extends it.
     pub(crate) until_ms: u64,
-    /// Until then it surely lives: its last heartbeat is half a session old at most, and its connection has not ended.
-    pub(crate) lives_until_ms: u64,
-    /// None of its directories has failed.
+    /// Half a session after the last heartbeat. Until then an unfenced broker is presumed alive,
+    /// and another incarnation cannot register with its id.
+    pub(crate) presumed_alive_until_ms: u64,
+    /// Whether the last heartbeat reported no offline log directory.
     pub(crate) has_all_disks: bool,
-    /// The last record that it has applied.
+    /// The offset of the last metadata record that the broker has applied.
     pub(crate) metadata_offset: i64,
-    /// It stops once all others know of the change before this offset.
-    pub(crate) leaves_at: Option<i64>,
+    /// During a controlled shutdown, the offset that all other active brokers must apply before
+    /// this broker may stop.
+    pub(crate) shutdown_offset: Option<i64>,
 }
 
 /// The active controller's state machine. Each decision produces metadata records, and its response
@@ -83,32 +85,39 @@ pub(crate) struct Heard {
 pub struct Controller {
     pub(crate) state: State,
     pub(crate) defaults: Defaults,
-    pub(crate) heard: BTreeMap<i32, Heard>,
+    pub(crate) sessions: BTreeMap<i32, BrokerSession>,
     pub(crate) now_ms: u64,
-    /// By then this one has heard of every broker that lives.
-    pub(crate) hears_all_at_ms: u64,
-    /// Offset behind the last record.
+    /// Half a session after activation, by when every live broker has sent this controller a
+    /// heartbeat.
+    pub(crate) heartbeats_expected_by_ms: u64,
+    /// The offset after the last record, including records that are not committed yet.
     end: i64,
     written: Vec<MetadataRecord>,
     pub(crate) events: Events,
     pub(crate) mutations: MutationQuota,
     balance_at_ms: Option<u64>,
-    chance: u64,
+    random_state: u64,
     /// Whether this controller belongs to a standalone broker, which has no metadata log.
     pub(crate) is_standalone: bool,
 }
 
 impl Controller {
-    /// Becomes active: `state` is all that the log says before `end`. Every broker has a whole session from now on.
+    /// Creates the active controller from `state`, the replay of all records below `end`. Every
+    /// broker starts with a full session.
     #[must_use]
     pub fn new(state: State, end: i64, defaults: Defaults, now_ms: u64, seed: u64) -> Self {
-        let heard = state
-            .brokers
-            .keys()
-            .map(|id| (*id, Heard { until_ms: now_ms + defaults.session_ms, ..Heard::default() }));
+        let heard = state.brokers.keys().map(|id| {
+            (
+                *id,
+                BrokerSession {
+                    until_ms: now_ms + defaults.session_ms,
+                    ..BrokerSession::default()
+                },
+            )
+        });
         let mut controller = Self {
-            heard: heard.collect(),
-            hears_all_at_ms: now_ms + defaults.session_ms / 2,
+            sessions: heard.collect(),
+            heartbeats_expected_by_ms: now_ms + defaults.session_ms / 2,
             balance_at_ms: defaults.balance_every_ms.map(|every| now_ms + every),
             state,
             defaults,
@@ -117,17 +126,18 @@ impl Controller {
             written: Vec::new(),
             events: Events::default(),
             mutations: MutationQuota::default(),
-            chance: seed | 1,
+            random_state: seed | 1,
             is_standalone: false,
         };
         if controller.state.is_in_transaction() {
-            // Who began it will not end it, and nothing that follows would count.
+            // The previous controller will never end its transaction, and later records would not
+            // take effect.
             let reason = Some("another controller is active".to_owned());
             let abort = AbortTransactionRecord { reason };
             controller.write([MetadataRecord::AbortTransactionRecord(abort)]);
         }
         if controller.state.features.is_empty() {
-            controller.begin_cluster();
+            controller.bootstrap_cluster();
         }
         controller
     }
@@ -142,14 +152,14 @@ impl Controller {
         Self { is_standalone: true, ..Self::new(state, 0, defaults, 0, seed) }
     }
 
-    /// The first records of a cluster.
-    fn begin_cluster(&mut self) {
+    /// Writes the bootstrap records of a new cluster.
+    fn bootstrap_cluster(&mut self) {
         let level = |(name, feature_level): (&str, i16)| {
             let name = name.to_owned();
             MetadataRecord::FeatureLevelRecord(FeatureLevelRecord { name, feature_level })
         };
-        let mut records: Vec<_> = FIRST_LEVELS.into_iter().map(level).collect();
-        // Who may lead depends on it: it is the same for all.
+        let mut records: Vec<_> = INITIAL_FEATURE_LEVELS.into_iter().map(level).collect();
+        // The eligible leader replicas depend on this value, so it is set cluster-wide.
         records.push(MetadataRecord::ConfigRecord(ConfigRecord {
             resource_type: RESOURCE_BROKER,
             resource_name: String::new(),
@@ -159,36 +169,41 @@ impl Controller {
         self.begin_with(records);
     }
 
-    /// Takes over what there was before the cluster. These records are not changes, and have no events.
+    /// Imports metadata that predates the cluster. These records are not changes, and have no
+    /// events.
     pub fn begin_with(&mut self, records: Vec<MetadataRecord>) {
         records.into_iter().for_each(|record| self.apply(record));
     }
 
-    /// Writes a record that changes nothing: once it is committed, no other controller had taken over before now.
+    /// Writes a no-op record. Its commit proves that this controller was still the active one at
+    /// the time of the call.
     pub fn confirm(&mut self) {
         self.write([MetadataRecord::NoOpRecord(NoOpRecord {})]);
     }
 
-    /// What is known, with all that was decided.
+    /// The current metadata, including decisions that are not committed yet.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Offset behind the last record.
+    /// The offset after the last record.
     #[must_use]
     pub fn end(&self) -> i64 {
         self.end
     }
 
-    /// The log has got records that are not of its decisions, up to this offset.
-    pub fn pass(&mut self, end: i64) {
-        assert!(self.written.is_empty() && end > self.end, "decisions are written at once");
+    /// Advances the end offset past control records that the quorum appended.
+    pub fn skip_to(&mut self, end: i64) {
+        assert!(
+            self.written.is_empty() && end > self.end,
+            "no records are pending and the end offset advances"
+        );
         self.end = end;
     }
 
-    /// What was decided since this was last asked: records that count together. Until they are committed nobody is told
-    /// what follows from them.
+    /// Takes the records produced since the last call, which must be committed atomically. No
+    /// response that depends on them may be sent before the commit.
     #[must_use]
     pub fn take_written(&mut self) -> Vec<MetadataRecord> {
         std::mem::take(&mut self.written)
@@ -227,15 +242,15 @@ impl Controller {
     }
 
     fn apply(&mut self, record: MetadataRecord) {
-        self.state.apply(record.clone()).expect("what is decided fits what is known");
+        self.state.apply(record.clone()).expect("a decision applies to the state it was made from");
         self.written.push(record);
         self.end += 1;
     }
 
-    /// Tells the time. Does what is due.
+    /// Advances the clock, fences brokers whose session has expired, and runs periodic elections.
     pub fn on_time(&mut self, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
-        self.fence_silent();
+        self.fence_timed_out();
         if self.balance_at_ms.is_some_and(|at| self.now_ms >= at) {
             self.balance_at_ms = self.defaults.balance_every_ms.map(|every| self.now_ms + every);
             self.balance();
@@ -246,19 +261,20 @@ impl Controller {
         }
     }
 
-    /// When `on_time` is due next, at the latest.
+    /// The latest time at which `on_time` must next be called.
     #[must_use]
     pub fn next_ms(&self) -> u64 {
-        let alive = self.heard.iter().filter(|(id, _)| self.is_registered_alive(**id));
-        let silent = alive.map(|(_, heard)| heard.until_ms).min();
-        silent.into_iter().chain(self.balance_at_ms).min().unwrap_or(u64::MAX)
+        let alive = self.sessions.iter().filter(|(id, _)| self.is_registered_alive(**id));
+        let first_expiry = alive.map(|(_, heard)| heard.until_ms).min();
+        first_expiry.into_iter().chain(self.balance_at_ms).min().unwrap_or(u64::MAX)
     }
 
     fn is_registered_alive(&self, id: i32) -> bool {
         self.state.brokers.get(&id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// Whether a broker may lead, and get replicas.
+    /// Whether a broker is registered, unfenced and not shutting down. Only such a broker may
+    /// become a leader or join an ISR.
     pub(crate) fn is_active(&self, id: i32) -> bool {
         let broker = self.state.brokers.get(&id);
         broker.is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
@@ -286,7 +302,7 @@ impl Controller {
         all
     }
 
-    /// `min.insync.replicas` of a topic.
+    /// The effective `min.insync.replicas` of a topic.
     pub(crate) fn in_sync_min(&self, topic: &str) -> usize {
         let of = |resource_type: i8, name: &str| {
             let set = self.state.settings.get(&(resource_type, name.to_owned()))?;
@@ -297,7 +313,7 @@ impl Controller {
         found.and_then(|value| value.parse().ok()).unwrap_or(1)
     }
 
-    /// Whether a topic's partitions may be led by who is not in sync, if nobody else is left.
+    /// Whether `unclean.leader.election.enable` is in effect for a topic.
     pub(crate) fn is_unclean_allowed(&self, topic: &str) -> bool {
         const NAME: &str = "unclean.leader.election.enable";
         debug_assert!(topic_settings::setting(NAME).is_ok());
@@ -309,19 +325,19 @@ impl Controller {
         dynamic.as_ref().or(self.defaults.on_broker.get(NAME)).is_some_and(|value| value == "true")
     }
 
-    /// A number below `bound`, another one each time.
-    pub(crate) fn any(&mut self, bound: usize) -> usize {
-        self.chance ^= self.chance << 13;
-        self.chance ^= self.chance >> 7;
-        self.chance ^= self.chance << 17;
-        (self.chance >> 16) as usize % bound.max(1)
+    /// Returns a pseudo-random number below `bound`.
+    pub(crate) fn random_below(&mut self, bound: usize) -> usize {
+        self.random_state ^= self.random_state << 13;
+        self.random_state ^= self.random_state >> 7;
+        self.random_state ^= self.random_state << 17;
+        (self.random_state >> 16) as usize % bound.max(1)
     }
 
-    /// An id that nobody has.
+    /// Generates a random id.
     pub(crate) fn fresh_id(&mut self) -> model::TopicId {
         let mut bytes = [0; 16];
         for part in bytes.chunks_exact_mut(4) {
-            part.copy_from_slice(&(self.any(1 << 32) as u32).to_be_bytes());
+            part.copy_from_slice(&(self.random_below(1 << 32) as u32).to_be_bytes());
         }
         model::TopicId::from_random(bytes)
     }

@@ -10,17 +10,17 @@ use wire::messages::{
 use wire::metadata_records::{BrokerRegistrationChangeRecord, MetadataRecord, PartitionRecord};
 
 impl Controller {
-    /// A broker says in which directories its replicas are.
+    /// Handles AssignReplicasToDirs, in which a broker reports the log directory of its replicas.
     pub fn assign_replicas(
         &mut self,
-        asked: &AssignReplicasToDirsRequest,
+        request: &AssignReplicasToDirsRequest,
     ) -> AssignReplicasToDirsResponse {
-        let id = asked.broker_id;
-        if let Err(error) = self.check_epoch(id, asked.broker_epoch) {
+        let id = request.broker_id;
+        if let Err(error) = self.check_epoch(id, request.broker_epoch) {
             return AssignReplicasToDirsResponse { error_code: error.code(), ..Default::default() };
         }
         let mut directories = Vec::new();
-        for AssignedDirectory { id: directory, topics } in &asked.directories {
+        for AssignedDirectory { id: directory, topics } in &request.directories {
             let mut results = Vec::new();
             for AssignedTopic { topic_id, partitions } in topics {
                 let assign = |one: &wire::messages::AssignedPartition| {
@@ -51,24 +51,25 @@ impl Controller {
         let mut directories = self.directories_of(partition, &partition.replicas);
         directories[place] = directory;
         let change = Change { directories: Some(directories), ..Change::default() };
-        let changed = self.changed(partition, change);
+        let changed = self.change_record(partition, change);
         self.write(changed);
         if !self.state.brokers[&broker].log_dirs.contains(&directory) {
-            // It has failed meanwhile.
+            // The directory has already failed, so remove the replica from the ISR.
             let partition = self.state.topics[&topic_id].partitions[&index].clone();
-            let changed = self.changed(&partition, Change::without(&partition, broker));
+            let changed = self.change_record(&partition, Change::without(&partition, broker));
             self.write(changed);
         }
         Ok(())
     }
 
-    /// Directories of a broker have failed: others lead what was there.
-    pub(crate) fn lose_directories(&mut self, id: i32, offline: &[TopicId]) {
+    /// Records a broker's failed log directories, and removes the replicas in them from their ISRs
+    /// and from leadership.
+    pub(crate) fn on_directories_failed(&mut self, id: i32, offline: &[TopicId]) {
         let known = &self.state.brokers[&id];
         let log_dirs: Vec<TopicId> =
             known.log_dirs.iter().copied().filter(|dir| !offline.contains(dir)).collect();
         if log_dirs.len() == known.log_dirs.len() || log_dirs.is_empty() {
-            // One without any stops by itself.
+            // Nothing changed, or all directories failed, in which case the broker stops by itself.
             return;
         }
         let broker_epoch = known.broker_epoch;

@@ -2,7 +2,7 @@
 
 use crate::controller::Controller;
 use crate::partition_change::{Change, Election};
-use crate::state::{AS_BEFORE, Topic};
+use crate::state::{NO_LEADER_CHANGE, Topic};
 use model::ErrorCode;
 use wire::messages::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopic,
@@ -13,8 +13,8 @@ use wire::metadata_records::{MetadataRecord, PartitionRecord};
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-/// The answer where there is no such kind of election.
-fn no_election(asked: &ElectLeadersRequest) -> ElectLeadersResponse {
+/// The response to an unknown election type.
+fn invalid_election_type(request: &ElectLeadersRequest) -> ElectLeadersResponse {
     let error = ErrorCode::InvalidRequest;
     let one = |index: &i32| ElectLeadersPartitionResult {
         partition_id: *index,
@@ -25,7 +25,7 @@ fn no_election(asked: &ElectLeadersRequest) -> ElectLeadersResponse {
         topic: topic.topic.clone(),
         partition_result: topic.partitions.iter().map(one).collect(),
     };
-    let topics = asked.topic_partitions.as_deref();
+    let topics = request.topic_partitions.as_deref();
     let nothing = topics.is_some_and(<[_]>::is_empty);
     ElectLeadersResponse {
         error_code: if nothing { ErrorCode::None } else { error }.code(),
@@ -35,7 +35,7 @@ fn no_election(asked: &ElectLeadersRequest) -> ElectLeadersResponse {
 }
 
 impl Controller {
-    /// Gives leadership back to the first replicas.
+    /// Moves leadership to each preferred leader that is in the ISR and able to lead.
     pub(crate) fn balance(&mut self) {
         self.change_partitions(|me, partition| {
             let first = *partition.replicas.first()?;
@@ -46,19 +46,19 @@ impl Controller {
         });
     }
 
-    /// Elects leaders as somebody asks.
+    /// Handles ElectLeaders.
     pub async fn elect_leaders(
         &mut self,
-        asked: &ElectLeadersRequest,
-        rest: &mut impl AsyncFnMut(),
+        request: &ElectLeadersRequest,
+        yield_now: &mut impl AsyncFnMut(),
     ) -> ElectLeadersResponse {
-        let election = match asked.election_type {
+        let election = match request.election_type {
             PREFERRED => Election::Preferred,
             UNCLEAN => Election::Unclean,
-            _ => return no_election(asked),
+            _ => return invalid_election_type(request),
         };
-        let all = asked.topic_partitions.is_none();
-        let topics = asked.topic_partitions.clone().unwrap_or_else(|| {
+        let all = request.topic_partitions.is_none();
+        let topics = request.topic_partitions.clone().unwrap_or_else(|| {
             let topic = |topic: &Topic| ElectLeadersTopic {
                 topic: topic.name.clone(),
                 partitions: topic.partitions.keys().copied().collect(),
@@ -69,9 +69,9 @@ impl Controller {
         for ElectLeadersTopic { topic, partitions } in topics {
             let mut partition_result = Vec::new();
             for partition_id in partitions {
-                rest().await;
+                yield_now().await;
                 let error = self.elect_one(&topic, partition_id, election).err();
-                // Asked for all, only those are told where something was to be done.
+                // A request for all partitions omits those that need no election from its response.
                 if all && error == Some(ErrorCode::ElectionNotNeeded) {
                     continue;
                 }
@@ -82,7 +82,7 @@ impl Controller {
                 });
             }
             results.push(ElectLeadersTopicResult { topic, partition_result });
-            rest().await;
+            yield_now().await;
         }
         ElectLeadersResponse { replica_election_results: results, ..Default::default() }
     }
@@ -103,9 +103,9 @@ impl Controller {
             return Err(ErrorCode::ElectionNotNeeded);
         }
         let first = partition.replicas.first().copied();
-        let changed = self.changed(partition, Change { election, ..Change::default() });
+        let changed = self.change_record(partition, Change { election, ..Change::default() });
         let leader = match &changed {
-            Some(MetadataRecord::PartitionChangeRecord(one)) if one.leader != AS_BEFORE => {
+            Some(MetadataRecord::PartitionChangeRecord(one)) if one.leader != NO_LEADER_CHANGE => {
                 one.leader
             }
             _ => partition.leader,

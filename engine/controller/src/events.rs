@@ -4,7 +4,7 @@
 //! Replaying the metadata log therefore produces none. The caller writes an event once its record
 //! is durable.
 
-use crate::state::{NOBODY, RECOVERING, State, change_partition};
+use crate::state::{NO_BROKER, RECOVERING, State, change_partition};
 use auth::acl::Acl;
 use auth::scram::Hash;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, setting_of};
@@ -173,7 +173,7 @@ fn leader_change(
     let is_unclean = after.leader_recovery_state == RECOVERING
         && (before.leader_recovery_state != RECOVERING || !complete.any(|id| *id == after.leader));
     let is_changed = after.leader != before.leader;
-    if after.leader == NOBODY {
+    if after.leader == NO_BROKER {
         is_changed.then_some((EventKind::Failure, "A partition has no leader and is offline."))
     } else if is_unclean {
         let sentence = "Elected a leader uncleanly; committed records may be lost.";
@@ -303,7 +303,7 @@ mod tests {
             described.describe(&state, &record);
             state.apply(record).unwrap();
             events.extend(described.pending.into_iter().map(|event| (event.kind, event.text)));
-            let is_offline = state.topics[&topic_id].partitions[&0].leader == NOBODY;
+            let is_offline = state.topics[&topic_id].partitions[&0].leader == NO_BROKER;
             assert_eq!(state.offline_partition_count(), usize::from(is_offline));
         }
         events
@@ -319,7 +319,7 @@ mod tests {
         use EventKind::{CleanElection, Failure, UncleanElection};
         // The second unclean election finds the partition still recovering from the first.
         let changes =
-            [elect(2, &[2], -1), elect(NOBODY, &[], -1), elect(3, &[3], 1), elect(1, &[1], -1)];
+            [elect(2, &[2], -1), elect(NO_BROKER, &[], -1), elect(3, &[3], 1), elect(1, &[1], -1)];
         let events = events(changes.into());
         assert_eq!(events[0].1, "Shrank the ISR. partition=t-0 isr=2 previous=1,2");
         assert_eq!(events[1].1, "Elected a leader. partition=t-0 leader=2 previous=1 epoch=0");

@@ -8,7 +8,7 @@ use wire::messages::{
 };
 use wire::metadata_records::{FeatureLevelRecord, MetadataRecord, SupportedFeature};
 
-/// A level may go down only if it is asked for so.
+/// The upgrade type that does not permit a downgrade.
 const UPGRADE: i8 = 1;
 
 impl Controller {
@@ -16,10 +16,12 @@ impl Controller {
     /// controllers only `voters` must support a level, because the others may be decommissioned.
     pub fn update_features(
         &mut self,
-        asked: &UpdateFeaturesRequest,
+        request: &UpdateFeaturesRequest,
         voters: &[i32],
     ) -> UpdateFeaturesResponse {
-        if let Some(why) = asked.feature_updates.iter().find_map(|one| self.refuses(one, voters)) {
+        if let Some(why) =
+            request.feature_updates.iter().find_map(|one| self.rejection_reason(one, voters))
+        {
             return UpdateFeaturesResponse {
                 error_code: ErrorCode::InvalidUpdateVersion.code(),
                 error_message: Some(why),
@@ -32,19 +34,19 @@ impl Controller {
                 feature_level: one.max_version_level,
             })
         };
-        if !asked.validate_only {
-            self.write(asked.feature_updates.iter().map(level).collect::<Vec<_>>());
+        if !request.validate_only {
+            self.write(request.feature_updates.iter().map(level).collect::<Vec<_>>());
         }
         let result = |one: &FeatureUpdate| UpdatedFeature {
             feature: one.feature.clone(),
             ..Default::default()
         };
-        let results = asked.feature_updates.iter().map(result).collect();
+        let results = request.feature_updates.iter().map(result).collect();
         UpdateFeaturesResponse { results, ..Default::default() }
     }
 
-    fn refuses(&self, asked: &FeatureUpdate, voters: &[i32]) -> Option<String> {
-        let (name, level) = (&asked.feature, asked.max_version_level);
+    fn rejection_reason(&self, update: &FeatureUpdate, voters: &[i32]) -> Option<String> {
+        let (name, level) = (&update.feature, update.max_version_level);
         if self.is_standalone {
             let why = || format!("a standalone broker cannot set {name} to level {level}");
             return (self.state.features.get(name) != Some(&level)).then(why);
@@ -56,7 +58,7 @@ impl Controller {
             return Some(format!("the controllers support {name} {min} to {max}, not {level}"));
         }
         let before = self.state.features.get(name).copied().unwrap_or(0);
-        let may_go_down = asked.allow_downgrade || asked.upgrade_type != UPGRADE;
+        let may_go_down = update.allow_downgrade || update.upgrade_type != UPGRADE;
         if level < before
             && (!may_go_down || [METADATA_VERSION, KRAFT_VERSION].contains(&name.as_str()))
         {

@@ -12,14 +12,14 @@ use wire::metadata_records::PartitionRecord;
 
 impl Controller {
     /// Validates a leader's proposed ISR changes and applies the valid ones.
-    pub fn alter_partitions(&mut self, asked: &AlterPartitionRequest) -> AlterPartitionResponse {
-        if let Err(error) = self.check_epoch(asked.broker_id, asked.broker_epoch) {
+    pub fn alter_partitions(&mut self, request: &AlterPartitionRequest) -> AlterPartitionResponse {
+        if let Err(error) = self.check_epoch(request.broker_id, request.broker_epoch) {
             return AlterPartitionResponse { error_code: error.code(), ..Default::default() };
         }
         let mut topics = Vec::new();
-        for AlterPartitionTopic { topic_id, partitions } in &asked.topics {
+        for AlterPartitionTopic { topic_id, partitions } in &request.topics {
             let alter = |one: &AlterPartitionData| {
-                let altered = self.alter_partition(asked.broker_id, *topic_id, one);
+                let altered = self.alter_partition(request.broker_id, *topic_id, one);
                 altered.unwrap_or_else(|error| AlteredPartition {
                     partition_index: one.partition_index,
                     error_code: error.code(),
@@ -36,16 +36,17 @@ impl Controller {
         &mut self,
         broker: i32,
         topic_id: TopicId,
-        asked: &AlterPartitionData,
+        request: &AlterPartitionData,
     ) -> Result<AlteredPartition, ErrorCode> {
         let topic = self.state.topics.get(&topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-        let known = topic.partitions.get(&asked.partition_index);
+        let known = topic.partitions.get(&request.partition_index);
         let known = known.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        // By id in version 2, with epochs from 3 on.
-        let mut in_sync: Vec<(i32, i64)> = asked.new_isr.iter().map(|id| (*id, -1)).collect();
-        in_sync
-            .extend(asked.new_isr_with_epochs.iter().map(|one| (one.broker_id, one.broker_epoch)));
-        check(known, broker, asked, &in_sync)?;
+        // Version 2 lists broker ids. Version 3 and later add broker epochs.
+        let mut in_sync: Vec<(i32, i64)> = request.new_isr.iter().map(|id| (*id, -1)).collect();
+        in_sync.extend(
+            request.new_isr_with_epochs.iter().map(|one| (one.broker_id, one.broker_epoch)),
+        );
+        check(known, broker, request, &in_sync)?;
         for (id, epoch) in &in_sync {
             let is_same = *epoch == -1 || self.check_epoch(*id, *epoch).is_ok();
             let was_in_sync = known.isr.contains(id);
@@ -57,18 +58,18 @@ impl Controller {
         let in_order = known.replicas.iter().copied().filter(|id| ids.contains(id)).collect();
         let change = Change {
             in_sync: Some(in_order),
-            is_recovered: asked.leader_recovery_state != RECOVERING,
+            is_recovered: request.leader_recovery_state != RECOVERING,
             ..Change::default()
         };
-        let changed = self.changed(known, change);
+        let changed = self.change_record(known, change);
         self.write(changed);
-        let now = &self.state.topics[&topic_id].partitions[&asked.partition_index];
+        let now = &self.state.topics[&topic_id].partitions[&request.partition_index];
         if now.leader != broker {
-            // It completed a move, and the leader was to go.
+            // The change completed a reassignment that removed the leader.
             return Err(ErrorCode::NewLeaderElected);
         }
         Ok(AlteredPartition {
-            partition_index: asked.partition_index,
+            partition_index: request.partition_index,
             error_code: 0,
             leader_id: now.leader,
             leader_epoch: now.leader_epoch,
@@ -79,34 +80,36 @@ impl Controller {
     }
 }
 
-/// Whether a proposal is of who leads now, and of the state that is known.
+/// Checks that a proposal is valid, comes from the current leader, and has the current leader epoch
+/// and partition epoch.
 fn check(
     known: &PartitionRecord,
     broker: i32,
-    asked: &AlterPartitionData,
+    request: &AlterPartitionData,
     in_sync: &[(i32, i64)],
 ) -> Result<(), ErrorCode> {
-    if asked.leader_epoch > known.leader_epoch || asked.partition_epoch > known.partition_epoch {
-        // The leader knows more than this controller: another one is active.
+    if request.leader_epoch > known.leader_epoch || request.partition_epoch > known.partition_epoch
+    {
+        // The leader has newer epochs than this controller, so another controller must be active.
         return Err(ErrorCode::NotController);
     }
-    if asked.leader_epoch < known.leader_epoch {
+    if request.leader_epoch < known.leader_epoch {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
     let is_among = |(id, _): &(i32, i64)| known.replicas.contains(id);
     let leads = in_sync.iter().any(|(id, _)| *id == broker);
-    let recovers_with_others = asked.leader_recovery_state == RECOVERING && in_sync.len() > 1;
-    let confirms_nothing =
-        asked.leader_recovery_state == RECOVERING && known.leader_recovery_state != RECOVERING;
+    let recovers_with_others = request.leader_recovery_state == RECOVERING && in_sync.len() > 1;
+    let reenters_recovery =
+        request.leader_recovery_state == RECOVERING && known.leader_recovery_state != RECOVERING;
     if known.leader != broker
         || !leads
         || !in_sync.iter().all(is_among)
         || recovers_with_others
-        || confirms_nothing
+        || reenters_recovery
     {
         return Err(ErrorCode::InvalidRequest);
     }
-    if asked.partition_epoch < known.partition_epoch {
+    if request.partition_epoch < known.partition_epoch {
         return Err(ErrorCode::InvalidUpdateVersion);
     }
     Ok(())

@@ -6,7 +6,7 @@
 //! lead when the ISR is empty (KIP-966).
 
 use crate::controller::Controller;
-use crate::state::{AS_BEFORE, NOBODY, RECOVERING};
+use crate::state::{NO_BROKER, NO_LEADER_CHANGE, RECOVERING};
 use metadata::features::ELIGIBLE_LEADERS;
 use model::TopicId;
 use std::ops::RangeBounds;
@@ -17,22 +17,22 @@ use wire::metadata_records::{
 /// The kind of leader election that a partition change performs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Election {
-    /// Who does, as long as that is possible.
+    /// Keep the current leader if possible.
     #[default]
     IfNeeded,
-    /// The first replica, if it is in sync.
+    /// Elect the preferred leader if it is in the ISR.
     Preferred,
-    /// Anybody who lives, if nobody is in sync: records may be lost.
+    /// Elect any live replica if no ISR member or eligible replica can lead. Records may be lost.
     Unclean,
 }
 
 /// The replica assignment that a partition change sets.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Move {
+pub(crate) struct Reassignment {
     pub(crate) replicas: Vec<i32>,
-    /// Of these: those that do not have it yet.
+    /// The members of `replicas` that are being added.
     pub(crate) adding: Vec<i32>,
-    /// Of these: those that go when the others have it.
+    /// The members of `replicas` that are removed when the reassignment completes.
     pub(crate) removing: Vec<i32>,
 }
 
@@ -40,30 +40,30 @@ pub(crate) struct Move {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Change {
     pub(crate) in_sync: Option<Vec<i32>>,
-    pub(crate) moves: Option<Move>,
-    /// What this broker had may be gone.
+    pub(crate) reassignment: Option<Reassignment>,
+    /// A broker whose replica may have lost records. It leaves both the ISR and the ELR.
     pub(crate) lost_on: Option<i32>,
     pub(crate) election: Election,
-    /// The leader has begun anew.
+    /// Whether the leader reports that it has recovered, as it must after an unclean election.
     pub(crate) is_recovered: bool,
     pub(crate) directories: Option<Vec<TopicId>>,
 }
 
 impl Change {
-    /// A broker is not in sync any more.
+    /// A change that removes a broker from the ISR.
     pub(crate) fn without(partition: &PartitionRecord, broker: i32) -> Self {
         let in_sync = partition.isr.iter().copied().filter(|id| *id != broker).collect();
         Self { in_sync: Some(in_sync), ..Self::default() }
     }
 }
 
-/// The list that a tagged field may lack.
+/// The content of an optional tagged list, which is empty if absent.
 fn listed(list: &Option<Vec<i32>>) -> &[i32] {
     list.as_deref().unwrap_or_default()
 }
 
 impl Controller {
-    /// Changes every partition for which `change` has something.
+    /// Applies the change that `change` returns for each partition, if any.
     pub(crate) fn change_partitions(
         &mut self,
         change: impl Fn(&Self, &PartitionRecord) -> Option<Change>,
@@ -71,26 +71,27 @@ impl Controller {
         self.change_partitions_of(.., change);
     }
 
-    /// The same, of some topics.
+    /// Like `change_partitions`, for a range of topic ids.
     pub(crate) fn change_partitions_of(
         &mut self,
         topics: impl RangeBounds<TopicId>,
         change: impl Fn(&Self, &PartitionRecord) -> Option<Change>,
     ) {
         let all = self.state.topics.range(topics).flat_map(|(_, topic)| topic.partitions.values());
-        let changed = all.filter_map(|one| self.changed(one, change(self, one)?));
+        let changed = all.filter_map(|one| self.change_record(one, change(self, one)?));
         let records: Vec<_> = changed.collect();
         self.write(records);
     }
 
-    /// The record that changes a partition so; `None` if nothing changes.
-    pub(crate) fn changed(
+    /// Computes the record for a change, including the resulting ELR and leader. Returns `None` if
+    /// nothing changes.
+    pub(crate) fn change_record(
         &self,
         before: &PartitionRecord,
         change: Change,
     ) -> Option<MetadataRecord> {
         let mut after = before.clone();
-        if let Some(Move { replicas, adding, removing }) = change.moves {
+        if let Some(Reassignment { replicas, adding, removing }) = change.reassignment {
             (after.replicas, after.adding_replicas, after.removing_replicas) =
                 (replicas, adding, removing);
         }
@@ -103,11 +104,12 @@ impl Controller {
         }
         let topic = &self.state.topics[&before.topic_id].name;
         let in_sync_min = self.in_sync_min(topic);
-        finish_move(&mut after, in_sync_min);
+        complete_reassignment(&mut after, in_sync_min);
         if self.state.features.get(ELIGIBLE_LEADERS).copied().unwrap_or(0) > 0 {
-            note_eligible(before, &mut after, change.lost_on);
+            update_elr(before, &mut after, change.lost_on);
         } else if after.isr.is_empty() {
-            // The last one that had everything stays.
+            // Without ELR the ISR never becomes empty, because its last members have all committed
+            // records.
             after.isr.clone_from(&before.isr);
         }
         after.directories = match change.directories {
@@ -117,14 +119,16 @@ impl Controller {
         };
         let is_unclean = change.election == Election::Unclean || self.is_unclean_allowed(topic);
         self.elect(&mut after, change.election, is_unclean);
-        // Enough are in sync to commit more, which others lack.
+        // The ISR is large enough to commit new records, which the eligible replicas will lack.
         if after.isr.len() >= in_sync_min.min(after.replicas.len()) {
             (after.eligible_leader_replicas, after.last_known_elr) = (None, None);
         }
         difference(before, &after)
     }
 
-    /// Finds who leads. Who does stays, if that may be.
+    /// Elects the leader. The order is: the ISR, starting with the preferred leader if requested
+    /// and then the current leader; the ELR; the last known leader; and any live replica if unclean
+    /// elections are allowed.
     fn elect(&self, after: &mut PartitionRecord, election: Election, is_unclean: bool) {
         let lives = |id: &i32| self.may_lead(after, *id);
         let is_in_sync = |id: &i32| after.isr.contains(id) && lives(id);
@@ -138,12 +142,14 @@ impl Controller {
         }
         let eligible = listed(&after.eligible_leader_replicas);
         let last = listed(&after.last_known_elr);
-        // Nobody is in sync, or only who lives and has it in no directory that is known yet.
+        // Use the ELR only if the ISR is empty, or all its members are active but none has its
+        // replica in a registered directory.
         let next = match after.isr.iter().all(|id| self.is_active(*id)) {
             true => after.replicas.iter().copied().find(|id| eligible.contains(id) && lives(id)),
             false => None,
         };
-        // Nobody is left who surely has everything: who led last has the most.
+        // No replica is known to have all committed records. The last leader is likely to have the
+        // most.
         let is_lost = after.isr.is_empty() && eligible.is_empty();
         let any = || {
             last.iter()
@@ -159,7 +165,7 @@ impl Controller {
             None => (any(), true),
         };
         let Some(leader) = leader else {
-            after.leader = NOBODY;
+            after.leader = NO_BROKER;
             return;
         };
         if !self.holds(after, leader) {
@@ -177,22 +183,24 @@ impl Controller {
         after.last_known_elr = None;
     }
 
-    /// A replica whose broker lives without the directory that had it: it begins empty. Nobody but an operator knows that the
-    /// old disk will not come back. A broker that runs on with a failed one makes no such replica.
+    /// Finds a replica whose broker is active but no longer has the replica's directory, so it
+    /// would lead with an empty log. Only an operator can know that the old disk will not return. A
+    /// broker that reports a failed directory does not qualify, because it does not recreate the
+    /// replica.
     fn on_new_disk(&self, partition: &PartitionRecord) -> Option<i32> {
         let is_well = |id: &i32| {
-            self.is_active(*id) && self.heard.get(id).is_some_and(|one| one.has_all_disks)
+            self.is_active(*id) && self.sessions.get(id).is_some_and(|one| one.has_all_disks)
         };
         let mut all = partition.replicas.iter().zip(&partition.directories);
         all.find(|(id, directory)| is_well(id) && **directory != LOST).map(|(id, _)| *id)
     }
 
-    /// Whether a broker can lead a partition now.
+    /// Whether a broker is active and holds its replica of the partition.
     pub(crate) fn may_lead(&self, partition: &PartitionRecord, id: i32) -> bool {
         self.is_active(id) && self.holds(partition, id)
     }
 
-    /// Whether a broker has a replica of a partition, in no directory that it has lost.
+    /// Whether a broker has a replica of the partition that is not in a lost directory.
     pub(crate) fn holds(&self, partition: &PartitionRecord, id: i32) -> bool {
         let Some(broker) = self.state.brokers.get(&id) else { return false };
         let place = partition.replicas.iter().position(|replica| *replica == id);
@@ -201,7 +209,7 @@ impl Controller {
         place.is_some() && is_there
     }
 
-    /// In which directory each replica is, as far as that is known or can be no other.
+    /// The log directory of each replica: the known one, the broker's only one, or `UNASSIGNED`.
     pub(crate) fn directories_of(&self, known: &PartitionRecord, replicas: &[i32]) -> Vec<TopicId> {
         let of = |id: &i32| {
             let place = known.replicas.iter().position(|replica| replica == id);
@@ -215,8 +223,9 @@ impl Controller {
     }
 }
 
-/// Ends a move once all that are added are in sync, unless too few would be then.
-fn finish_move(after: &mut PartitionRecord, in_sync_min: usize) {
+/// Completes a reassignment once all adding replicas are in the ISR, unless the remaining ISR would
+/// be below its minimum size.
+fn complete_reassignment(after: &mut PartitionRecord, in_sync_min: usize) {
     if after.adding_replicas.is_empty() && after.removing_replicas.is_empty() {
         return;
     }
@@ -230,8 +239,9 @@ fn finish_move(after: &mut PartitionRecord, in_sync_min: usize) {
     }
 }
 
-/// Notes who has everything though it is not in sync, and who led when nobody was any more.
-fn note_eligible(before: &PartitionRecord, after: &mut PartitionRecord, lost_on: Option<i32>) {
+/// Updates the ELR: previous ISR and ELR members that are outside the new ISR and have not lost
+/// data. If the ISR becomes empty, it also records the last leader.
+fn update_elr(before: &PartitionRecord, after: &mut PartitionRecord, lost_on: Option<i32>) {
     let had = |id: &i32| {
         (before.isr.contains(id) || listed(&before.eligible_leader_replicas).contains(id))
             && !after.isr.contains(id)
@@ -247,21 +257,21 @@ fn note_eligible(before: &PartitionRecord, after: &mut PartitionRecord, lost_on:
     }
 }
 
-/// The record that makes `after` of `before`.
+/// The record that changes `before` into `after`, or `None` if they are equal.
 fn difference(before: &PartitionRecord, after: &PartitionRecord) -> Option<MetadataRecord> {
     let list = |before: &Vec<i32>, after: &Vec<i32>| (before != after).then(|| after.clone());
     let tagged = |before: &Option<Vec<i32>>, after: &Option<Vec<i32>>| {
         (listed(before) != listed(after)).then(|| listed(after).to_vec())
     };
-    // Who has it no more must not be taken for a follower: that takes another epoch (KIP-320).
+    // Removing a replica bumps the leader epoch, which fences its fetches (KIP-320).
     let is_gone = before.replicas.iter().any(|id| !after.replicas.contains(id));
-    let leads_anew = before.leader != after.leader || is_gone;
+    let bumps_leader_epoch = before.leader != after.leader || is_gone;
     let state = after.leader_recovery_state;
     let record = PartitionChangeRecord {
         partition_id: before.partition_id,
         topic_id: before.topic_id,
         isr: list(&before.isr, &after.isr),
-        leader: if leads_anew { after.leader } else { AS_BEFORE },
+        leader: if bumps_leader_epoch { after.leader } else { NO_LEADER_CHANGE },
         replicas: list(&before.replicas, &after.replicas),
         removing_replicas: list(&before.removing_replicas, &after.removing_replicas),
         adding_replicas: list(&before.adding_replicas, &after.adding_replicas),

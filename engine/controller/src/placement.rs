@@ -6,7 +6,8 @@ use model::ErrorCode;
 use std::collections::BTreeMap;
 
 impl Controller {
-    /// Replicas for so many partitions. Those that live come first, and lead.
+    /// Assigns replicas to this number of new partitions. Active brokers are used first, and the
+    /// preferred leader is always active.
     pub(crate) fn place(
         &mut self,
         partitions: i32,
@@ -19,16 +20,17 @@ impl Controller {
                 "replication factor {copies} exceeds the number of registered brokers, {there}"
             ));
         }
-        let alive = self.in_turns(true);
+        let alive = self.interleaved_by_rack(true);
         if alive.is_empty() {
             return invalid("all brokers are fenced".to_owned());
         }
-        let away = self.in_turns(false);
-        let first = self.any(alive.len());
+        let away = self.interleaved_by_rack(false);
+        let first = self.random_below(alive.len());
         let place = |partition: usize| {
             let (round, turn) = (partition / alive.len(), (first + partition) % alive.len());
             let leader = alive[turn];
-            // After a round each broker has others behind it than before.
+            // Shift the follower order in each round, so that a leader does not always have the
+            // same followers.
             let next = (1..alive.len()).map(|step| {
                 alive[(turn + 1 + (step - 1 + round) % (alive.len() - 1)) % alive.len()]
             });
@@ -38,27 +40,28 @@ impl Controller {
         Ok((0..partitions as usize).map(place).collect())
     }
 
-    /// The first of these brokers that stand in racks where the fewest replicas are.
-    fn spread(&self, leader: i32, others: &[i32], copies: usize) -> Vec<i32> {
+    /// Selects the replicas: `leader`, then each time the first of `others` in the least used rack.
+    /// Active brokers take precedence.
+    fn spread(&self, leader: i32, others: &[i32], replication_factor: usize) -> Vec<i32> {
         let rack_of = |id: &i32| self.state.brokers[id].rack.as_deref();
         let mut chosen = vec![leader];
-        while chosen.len() < copies {
+        while chosen.len() < replication_factor {
             let in_rack = |id: &&i32| {
                 let rack = rack_of(id);
                 let there = chosen.iter().filter(|other| rack.is_some() && rack_of(other) == rack);
                 (!self.is_active(**id), there.count())
             };
             let left = others.iter().filter(|id| !chosen.contains(id));
-            chosen.push(*left.min_by_key(in_rack).expect("there are as many brokers"));
+            chosen.push(*left.min_by_key(in_rack).expect("enough brokers are registered"));
         }
         chosen
     }
 
-    /// Brokers that live, or the others; one of each rack in turn.
-    fn in_turns(&self, lives: bool) -> Vec<i32> {
+    /// The active brokers, or the inactive ones, interleaved by rack.
+    fn interleaved_by_rack(&self, active: bool) -> Vec<i32> {
         let mut racks: BTreeMap<Option<&str>, Vec<i32>> = BTreeMap::new();
         for broker in self.state.brokers.values() {
-            if self.is_active(broker.broker_id) == lives {
+            if self.is_active(broker.broker_id) == active {
                 racks.entry(broker.rack.as_deref()).or_default().push(broker.broker_id);
             }
         }
@@ -67,8 +70,8 @@ impl Controller {
         (0..longest).flat_map(turn).collect()
     }
 
-    /// Whether a partition can be on these brokers.
-    pub(crate) fn check_placed(&self, replicas: &[i32]) -> Result<(), Refusal> {
+    /// Checks that a manual assignment lists distinct, registered brokers and is not empty.
+    pub(crate) fn check_assignment(&self, replicas: &[i32]) -> Result<(), Refusal> {
         let invalid = |why: String| Err((ErrorCode::InvalidReplicaAssignment, why));
         if replicas.is_empty() {
             return invalid("a partition needs at least one replica".to_owned());

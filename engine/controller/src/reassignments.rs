@@ -1,7 +1,7 @@
 //! Reassignment of partitions to other brokers (KIP-455).
 
 use crate::controller::Controller;
-use crate::partition_change::{Change, Move};
+use crate::partition_change::{Change, Reassignment};
 use metadata::changes::Refusal;
 use model::ErrorCode;
 use std::collections::BTreeSet;
@@ -13,19 +13,19 @@ use wire::messages::{
 };
 use wire::metadata_records::PartitionRecord;
 
-fn is_moving(partition: &PartitionRecord) -> bool {
+fn is_reassigning(partition: &PartitionRecord) -> bool {
     !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
 }
 
 impl Controller {
-    /// Begins moves, or takes them back.
+    /// Handles AlterPartitionReassignments, which starts or cancels reassignments.
     pub fn alter_reassignments(
         &mut self,
-        asked: &AlterPartitionReassignmentsRequest,
+        request: &AlterPartitionReassignmentsRequest,
     ) -> AlterPartitionReassignmentsResponse {
-        let allow_replication_factor_change = asked.allow_replication_factor_change;
+        let allow_replication_factor_change = request.allow_replication_factor_change;
         let mut responses = Vec::new();
-        for topic in &asked.topics {
+        for topic in &request.topics {
             let one = |one: &ReassignablePartition| {
                 let done = self.reassign(&topic.name, one, allow_replication_factor_change);
                 let (error, why) =
@@ -49,15 +49,17 @@ impl Controller {
     fn reassign(
         &mut self,
         topic: &str,
-        asked: &ReassignablePartition,
-        may_change_copies: bool,
+        request: &ReassignablePartition,
+        allow_factor_change: bool,
     ) -> Result<(), Refusal> {
-        let told = |error: ErrorCode| (error, error.meaning().to_owned());
-        let known = self.partition(topic, asked.partition_index).map_err(told)?;
-        let moves = match &asked.replicas {
-            None if !is_moving(known) => return Err(told(ErrorCode::NoReassignmentInProgress)),
+        let refusal = |error: ErrorCode| (error, error.meaning().to_owned());
+        let known = self.partition(topic, request.partition_index).map_err(refusal)?;
+        let moves = match &request.replicas {
+            None if !is_reassigning(known) => {
+                return Err(refusal(ErrorCode::NoReassignmentInProgress));
+            }
             None => {
-                // Back to whom it had before.
+                // Cancel: revert to the original replicas.
                 let had = |id: &i32| !known.adding_replicas.contains(id);
                 let replicas: Vec<i32> = known.replicas.iter().copied().filter(had).collect();
                 if !known.isr.iter().any(had) {
@@ -74,13 +76,13 @@ impl Controller {
                     );
                     return Err((ErrorCode::InvalidReplicaAssignment, why));
                 }
-                Move { replicas, ..Move::default() }
+                Reassignment { replicas, ..Reassignment::default() }
             }
             Some(target) => {
-                self.check_placed(target)?;
+                self.check_assignment(target)?;
                 let stays = |id: &&i32| !known.removing_replicas.contains(id);
                 let copies = known.replicas.iter().filter(stays).count();
-                if !may_change_copies && target.len() != copies {
+                if !allow_factor_change && target.len() != copies {
                     let why = format!(
                         "the request does not allow the replication factor to change from \
                              {copies} to {}",
@@ -88,36 +90,38 @@ impl Controller {
                     );
                     return Err((ErrorCode::InvalidReplicationFactor, why));
                 }
-                // Also one that is being added may be the only one that has everything: it goes last.
+                // An adding replica may be the only one with all records, so it too is removed only
+                // on completion.
                 let has =
                     |id: &i32| known.replicas.contains(id) && !known.adding_replicas.contains(id);
                 let adding: Vec<i32> = target.iter().copied().filter(|id| !has(id)).collect();
                 let goes = |id: &i32| !target.contains(id);
                 let removing: Vec<i32> = known.replicas.iter().copied().filter(goes).collect();
                 let replicas = target.iter().chain(&removing).copied().collect();
-                Move { replicas, adding, removing }
+                Reassignment { replicas, adding, removing }
             }
         };
-        let changed = self.changed(known, Change { moves: Some(moves), ..Change::default() });
+        let changed =
+            self.change_record(known, Change { reassignment: Some(moves), ..Change::default() });
         self.write(changed);
         Ok(())
     }
 
-    /// What is on its way.
+    /// Handles ListPartitionReassignments, which lists the reassignments in progress.
     #[must_use]
     pub fn list_reassignments(
         &self,
-        asked: &ListPartitionReassignmentsRequest,
+        request: &ListPartitionReassignmentsRequest,
     ) -> ListPartitionReassignmentsResponse {
         let mut named = BTreeSet::new();
-        for topic in asked.topics.iter().flatten() {
+        for topic in request.topics.iter().flatten() {
             named.extend(topic.partition_indexes.iter().map(|index| (&*topic.name, *index)));
         }
         let is_asked =
-            |topic: &str, index: i32| asked.topics.is_none() || named.contains(&(topic, index));
+            |topic: &str, index: i32| request.topics.is_none() || named.contains(&(topic, index));
         let mut topics = Vec::new();
         for topic in self.state.topics.values() {
-            let moving = topic.partitions.values().filter(|one| is_moving(one));
+            let moving = topic.partitions.values().filter(|one| is_reassigning(one));
             let asked = moving.filter(|one| is_asked(&topic.name, one.partition_id));
             let partitions: Vec<_> = asked
                 .map(|one| OngoingPartitionReassignment {

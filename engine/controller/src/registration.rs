@@ -1,6 +1,6 @@
 //! Registration of brokers and controllers, and unregistration of brokers (KIP-631, KIP-919).
 
-use crate::controller::{Controller, Heard};
+use crate::controller::{BrokerSession, Controller};
 use crate::partition_change::Change;
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use wire::metadata_records::{
     UnregisterBrokerRecord,
 };
 
-/// Ids below it mean something else than a directory.
+/// The lowest valid directory id. Lower ids are reserved.
 const FIRST_ID: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 100]);
 
 fn endpoints(listeners: &[RegisteredListener]) -> Vec<Endpoint> {
@@ -37,100 +37,108 @@ fn features(claimed: &[RegisteredFeature]) -> Vec<SupportedFeature> {
 }
 
 impl Controller {
-    /// A controller begins: those of Apache Kafka tell by this where all are.
+    /// Handles ControllerRegistration. Apache Kafka's controllers learn each other's endpoints from
+    /// these records.
     pub fn register_controller(
         &mut self,
-        asked: &ControllerRegistrationRequest,
+        request: &ControllerRegistrationRequest,
     ) -> ControllerRegistrationResponse {
         let record = RegisterControllerRecord {
-            controller_id: asked.controller_id,
-            incarnation_id: asked.incarnation_id,
-            zk_migration_ready: asked.zk_migration_ready,
-            end_points: endpoints(&asked.listeners),
-            features: features(&asked.features),
+            controller_id: request.controller_id,
+            incarnation_id: request.incarnation_id,
+            zk_migration_ready: request.zk_migration_ready,
+            end_points: endpoints(&request.listeners),
+            features: features(&request.features),
         };
-        if self.state.controllers.get(&asked.controller_id) != Some(&record) {
+        if self.state.controllers.get(&request.controller_id) != Some(&record) {
             self.write([MetadataRecord::RegisterControllerRecord(record)]);
         }
         ControllerRegistrationResponse::default()
     }
 
-    /// A broker begins.
+    /// Handles BrokerRegistration. A new incarnation gets a new broker epoch and starts fenced.
     pub fn register(
         &mut self,
-        asked: &BrokerRegistrationRequest,
+        request: &BrokerRegistrationRequest,
         cluster_id: &str,
     ) -> BrokerRegistrationResponse {
-        if let Err(error) = self.check_registration(asked, cluster_id) {
+        if let Err(error) = self.check_registration(request, cluster_id) {
             return BrokerRegistrationResponse { error_code: error.code(), ..Default::default() };
         }
-        let id = asked.broker_id;
+        let id = request.broker_id;
         let known = self.state.brokers.get(&id).cloned();
-        let same = known.as_ref().filter(|known| known.incarnation_id == asked.incarnation_id);
+        let same = known.as_ref().filter(|known| known.incarnation_id == request.incarnation_id);
         let broker_epoch = same.map_or(self.end(), |same| same.broker_epoch);
         let record = RegisterBrokerRecord {
             broker_id: id,
-            incarnation_id: asked.incarnation_id,
+            incarnation_id: request.incarnation_id,
             broker_epoch,
-            end_points: endpoints(&asked.listeners),
-            features: features(&asked.features),
-            rack: asked.rack.clone(),
+            end_points: endpoints(&request.listeners),
+            features: features(&request.features),
+            rack: request.rack.clone(),
             fenced: same.is_none_or(|same| same.fenced),
-            log_dirs: asked.log_dirs.clone(),
+            log_dirs: request.log_dirs.clone(),
             ..Default::default()
         };
         self.write([MetadataRecord::RegisterBrokerRecord(record)]);
-        if let Some(known) = known.filter(|known| known.incarnation_id != asked.incarnation_id) {
-            // It leads in no epoch in which it did before, and counts as one that has what it had only if it says so.
-            let is_clean = asked.previous_broker_epoch == known.broker_epoch;
+        if let Some(known) = known.filter(|known| known.incarnation_id != request.incarnation_id) {
+            // A restarted broker leaves every ISR, so it never leads in one of its earlier epochs.
+            // It can stay eligible only after a clean shutdown, and only if it still has the
+            // replica's directory.
+            let is_clean = request.previous_broker_epoch == known.broker_epoch;
             self.change_partitions(|me, partition| {
                 let lost_on = (!is_clean || !me.holds(partition, id)).then_some(id);
                 let has = partition.replicas.contains(&id);
                 has.then(|| Change { lost_on, ..Change::without(partition, id) })
             });
         }
-        self.heard.insert(
+        self.sessions.insert(
             id,
-            Heard { until_ms: self.now_ms + self.defaults.session_ms, ..Heard::default() },
+            BrokerSession {
+                until_ms: self.now_ms + self.defaults.session_ms,
+                ..BrokerSession::default()
+            },
         );
         BrokerRegistrationResponse { broker_epoch, ..Default::default() }
     }
 
     fn check_registration(
         &self,
-        asked: &BrokerRegistrationRequest,
+        request: &BrokerRegistrationRequest,
         cluster_id: &str,
     ) -> Result<(), ErrorCode> {
-        if asked.cluster_id != cluster_id {
+        if request.cluster_id != cluster_id {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        let heard = self.heard.get(&asked.broker_id);
-        let is_heard = heard.is_some_and(|heard| self.now_ms < heard.lives_until_ms);
-        // The only controller has just begun in the very process that asks.
-        let is_beside = self.state.controllers.keys().eq([&asked.broker_id]);
+        let heard = self.sessions.get(&request.broker_id);
+        let is_heard = heard.is_some_and(|heard| self.now_ms < heard.presumed_alive_until_ms);
+        // The broker shares its process with the only controller, so its previous incarnation has
+        // exited.
+        let is_only_controller = self.state.controllers.keys().eq([&request.broker_id]);
         let has_moved =
-            |known: &RegisterBrokerRecord| known.end_points != endpoints(&asked.listeners);
-        if let Some(known) = self.state.brokers.get(&asked.broker_id)
-            && known.incarnation_id != asked.incarnation_id
+            |known: &RegisterBrokerRecord| known.end_points != endpoints(&request.listeners);
+        if let Some(known) = self.state.brokers.get(&request.broker_id)
+            && known.incarnation_id != request.incarnation_id
             && !known.fenced
-            // With the directories of one that is silent it is that one, started again. Else it is another, or a copy of its disk.
-            && (known.log_dirs != asked.log_dirs
+            // The same directories as a broker without recent heartbeats indicate a restart.
+            // Otherwise this is another broker, or a clone of the disk.
+            && (known.log_dirs != request.log_dirs
                 || is_heard
-                || !is_beside && has_moved(known) && self.now_ms < self.hears_all_at_ms)
+                || !is_only_controller && has_moved(known) && self.now_ms < self.heartbeats_expected_by_ms)
         {
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }
-        let dirs: BTreeSet<_> = asked.log_dirs.iter().collect();
-        let others = self.state.brokers.values().filter(|one| one.broker_id != asked.broker_id);
+        let dirs: BTreeSet<_> = request.log_dirs.iter().collect();
+        let others = self.state.brokers.values().filter(|one| one.broker_id != request.broker_id);
         let mut theirs = others.flat_map(|other| &other.log_dirs);
         let are_dirs = !dirs.is_empty()
-            && dirs.len() == asked.log_dirs.len()
+            && dirs.len() == request.log_dirs.len()
             && dirs.iter().all(|id| **id >= FIRST_ID);
-        if !are_dirs || theirs.any(|id| dirs.contains(id)) || asked.is_migrating_zk_broker {
+        if !are_dirs || theirs.any(|id| dirs.contains(id)) || request.is_migrating_zk_broker {
             return Err(ErrorCode::InvalidRegistration);
         }
         let can = |(name, level): (&String, &i16)| {
-            let claimed = asked.features.iter().find(|one| one.name == *name);
+            let claimed = request.features.iter().find(|one| one.name == *name);
             claimed.is_some_and(|one| {
                 (one.min_supported_version..=one.max_supported_version).contains(level)
             })
@@ -141,9 +149,9 @@ impl Controller {
         }
     }
 
-    /// A broker is gone for good.
-    pub fn unregister(&mut self, asked: &UnregisterBrokerRequest) -> UnregisterBrokerResponse {
-        let id = asked.broker_id;
+    /// Handles UnregisterBroker, which removes a broker permanently.
+    pub fn unregister(&mut self, request: &UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+        let id = request.broker_id;
         let Some(known) = self.state.brokers.get(&id) else {
             return UnregisterBrokerResponse {
                 error_code: ErrorCode::BrokerIdNotRegistered.code(),
@@ -164,7 +172,7 @@ impl Controller {
             let has = partition.replicas.contains(&id);
             has.then(|| Change { lost_on: Some(id), ..Change::without(partition, id) })
         });
-        self.heard.remove(&id);
+        self.sessions.remove(&id);
         UnregisterBrokerResponse::default()
     }
 }

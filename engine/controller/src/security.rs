@@ -8,30 +8,31 @@ use wire::messages::{
 };
 
 impl Controller {
-    /// Makes rules.
-    pub fn create_acls(&mut self, asked: &CreateAclsRequest) -> CreateAclsResponse {
-        let ids: Vec<_> = asked.creations.iter().map(|_| self.fresh_id()).collect();
+    /// Handles CreateAcls.
+    pub fn create_acls(&mut self, request: &CreateAclsRequest) -> CreateAclsResponse {
+        let ids: Vec<_> = request.creations.iter().map(|_| self.fresh_id()).collect();
         let mut ids = ids.into_iter();
-        let fresh = || ids.next().expect("one for each");
-        let (records, answer) = security_changes::create_acls(&self.state.secured, asked, fresh);
+        let fresh = || ids.next().expect("each ACL has an id");
+        let (records, response) =
+            security_changes::create_acls(&self.state.secured, request, fresh);
         self.write(records);
-        answer
+        response
     }
 
-    /// Deletes rules.
-    pub fn delete_acls(&mut self, asked: &DeleteAclsRequest) -> DeleteAclsResponse {
-        let (records, answer) = security_changes::delete_acls(&self.state.secured, asked);
+    /// Handles DeleteAcls.
+    pub fn delete_acls(&mut self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
+        let (records, response) = security_changes::delete_acls(&self.state.secured, request);
         self.write(records);
-        answer
+        response
     }
 
-    /// Gives users passwords, and takes them away.
+    /// Handles AlterUserScramCredentials.
     pub fn alter_users(
         &mut self,
-        asked: &AlterUserScramCredentialsRequest,
+        request: &AlterUserScramCredentialsRequest,
     ) -> AlterUserScramCredentialsResponse {
-        let (records, answer) = security_changes::alter_users(&self.state.secured, asked);
+        let (records, response) = security_changes::alter_users(&self.state.secured, request);
         self.write(records);
-        answer
+        response
     }
 }

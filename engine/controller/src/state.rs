@@ -2,7 +2,7 @@
 
 use metadata::effective_config::SettingValues;
 use metadata::security::SecurityMetadata;
-use metadata::transactions::Begun;
+use metadata::transactions::TransactionBuffer;
 use model::TopicId;
 use std::collections::BTreeMap;
 use wire::metadata_records::{
@@ -11,19 +11,19 @@ use wire::metadata_records::{
     RegisterControllerRecord, TopicRecord,
 };
 
-/// Who leads a partition that has no leader.
-pub const NOBODY: i32 = -1;
-/// A change that leaves the leader as it is.
-pub(crate) const AS_BEFORE: i32 = -2;
+/// The id that stands for no broker, such as the leader of an offline partition.
+pub const NO_BROKER: i32 = -1;
+/// The leader value of a change record that keeps the leader and its epoch.
+pub(crate) const NO_LEADER_CHANGE: i32 = -2;
 /// The leader was elected from outside the ISR, and has not reported its recovery yet.
 pub(crate) const RECOVERING: i8 = 1;
 
 /// The controller's metadata of one topic and its partitions.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// By index.
+    /// The partitions, by index.
     pub partitions: BTreeMap<i32, PartitionRecord>,
 }
 
@@ -34,11 +34,11 @@ pub type Resource = (i8, String);
 /// that a snapshot only has to write them out.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// All that are registered, by id.
+    /// The registered brokers, by id.
     pub brokers: BTreeMap<i32, RegisterBrokerRecord>,
-    /// By id.
+    /// The topics, by id.
     pub topics: BTreeMap<TopicId, Topic>,
-    /// The ids of topics, by name.
+    /// The topic ids, by name.
     pub names: BTreeMap<String, TopicId>,
     /// The ids of the topics whose names have a '.' or a '_', by their `collision_key`.
     collision_keys: BTreeMap<String, TopicId>,
@@ -46,33 +46,35 @@ pub struct State {
     pub(crate) partition_count: usize,
     /// The number of partitions without a leader.
     offline_count: usize,
-    /// What is set.
+    /// The dynamic configuration of each resource.
     pub settings: BTreeMap<Resource, SettingValues>,
-    /// Levels that hold for all.
+    /// The finalized feature levels.
     pub features: BTreeMap<String, i16>,
-    /// All producer ids below this one are given out.
+    /// The first producer id that has not been allocated.
     pub next_producer_id: i64,
     pub(crate) controllers: BTreeMap<i32, RegisterControllerRecord>,
-    /// Who may log in, and do what.
+    /// The ACLs, SCRAM credentials and client quotas.
     pub secured: SecurityMetadata,
-    /// What other controllers have written of tokens, in order.
-    others: Vec<(u32, Vec<u8>)>,
-    begun: Begun,
+    /// The records that Weir does not interpret, such as delegation tokens from Apache Kafka's
+    /// controllers, in log order. Snapshots preserve them.
+    opaque_records: Vec<(u32, Vec<u8>)>,
+    transaction: TransactionBuffer,
 }
 
 impl State {
-    /// Takes in the next record of the log.
+    /// Applies the next record of the log.
     ///
     /// # Errors
-    /// It does not fit what came before.
+    /// The record is inconsistent with the current state.
     pub fn apply(&mut self, record: MetadataRecord) -> Result<(), String> {
-        self.begun.pass(record)?.into_iter().try_for_each(|record| self.change(record))
+        self.transaction.push(record)?.into_iter().try_for_each(|record| self.change(record))
     }
 
-    /// Whether the log ends within a transaction of Apache Kafka's: what that has brought is not in here.
+    /// Whether the log ends inside a metadata transaction (KIP-868), whose records are not applied
+    /// yet.
     #[must_use]
     pub fn is_in_transaction(&self) -> bool {
-        self.begun.is_open()
+        self.transaction.is_open()
     }
 
     /// The number of partitions without a leader.
@@ -153,10 +155,10 @@ impl State {
             | R::ClientQuotaRecord(_)
             | R::UserScramCredentialRecord(_)
             | R::RemoveUserScramCredentialRecord(_) => return self.secured.apply(&record),
-            R::Other(kind, body) => self.others.push((kind, body)),
+            R::Other(kind, body) => self.opaque_records.push((kind, body)),
             R::BeginTransactionRecord(_)
             | R::EndTransactionRecord(_)
-            | R::AbortTransactionRecord(_) => unreachable!("looked at before"),
+            | R::AbortTransactionRecord(_) => unreachable!("`apply` handles transaction records"),
         }
         Ok(())
     }
@@ -200,20 +202,21 @@ impl State {
         }
     }
 
-    /// What is set on a topic, a broker or a group; of the broker without name: on all.
+    /// The dynamic configuration of a topic, broker or group. An empty broker name selects the
+    /// cluster-wide defaults.
     #[must_use]
     pub fn set_on(&self, resource_type: i8, name: &str) -> SettingValues {
         self.settings.get(&(resource_type, name.to_owned())).cloned().unwrap_or_default()
     }
 
-    /// Records that say all of this, for a snapshot.
+    /// The records that reproduce this state, for a snapshot.
     #[must_use]
     pub fn records(&self) -> Vec<MetadataRecord> {
         use MetadataRecord as R;
         let feature = |(name, level): (&String, &i16)| {
             R::FeatureLevelRecord(FeatureLevelRecord { name: name.clone(), feature_level: *level })
         };
-        // Which records there may be comes first.
+        // `metadata.version` comes first, because it determines which records are valid.
         let is_first = |name: &str| name != metadata::features::METADATA_VERSION;
         let mut features: Vec<_> = self.features.iter().collect();
         features.sort_by_key(|(name, _)| is_first(name));
@@ -235,11 +238,11 @@ impl State {
             }));
         }
         all.extend(self.secured.records());
-        all.extend(self.others.iter().map(|(kind, body)| R::Other(*kind, body.clone())));
+        all.extend(self.opaque_records.iter().map(|(kind, body)| R::Other(*kind, body.clone())));
         if self.next_producer_id > 0 {
             let next_producer_id = self.next_producer_id;
             let record =
-                ProducerIdsRecord { broker_id: NOBODY, broker_epoch: -1, next_producer_id };
+                ProducerIdsRecord { broker_id: NO_BROKER, broker_epoch: -1, next_producer_id };
             all.push(R::ProducerIdsRecord(record));
         }
         all
@@ -256,12 +259,12 @@ fn unknown(topic: TopicId) -> String {
 }
 
 fn offline(partition: &PartitionRecord) -> usize {
-    usize::from(partition.leader == NOBODY)
+    usize::from(partition.leader == NO_BROKER)
 }
 
 pub(crate) fn change_partition(partition: &mut PartitionRecord, record: PartitionChangeRecord) {
     partition.partition_epoch += 1;
-    if record.leader != AS_BEFORE {
+    if record.leader != NO_LEADER_CHANGE {
         partition.leader = record.leader;
         partition.leader_epoch += 1;
     }
@@ -285,7 +288,7 @@ pub(crate) fn change_partition(partition: &mut PartitionRecord, record: Partitio
     if record.leader_recovery_state >= 0 {
         partition.leader_recovery_state = record.leader_recovery_state;
     }
-    // In a snapshot an empty list is none.
+    // Store an empty list as `None`, as a snapshot does.
     let some = |list: Vec<i32>| (!list.is_empty()).then_some(list);
     if let Some(eligible) = record.eligible_leader_replicas {
         partition.eligible_leader_replicas = some(eligible);
@@ -314,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_says_all_that_the_log_said() {
+    fn snapshot_records_reproduce_the_replayed_state() {
         use MetadataRecord as R;
         let topic_id = TopicId([7; 16]);
         let records = [
@@ -374,6 +377,6 @@ mod tests {
         snapshot.iter().cloned().for_each(|record| again.apply(record).unwrap());
         assert_eq!(again.records(), snapshot);
         assert_eq!(again.topics[&topic_id].partitions[&0], *partition);
-        assert_eq!((again.others, again.secured.acls.len()), (vec![(10, vec![2; 40])], 1));
+        assert_eq!((again.opaque_records, again.secured.acls.len()), (vec![(10, vec![2; 40])], 1));
     }
 }

@@ -1,4 +1,4 @@
-//! What the controller decides, by example.
+//! Scenario tests of the controller's decisions.
 
 use crate::requests::{ControllerRequest, QuorumView};
 use crate::state::RECOVERING;
@@ -39,7 +39,8 @@ fn registration(
 struct Cluster(Controller);
 
 impl Cluster {
-    /// So many brokers that live, and a topic `t` with a partition on each of the first three, two of which must be in sync.
+    /// Creates this number of active brokers, and a topic `t` with one partition on brokers 1 to 3
+    /// and `min.insync.replicas=2`.
     fn new(brokers: i32) -> Self {
         let defaults = Defaults {
             partitions: 1,
@@ -73,32 +74,32 @@ impl Cluster {
     fn start(&mut self, id: i32, start: u8, previous: i64) {
         let answer = self.0.register(&registration(id, start, previous), CLUSTER);
         assert_eq!(answer.error_code, 0);
-        let answer = self.beat(id, |_| {});
+        let answer = self.heartbeat(id, |_| {});
         assert!(!answer.is_fenced && answer.is_caught_up);
     }
 
-    fn beat(
+    fn heartbeat(
         &mut self,
         id: i32,
         edit: impl FnOnce(&mut BrokerHeartbeatRequest),
     ) -> BrokerHeartbeatResponse {
-        let mut asked = BrokerHeartbeatRequest {
+        let mut request = BrokerHeartbeatRequest {
             broker_id: id,
             broker_epoch: self.epoch(id),
             current_metadata_offset: self.0.end() - 1,
             ..Default::default()
         };
-        edit(&mut asked);
-        self.0.heartbeat(&asked)
+        edit(&mut request);
+        self.0.heartbeat(&request)
     }
 
-    /// These fall silent.
-    fn silence(&mut self, silent: &[i32]) {
+    /// Advances the clock by one session, during which the given brokers send no heartbeat.
+    fn time_out(&mut self, timed_out: &[i32]) {
         self.0.now_ms += SESSION_MS;
         let ids: Vec<i32> = self.0.state().brokers.keys().copied().collect();
-        for id in ids.into_iter().filter(|id| !silent.contains(id)) {
+        for id in ids.into_iter().filter(|id| !timed_out.contains(id)) {
             if !self.0.state().brokers[&id].fenced {
-                self.beat(id, |_| {});
+                self.heartbeat(id, |_| {});
             }
         }
         self.0.on_time(self.0.now_ms);
@@ -109,19 +110,21 @@ impl Cluster {
         &state.topics[&state.names["t"]].partitions[&0]
     }
 
-    /// Leader, who is in sync, who may lead beside them.
-    fn now(&self) -> (i32, Vec<i32>, Vec<i32>) {
+    /// The partition's leader, ISR and ELR.
+    fn leadership(&self) -> (i32, Vec<i32>, Vec<i32>) {
         let one = self.partition();
         (one.leader, one.isr.clone(), one.eligible_leader_replicas.clone().unwrap_or_default())
     }
 
-    /// The leader proposes who is in sync.
+    /// Proposes an ISR as the partition's leader.
     fn propose(&mut self, in_sync: &[i32]) -> Result<(), ErrorCode> {
-        self.propose_seen(&in_sync.iter().map(|id| (*id, self.epoch(*id))).collect::<Vec<_>>())
+        self.propose_with_epochs(
+            &in_sync.iter().map(|id| (*id, self.epoch(*id))).collect::<Vec<_>>(),
+        )
     }
 
-    /// The same, each in the epoch in which the leader saw it.
-    fn propose_seen(&mut self, in_sync: &[(i32, i64)]) -> Result<(), ErrorCode> {
+    /// Like `propose`, with explicit broker epochs.
+    fn propose_with_epochs(&mut self, in_sync: &[(i32, i64)]) -> Result<(), ErrorCode> {
         let one = self.partition().clone();
         let member = |&(broker_id, broker_epoch)| InSyncBroker { broker_id, broker_epoch };
         let partition = AlterPartitionData {
@@ -166,79 +169,79 @@ impl Cluster {
 }
 
 #[test]
-fn a_move_changes_the_number_of_copies_only_if_it_may() {
+fn reassignment_changes_the_replication_factor_only_if_allowed() {
     let mut all = Cluster::new(4);
-    let copies = all.partition().replicas.clone();
-    let free = (1..=4).find(|id| !copies.contains(id)).unwrap();
-    assert_eq!(all.reassign_if(Some(&copies[1..]), false), ErrorCode::InvalidReplicationFactor);
-    let others = [&copies[1..], &[free]].concat();
+    let replicas = all.partition().replicas.clone();
+    let free = (1..=4).find(|id| !replicas.contains(id)).unwrap();
+    assert_eq!(all.reassign_if(Some(&replicas[1..]), false), ErrorCode::InvalidReplicationFactor);
+    let others = [&replicas[1..], &[free]].concat();
     assert_eq!(all.reassign_if(Some(&others), false), ErrorCode::None);
-    // What goes with the first move does not count any more.
-    assert_eq!(all.reassign_if(Some(&copies), false), ErrorCode::None);
-    assert_eq!(all.reassign(Some(&copies[1..])), ErrorCode::None);
+    // Replicas that the first reassignment removes do not count.
+    assert_eq!(all.reassign_if(Some(&replicas), false), ErrorCode::None);
+    assert_eq!(all.reassign(Some(&replicas[1..])), ErrorCode::None);
 }
 
 #[test]
-fn who_is_silent_leads_no_more_and_the_last_ones_may_lead_again() {
+fn timed_out_brokers_lose_leadership_and_elr_members_regain_it() {
     let mut all = Cluster::new(3);
-    assert_eq!(all.now(), (1, vec![1, 2, 3], vec![]));
-    all.silence(&[1]);
-    assert_eq!(all.now(), (2, vec![2, 3], vec![]), "it may lack what was committed since");
-    all.silence(&[2]);
-    assert_eq!(all.now(), (3, vec![3], vec![2]), "nothing is committed since");
-    all.silence(&[3]);
-    assert_eq!(all.now(), (-1, vec![], vec![2, 3]));
+    assert_eq!(all.leadership(), (1, vec![1, 2, 3], vec![]));
+    all.time_out(&[1]);
+    assert_eq!(all.leadership(), (2, vec![2, 3], vec![]), "broker 1 may miss later commits");
+    all.time_out(&[2]);
+    assert_eq!(all.leadership(), (3, vec![3], vec![2]), "nothing commits below the minimum ISR");
+    all.time_out(&[3]);
+    assert_eq!(all.leadership(), (-1, vec![], vec![2, 3]));
     let before = all.partition().leader_epoch;
     let epoch = all.epoch(1);
     all.start(1, 2, epoch);
-    assert_eq!(all.now().0, -1, "the first one lacks records");
+    assert_eq!(all.leadership().0, -1, "broker 1 lacks records");
     let epoch = all.epoch(2);
     all.start(2, 2, epoch);
-    assert_eq!(all.now(), (2, vec![2], vec![3]));
+    assert_eq!(all.leadership(), (2, vec![2], vec![3]));
     assert_eq!(all.partition().leader_epoch, before + 1);
 }
 
 #[test]
-fn a_broker_whose_process_ended_is_not_waited_for() {
+fn exited_broker_is_fenced_without_waiting_for_its_session() {
     let mut all = Cluster::new(3);
     let epoch = all.epoch(1);
-    all.0.lose(1, epoch + 1);
-    assert_eq!(all.now().0, 1, "that was another one");
-    all.0.lose(1, epoch);
-    assert_eq!(all.now().0, 2);
-    all.beat(1, |_| {});
-    assert!(!all.0.state().brokers[&1].fenced, "it was there after all");
+    all.0.on_broker_exited(1, epoch + 1);
+    assert_eq!(all.leadership().0, 1, "another broker epoch is ignored");
+    all.0.on_broker_exited(1, epoch);
+    assert_eq!(all.leadership().0, 2);
+    all.heartbeat(1, |_| {});
+    assert!(!all.0.state().brokers[&1].fenced, "a heartbeat unfences the broker");
 }
 
 #[test]
-fn who_may_have_lost_something_leads_only_if_nobody_else_can() {
+fn uncleanly_restarted_broker_leads_only_when_the_elr_is_empty() {
     let mut all = Cluster::new(3);
-    all.silence(&[1]);
-    all.silence(&[2, 3]);
-    assert_eq!(all.now(), (-1, vec![], vec![2, 3]));
+    all.time_out(&[1]);
+    all.time_out(&[2, 3]);
+    assert_eq!(all.leadership(), (-1, vec![], vec![2, 3]));
     all.start(3, 2, -1);
-    assert_eq!(all.now(), (-1, vec![], vec![2]));
+    assert_eq!(all.leadership(), (-1, vec![], vec![2]));
     all.start(1, 2, -1);
     all.start(2, 2, -1);
-    // Nobody is left who surely has all: one of those who led last has the most.
-    assert_eq!(all.now(), (3, vec![3], vec![]));
+    // No replica is known to have all records, so the last known leader is elected.
+    assert_eq!(all.leadership(), (3, vec![3], vec![]));
     assert_eq!(all.partition().leader_recovery_state, RECOVERING);
     assert_eq!(all.propose(&[3]), Ok(()));
     assert_eq!(all.partition().leader_recovery_state, 0);
 }
 
 #[test]
-fn a_copy_of_a_disk_does_not_take_the_place_of_a_broker_that_is_heard() {
+fn cloned_disk_cannot_replace_a_broker_that_sends_heartbeats() {
     let mut all = Cluster::new(3);
-    let (copy, before) = (registration(1, 2, -1), all.now());
+    let (copy, before) = (registration(1, 2, -1), all.leadership());
     for _ in 0..10 {
         all.0.now_ms += SESSION_MS / 2 - 1;
         let refused = all.0.register(&copy, CLUSTER).error_code;
         assert_eq!(refused, ErrorCode::DuplicateBrokerRegistration.code());
-        all.beat(1, |_| {});
+        all.heartbeat(1, |_| {});
     }
-    assert_eq!(all.now(), before);
-    // The next controller has not heard it yet.
+    assert_eq!(all.leadership(), before);
+    // A new controller has not received the broker's heartbeat yet.
     let (state, defaults) = (all.0.state().clone(), all.0.defaults.clone());
     let mut next = Controller::new(state, all.0.end(), defaults, all.0.now_ms, 7);
     let elsewhere = BrokerRegistrationRequest {
@@ -251,37 +254,37 @@ fn a_copy_of_a_disk_does_not_take_the_place_of_a_broker_that_is_heard() {
     );
     next.on_time(next.now_ms + SESSION_MS / 2);
     assert_eq!(next.register(&elsewhere, CLUSTER).error_code, 0);
-    // Who was killed is not waited for.
-    all.0.lose(1, all.epoch(1));
+    // An exited broker can be replaced immediately.
+    all.0.on_broker_exited(1, all.epoch(1));
     assert_eq!(all.0.register(&copy, CLUSTER).error_code, 0);
 }
 
 #[test]
-fn an_operator_has_a_new_disk_lead_if_no_old_one_can() {
+fn manual_unclean_election_uses_a_replaced_disk_as_last_resort() {
     let unclean =
         ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
     let elected = |old_one: Option<i32>| {
         let mut all = Cluster::new(3);
-        [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
+        [3, 2, 1].iter().for_each(|id| all.time_out(&[*id]));
         all.start_with_another_directory(1, -1);
         old_one.into_iter().for_each(|id| all.start(id, 2, -1));
-        assert_eq!(all.now().0, -1);
+        assert_eq!(all.leadership().0, -1);
         decide(&mut all.0, &unclean);
-        assert!(all.0.may_lead(all.partition(), all.now().0));
-        (all.now().0, all.partition().leader_recovery_state)
+        assert!(all.0.may_lead(all.partition(), all.leadership().0));
+        (all.leadership().0, all.partition().leader_recovery_state)
     };
     assert_eq!(elected(None), (1, RECOVERING));
     let mut all = Cluster::new(3);
-    [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
+    [3, 2, 1].iter().for_each(|id| all.time_out(&[*id]));
     all.start_with_another_directory(1, -1);
-    all.beat(1, |beat| beat.offline_log_dirs = vec![directory(1)]);
+    all.heartbeat(1, |beat| beat.offline_log_dirs = vec![directory(1)]);
     decide(&mut all.0, &unclean);
-    assert_eq!(all.now().0, -1, "its disk has failed, and was not replaced");
+    assert_eq!(all.leadership().0, -1, "its disk has failed, and was not replaced");
     assert_eq!(elected(Some(3)), (3, RECOVERING));
 }
 
 #[test]
-fn the_levels_that_logs_are_written_in_do_not_go_back() {
+fn metadata_and_kraft_versions_cannot_be_downgraded() {
     let mut all = Cluster::new(3);
     let mut set = |feature: &str, max_version_level| {
         let feature = feature.to_owned();
@@ -296,16 +299,16 @@ fn the_levels_that_logs_are_written_in_do_not_go_back() {
 }
 
 #[test]
-fn a_restart_ends_what_was_led_before_it() {
+fn restart_ends_leadership_and_invalid_registrations_are_rejected() {
     let mut all = Cluster::new(3);
     let before = all.partition().leader_epoch;
-    // Its power was cut, and it is back before its session has ended.
+    // The broker lost power and returns before its session expires.
     all.0.now_ms += SESSION_MS / 2;
     let answer = all.0.register(&registration(1, 2, -1), CLUSTER);
     assert_eq!(answer.error_code, 0);
-    assert_eq!(all.now(), (2, vec![2, 3], vec![]));
+    assert_eq!(all.leadership(), (2, vec![2, 3], vec![]));
     assert_eq!(all.partition().leader_epoch, before + 1);
-    // Another program with the same id has other directories.
+    // Another process with the same id has different directories.
     let mut other = registration(2, 9, -1);
     other.log_dirs = vec![directory(77)];
     let answer = all.0.register(&other, CLUSTER);
@@ -318,13 +321,13 @@ fn a_restart_ends_what_was_led_before_it() {
 }
 
 #[test]
-fn proposals_count_only_for_the_state_and_the_brokers_they_speak_of() {
+fn alter_partition_rejects_wrong_epochs_and_ineligible_replicas() {
     let mut all = Cluster::new(3);
     assert_eq!(all.propose(&[1, 2]), Ok(()));
     assert_eq!(all.propose(&[2, 3]), Err(ErrorCode::InvalidRequest), "the leader is in sync");
     all.start(4, 1, -1);
-    assert_eq!(all.propose(&[1, 4]), Err(ErrorCode::InvalidRequest), "only replicas are");
-    all.silence(&[3]);
+    assert_eq!(all.propose(&[1, 4]), Err(ErrorCode::InvalidRequest), "4 is not a replica");
+    all.time_out(&[3]);
     assert_eq!(all.propose(&[1, 2, 3]), Err(ErrorCode::IneligibleReplica));
     let known = all.partition().clone();
     let answer = |edit: &dyn Fn(&mut AlterPartitionData)| {
@@ -351,11 +354,11 @@ fn proposals_count_only_for_the_state_and_the_brokers_they_speak_of() {
 }
 
 #[test]
-fn a_move_ends_when_all_have_come_and_enough_are_in_sync() {
+fn reassignment_completes_when_added_replicas_join_and_min_isr_holds() {
     let mut all = Cluster::new(5);
     assert_eq!(all.reassign(Some(&[4, 5])), ErrorCode::None);
     assert_eq!(all.partition().replicas, [4, 5, 1, 2, 3]);
-    assert_eq!(all.now().0, 1, "whoever leads goes on");
+    assert_eq!(all.leadership().0, 1, "the current leader stays");
     assert_eq!(all.reassign(None), ErrorCode::None);
     assert_eq!(all.partition().replicas, [1, 2, 3]);
     assert_eq!(all.reassign(None), ErrorCode::NoReassignmentInProgress);
@@ -364,58 +367,61 @@ fn a_move_ends_when_all_have_come_and_enough_are_in_sync() {
     assert_eq!(all.partition().adding_replicas, [4, 5]);
     let before = all.partition().leader_epoch;
     assert_eq!(all.propose(&[1, 2, 3, 4, 5]), Err(ErrorCode::NewLeaderElected));
-    assert_eq!(all.now(), (4, vec![4, 5], vec![]));
+    assert_eq!(all.leadership(), (4, vec![4, 5], vec![]));
     assert_eq!(
         (all.partition().replicas.clone(), all.partition().leader_epoch),
         (vec![4, 5], before + 1)
     );
     assert!(all.0.list_reassignments(&Default::default()).topics.is_empty());
-    // One after which too few would be in sync stays with those who have it.
+    // A reassignment waits while completing it would leave the ISR too small.
     let mut all = Cluster::new(3);
-    all.silence(&[3]);
+    all.time_out(&[3]);
     assert_eq!(all.reassign(Some(&[1, 3])), ErrorCode::None);
-    assert_eq!((all.now().1, all.partition().removing_replicas.clone()), (vec![1, 2], vec![2]));
+    assert_eq!(
+        (all.leadership().1, all.partition().removing_replicas.clone()),
+        (vec![1, 2], vec![2])
+    );
     all.start(3, 2, -1);
     all.propose(&[1, 2, 3]).unwrap();
-    assert_eq!((all.now().1, all.partition().replicas.clone()), (vec![1, 3], vec![1, 3]));
+    assert_eq!((all.leadership().1, all.partition().replicas.clone()), (vec![1, 3], vec![1, 3]));
     assert_eq!(all.reassign(Some(&[8])), ErrorCode::InvalidReplicaAssignment);
 }
 
 #[test]
-fn a_move_that_changes_its_aim_keeps_the_only_one_that_has_everything() {
+fn retargeted_reassignment_keeps_the_only_in_sync_replica() {
     let mut all = Cluster::new(5);
     all.reassign(Some(&[4, 5]));
     all.propose(&[1, 2, 3, 4]).unwrap();
-    all.silence(&[1, 2]);
-    all.silence(&[1, 2, 3]);
-    assert_eq!(all.now(), (4, vec![4], vec![3]));
+    all.time_out(&[1, 2]);
+    all.time_out(&[1, 2, 3]);
+    assert_eq!(all.leadership(), (4, vec![4], vec![3]));
     assert_eq!(all.reassign(Some(&[5, 1])), ErrorCode::None);
-    assert_eq!(all.now().1, [4]);
+    assert_eq!(all.leadership().1, [4]);
     assert_eq!(all.reassign(None), ErrorCode::None);
-    assert_eq!((all.now().1, all.partition().replicas.contains(&4)), (vec![4], true));
+    assert_eq!((all.leadership().1, all.partition().replicas.contains(&4)), (vec![4], true));
 }
 
 #[test]
-fn who_stops_in_order_goes_once_others_know() {
+fn controlled_shutdown_waits_until_other_brokers_apply_the_changes() {
     let mut all = Cluster::new(3);
-    let answer = all.beat(1, |asked| asked.want_shut_down = true);
+    let answer = all.heartbeat(1, |asked| asked.want_shut_down = true);
     assert!(!answer.should_shut_down);
-    assert_eq!(all.now(), (2, vec![2, 3], vec![]));
-    all.beat(2, |_| {});
+    assert_eq!(all.leadership(), (2, vec![2, 3], vec![]));
+    all.heartbeat(2, |_| {});
     assert!(
-        !all.beat(1, |asked| asked.want_shut_down = true).should_shut_down,
-        "one does not know"
+        !all.heartbeat(1, |asked| asked.want_shut_down = true).should_shut_down,
+        "broker 3 has not applied the changes"
     );
-    all.beat(3, |_| {});
-    assert!(all.beat(1, |asked| asked.want_shut_down = true).should_shut_down);
-    // It may come back at once, also with another incarnation.
+    all.heartbeat(3, |_| {});
+    assert!(all.heartbeat(1, |asked| asked.want_shut_down = true).should_shut_down);
+    // The broker may register again immediately, even as a new incarnation.
     let epoch = all.epoch(1);
     all.start(1, 2, epoch);
     all.propose(&[1, 2, 3]).unwrap();
-    assert_eq!(all.now().0, 2);
+    assert_eq!(all.leadership().0, 2);
     let elect = ElectLeadersRequest::default();
     assert_eq!(decide(&mut all.0, &elect).replica_election_results.len(), 1);
-    assert_eq!(all.now().0, 1, "the first replica leads again");
+    assert_eq!(all.leadership().0, 1, "the preferred leader leads again");
 }
 
 #[test]
@@ -425,7 +431,7 @@ fn replicas_are_spread_over_brokers_and_racks() {
         let mut asked = registration(id, 1, -1);
         asked.rack = Some("b".to_owned());
         assert_eq!(all.0.register(&asked, CLUSTER).error_code, 0);
-        all.beat(id, |_| {});
+        all.heartbeat(id, |_| {});
     }
     for id in 1..=3 {
         let mut asked = registration(id, 1, -1);
@@ -443,7 +449,7 @@ fn replicas_are_spread_over_brokers_and_racks() {
         leads[one.leader as usize] += 1;
         one.replicas.iter().for_each(|id| has[*id as usize] += 1);
         let racks: Vec<_> = one.replicas.iter().map(|id| *id < 4).collect();
-        assert_ne!(racks[0], racks[1], "both copies in one rack");
+        assert_ne!(racks[0], racks[1], "both replicas are in one rack");
     }
     assert_eq!(leads[1..], [10; 6]);
     assert!(has[1..].iter().all(|has| (15..=25).contains(has)), "{has:?}");
@@ -453,25 +459,25 @@ fn replicas_are_spread_over_brokers_and_racks() {
     assert_eq!(all.create(too_many).error_code, ErrorCode::InvalidReplicationFactor.code());
 }
 
-/// KIP-903: it may have come back with an empty disk while the proposal was on its way.
+/// KIP-903: the broker may have restarted with an empty disk while the proposal was in flight.
 #[test]
-fn who_has_begun_anew_since_the_leader_saw_it_does_not_join() {
+fn replica_with_a_stale_broker_epoch_cannot_join_the_isr() {
     let mut all = Cluster::new(3);
     let seen = [1, 2, 3].map(|id| (id, all.epoch(id)));
-    all.silence(&[3]);
+    all.time_out(&[3]);
     all.start(3, 2, -1);
-    assert_eq!(all.propose_seen(&seen), Err(ErrorCode::IneligibleReplica));
+    assert_eq!(all.propose_with_epochs(&seen), Err(ErrorCode::IneligibleReplica));
     assert_eq!(all.propose(&[1, 2, 3]), Ok(()));
 }
 
 #[test]
 fn an_unregistered_broker_is_not_eligible() {
     let mut all = Cluster::new(3);
-    all.silence(&[1]);
-    all.silence(&[2]);
+    all.time_out(&[1]);
+    all.time_out(&[2]);
     assert_eq!(all.0.unregister(&UnregisterBrokerRequest { broker_id: 2 }).error_code, 0);
-    all.silence(&[3]);
-    assert_eq!(all.now(), (-1, vec![], vec![3]));
+    all.time_out(&[3]);
+    assert_eq!(all.leadership(), (-1, vec![], vec![3]));
 }
 
 impl Cluster {
@@ -479,33 +485,33 @@ impl Cluster {
         let log_dirs = vec![directory(77)];
         let asked = BrokerRegistrationRequest { log_dirs, ..registration(id, 2, previous) };
         assert_eq!(self.0.register(&asked, CLUSTER).error_code, 0);
-        self.beat(id, |_| {});
+        self.heartbeat(id, |_| {});
     }
 }
 
 #[test]
-fn who_stopped_in_order_and_lacks_a_directory_is_not_eligible() {
+fn cleanly_restarted_broker_without_its_directory_leaves_the_elr() {
     let mut all = Cluster::new(3);
-    all.silence(&[3]);
-    all.silence(&[2]);
-    assert_eq!(all.now(), (1, vec![1], vec![2]));
+    all.time_out(&[3]);
+    all.time_out(&[2]);
+    assert_eq!(all.leadership(), (1, vec![1], vec![2]));
     all.start_with_another_directory(2, all.epoch(2));
-    assert_eq!(all.now(), (1, vec![1], vec![]));
+    assert_eq!(all.leadership(), (1, vec![1], vec![]));
 }
 
 #[test]
-fn who_is_in_sync_in_no_known_directory_does_not_keep_an_eligible_one_from_leading() {
+fn isr_member_in_an_unregistered_directory_does_not_block_elr_election() {
     let mut all = Cluster::new(3);
-    all.silence(&[1, 2]);
+    all.time_out(&[1, 2]);
     all.start_with_another_directory(1, -1);
     assert_eq!(all.propose(&[3, 1]), Ok(()));
-    all.silence(&[3]);
+    all.time_out(&[3]);
     all.start(3, 2, all.epoch(3));
-    assert_eq!(all.now().0, 3);
+    assert_eq!(all.leadership().0, 3);
 }
 
 #[test]
-fn a_move_is_not_taken_back_to_one_whole_copy() {
+fn reassignment_cannot_be_cancelled_to_a_single_in_sync_replica() {
     let mut all = Cluster::new(5);
     assert_eq!(all.reassign(Some(&[4, 5])), ErrorCode::None);
     assert_eq!(all.propose(&[1, 4]), Ok(()));
@@ -517,20 +523,20 @@ fn a_move_is_not_taken_back_to_one_whole_copy() {
 #[test]
 fn a_partition_without_a_leader_gets_one_when_unclean_elections_are_allowed() {
     let mut all = Cluster::new(3);
-    [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
+    [3, 2, 1].iter().for_each(|id| all.time_out(&[*id]));
     all.start(2, 2, -1);
     all.start_with_another_directory(1, -1);
-    assert_eq!(all.now(), (-1, vec![], vec![]));
+    assert_eq!(all.leadership(), (-1, vec![], vec![]));
     let (name, value) = ("unclean.leader.election.enable".to_owned(), Some("true".to_owned()));
     let configs = vec![IncrementalConfig { name, config_operation: 0, value }];
     let resource_name = "t".to_owned();
     let resources = vec![IncrementalConfigsResource { resource_type: 2, resource_name, configs }];
     decide(&mut all.0, &IncrementalAlterConfigsRequest { resources, ..Default::default() });
-    assert_eq!(all.now().0, 2);
+    assert_eq!(all.leadership().0, 2);
 }
 
 #[test]
-fn what_is_set_on_brokers_can_be_read_again() {
+fn large_broker_config_records_stay_decodable() {
     let mut all = Cluster::new(3);
     for (config_operation, word) in [(0, "delete"), (2, "compact")] {
         let (name, value) = ("log.cleanup.policy".into(), Some(vec![word; 4000].join(",")));
@@ -545,7 +551,7 @@ fn what_is_set_on_brokers_can_be_read_again() {
 }
 
 #[test]
-fn filters_do_not_multiply_rules_without_end() {
+fn delete_acls_response_size_is_limited() {
     let mut all = Cluster::new(3);
     let rule = AclCreation {
         resource_type: 2,
@@ -564,12 +570,15 @@ fn filters_do_not_multiply_rules_without_end() {
         permission_type: 1,
         ..Default::default()
     };
-    let told = all.0.delete_acls(&DeleteAclsRequest { filters: vec![any; 1100] }).filter_results;
-    assert_eq!((told[0].error_code, told[1099].error_code), (0, ErrorCode::PolicyViolation.code()));
+    let results = all.0.delete_acls(&DeleteAclsRequest { filters: vec![any; 1100] }).filter_results;
+    assert_eq!(
+        (results[0].error_code, results[1099].error_code),
+        (0, ErrorCode::PolicyViolation.code())
+    );
 }
 
 #[test]
-fn a_level_waits_for_every_controller_that_votes() {
+fn feature_upgrade_requires_support_from_every_voter() {
     let mut all = Cluster::new(3);
     let features = vec![RegisteredFeature {
         name: "share.version".to_owned(),
@@ -604,16 +613,16 @@ fn a_transaction_that_another_controller_has_left_open_is_aborted() {
 }
 
 #[test]
-fn leadership_goes_back_to_the_first_replica_once_it_is_in_sync() {
+fn leadership_returns_to_the_preferred_leader_once_it_is_in_the_isr() {
     let mut all = Cluster::new(3);
-    all.silence(&[1]);
-    all.beat(1, |_| {});
-    let pass_five_minutes = |all: &mut Cluster| (0..34).for_each(|_| all.silence(&[]));
+    all.time_out(&[1]);
+    all.heartbeat(1, |_| {});
+    let pass_five_minutes = |all: &mut Cluster| (0..34).for_each(|_| all.time_out(&[]));
     pass_five_minutes(&mut all);
-    assert_eq!(all.now().0, 2);
+    assert_eq!(all.leadership().0, 2);
     assert_eq!(all.propose(&[1, 2, 3]), Ok(()));
     pass_five_minutes(&mut all);
-    assert_eq!(all.now().0, 1);
+    assert_eq!(all.leadership().0, 1);
 }
 
 pub(crate) fn decide<R: ControllerRequest>(

@@ -3,7 +3,7 @@
 use crate::controller::Controller;
 use crate::events::EventKind;
 use crate::partition_change::Change;
-use crate::state::{NOBODY, Topic};
+use crate::state::{NO_BROKER, Topic};
 use metadata::alterations::RESOURCE_TOPIC;
 use metadata::changes::{Refusal, add_partitions};
 use metadata::effective_config::SettingValues;
@@ -32,18 +32,18 @@ fn invalid<T>(why: &str) -> Result<T, Refusal> {
 /// The keys that occur more than once.
 pub(crate) async fn repeated<K: Ord>(
     keys: impl Iterator<Item = K>,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> BTreeSet<K> {
     let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
     for key in keys {
         repeated.extend(seen.replace(key));
-        rest().await;
+        yield_now().await;
     }
     repeated
 }
 
 /// A topic that has passed validation.
-struct New {
+struct ValidatedTopic {
     /// The replicas of each partition.
     replicas: Vec<Vec<i32>>,
     settings: SettingValues,
@@ -60,25 +60,25 @@ impl Controller {
         // Contradictory broker defaults must not prevent the internal topics.
         let new = self.check_new(topic, &SettingValues::new(), &mut partitions)?;
         self.charge_new(&topic.name, &new)?;
-        self.make(&topic.name, new);
+        self.write_topic(&topic.name, new);
         Ok(())
     }
 
     /// Internal topics are free, because every client of the cluster depends on them.
-    fn charge_new(&mut self, name: &str, new: &New) -> Result<(), Refusal> {
+    fn charge_new(&mut self, name: &str, new: &ValidatedTopic) -> Result<(), Refusal> {
         if is_internal(name) { Ok(()) } else { self.mutations.charge(new.replicas.len()) }
     }
 
-    /// Creates topics.
+    /// Handles CreateTopics.
     pub async fn create_topics(
         &mut self,
-        asked: &CreateTopicsRequest,
-        rest: &mut impl AsyncFnMut(),
+        request: &CreateTopicsRequest,
+        yield_now: &mut impl AsyncFnMut(),
     ) -> CreateTopicsResponse {
-        let twice = repeated(asked.topics.iter().map(|topic| &topic.name), rest).await;
-        let (mut told, mut partitions, mut topics) = (BTreeSet::new(), 0, Vec::new());
-        for topic in asked.topics.iter().filter(|topic| told.insert(&topic.name)) {
-            rest().await;
+        let twice = repeated(request.topics.iter().map(|topic| &topic.name), yield_now).await;
+        let (mut handled, mut partitions, mut topics) = (BTreeSet::new(), 0, Vec::new());
+        for topic in request.topics.iter().filter(|topic| handled.insert(&topic.name)) {
+            yield_now().await;
             let checked = match twice.contains(&topic.name) {
                 true => invalid(TWICE),
                 // In a cluster, brokers create the internal topics with this same request.
@@ -92,7 +92,7 @@ impl Controller {
                 }
                 false => self.check_new(topic, &self.on_brokers(), &mut partitions),
             };
-            let checked = checked.and_then(|new| match asked.validate_only {
+            let checked = checked.and_then(|new| match request.validate_only {
                 true => Ok(new),
                 false => self.charge_new(&topic.name, &new).map(|()| new),
             });
@@ -102,9 +102,10 @@ impl Controller {
                 Ok(new) => {
                     result.num_partitions = new.replicas.len() as i32;
                     result.replication_factor = new.replicas[0].len() as i16;
-                    result.configs = Some(new_topics::told(&new.settings, &self.on_brokers()));
-                    if !asked.validate_only {
-                        result.topic_id = self.make(&topic.name, new);
+                    result.configs =
+                        Some(new_topics::response_configs(&new.settings, &self.on_brokers()));
+                    if !request.validate_only {
+                        result.topic_id = self.write_topic(&topic.name, new);
                     }
                 }
                 Err((error, why)) => {
@@ -122,7 +123,7 @@ impl Controller {
         topic: &CreatableTopic,
         on_brokers: &SettingValues,
         partitions: &mut i64,
-    ) -> Result<New, Refusal> {
+    ) -> Result<ValidatedTopic, Refusal> {
         if TopicName::new(&topic.name).is_none() {
             let why = "a topic name has 1 to 249 of the characters a-z, A-Z, 0-9, '.', '_' and '-'";
             return Err((ErrorCode::InvalidTopicException, why.to_owned()));
@@ -143,7 +144,8 @@ impl Controller {
         let replicas = match &topic.assignments[..] {
             [] => {
                 let factor = topic.replication_factor.unwrap_or(self.defaults.replication_factor);
-                let Some(copies) = usize::try_from(factor).ok().filter(|copies| *copies > 0) else {
+                let Some(replica_count) = usize::try_from(factor).ok().filter(|copies| *copies > 0)
+                else {
                     let why = format!("replication factor {factor} is invalid; the minimum is 1");
                     return Err((ErrorCode::InvalidReplicationFactor, why));
                 };
@@ -155,9 +157,9 @@ impl Controller {
                     );
                     return Err((ErrorCode::InvalidPartitions, why));
                 }
-                // Before so many are placed.
+                // Check the limits before doing the work of placement.
                 self.check_partition_limits(*partitions, count as usize)?;
-                self.place(count, self.clamped(copies))?
+                self.place(count, self.clamped(replica_count))?
             }
             assigned => {
                 let replicas = self.assigned(topic, assigned)?;
@@ -166,7 +168,7 @@ impl Controller {
             }
         };
         *partitions += replicas.len() as i64;
-        Ok(New { replicas, settings })
+        Ok(ValidatedTopic { replicas, settings })
     }
 
     fn assigned(
@@ -187,16 +189,21 @@ impl Controller {
             return Err((ErrorCode::InvalidReplicaAssignment, why));
         }
         let replicas: Vec<Vec<i32>> = assigned.iter().map(|one| one.broker_ids.clone()).collect();
-        self.check_all_placed(&replicas, replicas[0].len())?;
+        self.check_assignments(&replicas, replicas[0].len())?;
         Ok(replicas)
     }
 
-    /// Whether all partitions can be so, with as many replicas each, and can be led.
-    fn check_all_placed(&self, replicas: &[Vec<i32>], copies: usize) -> Result<(), Refusal> {
+    /// Checks that every partition has a valid assignment of the given size, with at least one
+    /// active broker.
+    fn check_assignments(
+        &self,
+        replicas: &[Vec<i32>],
+        replication_factor: usize,
+    ) -> Result<(), Refusal> {
         for replicas in replicas {
-            self.check_placed(replicas)?;
+            self.check_assignment(replicas)?;
             let invalid = |why: &str| Err((ErrorCode::InvalidReplicaAssignment, why.to_owned()));
-            if replicas.len() != copies {
+            if replicas.len() != replication_factor {
                 return invalid("all partitions of a topic must have the same number of replicas");
             }
             if !replicas.iter().any(|id| self.is_active(*id)) {
@@ -206,7 +213,8 @@ impl Controller {
         Ok(())
     }
 
-    /// A new partition.
+    /// Builds the record of a new partition. Its ISR is the active replicas, and the first of them
+    /// leads.
     fn new_partition(
         &self,
         topic_id: TopicId,
@@ -218,7 +226,7 @@ impl Controller {
         MetadataRecord::PartitionRecord(PartitionRecord {
             partition_id,
             topic_id,
-            leader: in_sync.first().copied().unwrap_or(NOBODY),
+            leader: in_sync.first().copied().unwrap_or(NO_BROKER),
             isr: in_sync,
             directories: self.directories_of(&none, &replicas),
             replicas,
@@ -228,7 +236,7 @@ impl Controller {
         })
     }
 
-    fn make(&mut self, name: &str, new: New) -> TopicId {
+    fn write_topic(&mut self, name: &str, new: ValidatedTopic) -> TopicId {
         let topic_id = self.fresh_id();
         let created = model::log_event!(
             "Created a topic.",
@@ -255,9 +263,9 @@ impl Controller {
         topic_id
     }
 
-    fn find(&self, asked: &DeleteTopicState) -> Result<(TopicId, &Topic), Refusal> {
+    fn find(&self, requested: &DeleteTopicState) -> Result<(TopicId, &Topic), Refusal> {
         let unknown = |error: ErrorCode| (error, error.meaning().to_owned());
-        let (error, id) = match (&asked.name, asked.topic_id) {
+        let (error, id) = match (&requested.name, requested.topic_id) {
             (Some(_), id) if id != TopicId::ZERO => {
                 return invalid("specify a topic by its name or its id, not both");
             }
@@ -271,17 +279,17 @@ impl Controller {
         Ok((id, self.state.topics.get(&id).ok_or_else(|| unknown(error))?))
     }
 
-    /// Deletes topics.
+    /// Handles DeleteTopics.
     pub async fn delete_topics(
         &mut self,
-        asked: &DeleteTopicsRequest,
-        rest: &mut impl AsyncFnMut(),
+        request: &DeleteTopicsRequest,
+        yield_now: &mut impl AsyncFnMut(),
     ) -> DeleteTopicsResponse {
         let named =
             |name: &String| DeleteTopicState { name: Some(name.clone()), topic_id: TopicId::ZERO };
         let all: Vec<DeleteTopicState> =
-            asked.topic_names.iter().map(named).chain(asked.topics.iter().cloned()).collect();
-        // However it is named: one that is meant twice is not deleted at all, and answered once.
+            request.topic_names.iter().map(named).chain(request.topics.iter().cloned()).collect();
+        // A topic that appears twice, by name or by id, is not deleted and gets a single result.
         let key = |one: &DeleteTopicState| match self.find(one) {
             Ok((id, _)) => (None, id),
             Err(_) => (one.name.clone(), one.topic_id),
@@ -289,12 +297,12 @@ impl Controller {
         let mut keys = Vec::new();
         for one in &all {
             keys.push(key(one));
-            rest().await;
+            yield_now().await;
         }
-        let twice = repeated(keys.iter(), rest).await;
-        let (mut responses, mut told) = (Vec::new(), BTreeSet::new());
-        for (one, key) in all.iter().zip(&keys).filter(|(_, key)| told.insert(*key)) {
-            rest().await;
+        let twice = repeated(keys.iter(), yield_now).await;
+        let (mut responses, mut handled) = (Vec::new(), BTreeSet::new());
+        for (one, key) in all.iter().zip(&keys).filter(|(_, key)| handled.insert(*key)) {
+            yield_now().await;
             let found = self.find(one).map(|(id, topic)| (id, topic.name.clone()));
             let mut result = DeletableTopicResult {
                 name: one.name.clone(),
@@ -324,19 +332,19 @@ impl Controller {
         DeleteTopicsResponse { responses, throttle_time_ms: self.mutations.throttle_time_ms() }
     }
 
-    /// Gives topics more partitions.
+    /// Handles CreatePartitions.
     pub async fn create_partitions(
         &mut self,
-        asked: &CreatePartitionsRequest,
-        rest: &mut impl AsyncFnMut(),
+        request: &CreatePartitionsRequest,
+        yield_now: &mut impl AsyncFnMut(),
     ) -> CreatePartitionsResponse {
-        let twice = repeated(asked.topics.iter().map(|topic| &topic.name), rest).await;
-        let (mut told, mut added, mut results) = (BTreeSet::new(), 0, Vec::new());
-        for topic in asked.topics.iter().filter(|topic| told.insert(&topic.name)) {
-            rest().await;
+        let twice = repeated(request.topics.iter().map(|topic| &topic.name), yield_now).await;
+        let (mut handled, mut added, mut results) = (BTreeSet::new(), 0, Vec::new());
+        for topic in request.topics.iter().filter(|topic| handled.insert(&topic.name)) {
+            yield_now().await;
             let grown = match twice.contains(&topic.name) {
                 true => invalid(TWICE),
-                false => self.grow(topic, &mut added, asked.validate_only),
+                false => self.grow(topic, &mut added, request.validate_only),
             };
             let mut result =
                 CreatePartitionsTopicResult { name: topic.name.clone(), ..Default::default() };
@@ -350,31 +358,32 @@ impl Controller {
 
     fn grow(
         &mut self,
-        asked: &CreatePartitionsTopic,
+        request: &CreatePartitionsTopic,
         added: &mut i64,
         validate_only: bool,
     ) -> Result<(), Refusal> {
-        let named = DeleteTopicState { name: Some(asked.name.clone()), topic_id: TopicId::ZERO };
+        let named = DeleteTopicState { name: Some(request.name.clone()), topic_id: TopicId::ZERO };
         let (id, topic) = self.find(&named)?;
         let count = topic.partitions.len() as i32;
-        if asked.count <= count || asked.count > PARTITIONS_PER_TOPIC_MAX {
+        if request.count <= count || request.count > PARTITIONS_PER_TOPIC_MAX {
             let why = format!(
                 "the topic has {count} partitions; the new count must be between {} and {PARTITIONS_PER_TOPIC_MAX}",
                 count + 1
             );
             return Err((ErrorCode::InvalidPartitions, why));
         }
-        if is_internal(&asked.name) {
+        if is_internal(&request.name) {
             let why = "the partition count of an internal topic is fixed, because it determines the coordinators";
             return Err((ErrorCode::InvalidTopicException, why.to_owned()));
         }
-        let (more, copies) = (asked.count - count, topic.partitions[&0].replicas.len());
+        let (more, replication_factor) =
+            (request.count - count, topic.partitions[&0].replicas.len());
         self.check_partition_limits(*added, more as usize)?;
-        let replicas = match &asked.assignments {
-            None => self.place(more, copies)?,
+        let replicas = match &request.assignments {
+            None => self.place(more, replication_factor)?,
             Some(assigned) if assigned.len() == more as usize => {
                 let replicas: Vec<_> = assigned.iter().map(|one| one.broker_ids.clone()).collect();
-                self.check_all_placed(&replicas, copies)?;
+                self.check_assignments(&replicas, replication_factor)?;
                 replicas
             }
             Some(_) => {
@@ -401,10 +410,11 @@ impl Controller {
         Ok(())
     }
 
-    /// A setting has changed on which depends who may lead next.
+    /// Re-evaluates the ELR and the leader of offline partitions after a setting that affects
+    /// elections has changed, for one topic or for all.
     pub(crate) fn on_in_sync_min_changed(&mut self, topic: Option<&str>) {
         let has_eligible = |one: &PartitionRecord| one.eligible_leader_replicas.is_some();
-        // One request may name thousands of topics: only its own partitions are looked at for each.
+        // Scan only this topic's partitions, because one request may name thousands of topics.
         let id = topic.map(|name| self.state.names[name]);
         let ids = id.map_or((Bound::Unbounded, Bound::Unbounded), |id| {
             (Bound::Included(id), Bound::Included(id))

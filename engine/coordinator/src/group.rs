@@ -1,10 +1,10 @@
-//! A group as its coordinator keeps it: its offsets, and what its protocol knows of it.
+//! A group of any type: its committed offsets and its protocol-specific state.
 
 use crate::classic::group::{CONSUMER, ClassicGroup, GroupState};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::patterns::Patterns;
 use crate::log_record::LogRecord;
-use crate::offsets::{Offsets, Unused};
+use crate::offsets::{OffsetExpiry, Offsets};
 use crate::pending_offsets::PendingOffsets;
 use crate::records::group_record;
 use crate::share::group::ShareGroup;
@@ -16,13 +16,13 @@ use model::{ErrorCode, TopicId};
 pub(crate) struct Group {
     pub(crate) kind: Kind,
     pub(crate) offsets: Offsets,
-    /// What open transactions may make of them.
+    /// Offsets committed in transactions that are still open.
     pub(crate) pending_offsets: PendingOffsets,
-    /// When it is looked at next, if it is in the list of deadlines.
-    pub(crate) next_look: Option<u64>,
+    /// The time of the group's entry in the coordinator's deadline queue, if it has one.
+    pub(crate) scheduled_check: Option<u64>,
 }
 
-/// Which protocol its members speak.
+/// The group type, with the state of that protocol.
 #[derive(Debug)]
 pub(crate) enum Kind {
     Classic(Box<ClassicGroup>),
@@ -32,17 +32,17 @@ pub(crate) enum Kind {
 }
 
 impl Group {
-    /// A group that has nothing yet.
+    /// Creates an empty classic group without offsets.
     pub(crate) fn new(unix_ms: i64) -> Self {
         Self {
             kind: Kind::Classic(Box::new(ClassicGroup::new(unix_ms))),
             offsets: Offsets::default(),
             pending_offsets: PendingOffsets::default(),
-            next_look: None,
+            scheduled_check: None,
         }
     }
 
-    /// Whether it has no members, and expects none.
+    /// Whether the group has no members. A classic group must be in the `Empty` state.
     pub(crate) fn is_empty(&self) -> bool {
         match &self.kind {
             Kind::Classic(group) => group.is(GroupState::Empty),
@@ -52,7 +52,7 @@ impl Group {
         }
     }
 
-    /// The group, if it is one of the consumer protocol.
+    /// The consumer group state, if this is a consumer group.
     pub(crate) fn consumer(&self) -> Option<&ConsumerGroup> {
         match &self.kind {
             Kind::Consumer(group) => Some(group),
@@ -60,7 +60,7 @@ impl Group {
         }
     }
 
-    /// The same, to change it.
+    /// The mutable form of `consumer`.
     pub(crate) fn consumer_mut(&mut self) -> Option<&mut ConsumerGroup> {
         match &mut self.kind {
             Kind::Consumer(group) => Some(group),
@@ -68,8 +68,9 @@ impl Group {
         }
     }
 
-    /// Whether a member of a group whose coordinator assigns may speak for this epoch, in this version of OffsetCommit.
-    /// Returns it if the member is in a later one by now. `None`: it is no such group.
+    /// Validates a member epoch for this OffsetCommit version in a consumer or streams group. The
+    /// inner `Some(epoch)` means that the epoch is older than the member's current one. Returns
+    /// `None` for other group types.
     pub(crate) fn check_epoch(
         &self,
         member_id: &str,
@@ -83,7 +84,7 @@ impl Group {
         }
     }
 
-    /// Whether a member that speaks for an old epoch has had a partition since then (KIP-1251).
+    /// Whether the member has owned the partition continuously since the older `epoch` (KIP-1251).
     pub(crate) fn held_since(
         &self,
         member_id: &str,
@@ -101,17 +102,19 @@ impl Group {
         }
     }
 
-    /// Whether nobody is in it, nor was given an id to join with, nor has left what is to be known.
+    /// Whether the group has no members, no pending members and no share-partition state. Such a
+    /// group can be deleted once it has no offsets.
     pub(crate) fn is_abandoned(&self) -> bool {
         match &self.kind {
             Kind::Classic(group) => group.is(GroupState::Empty) && group.pending.is_empty(),
             Kind::Consumer(group) => group.members.is_empty(),
-            Kind::Share(group) => group.members.is_empty() && group.with_state.all.is_empty(),
+            Kind::Share(group) => group.members.is_empty() && group.state_partitions.all.is_empty(),
             Kind::Streams(group) => group.members.is_empty(),
         }
     }
 
-    /// Whether its members are ordinary consumers, whose subscriptions can be told.
+    /// Whether the coordinator can determine the members' subscriptions. This is false for a
+    /// classic group whose protocol type is not `consumer`.
     pub(crate) fn is_of_consumers(&self) -> bool {
         match &self.kind {
             Kind::Classic(group) => group.protocol_type.as_deref() == Some(CONSUMER),
@@ -119,7 +122,7 @@ impl Group {
         }
     }
 
-    /// Whether a member is subscribed to a topic, or may be.
+    /// Whether any member subscribes to the topic. Returns true if the subscriptions are unknown.
     pub(crate) fn is_subscribed(&self, topic: &str, patterns: &Patterns) -> bool {
         match &self.kind {
             Kind::Classic(group) => group.is_subscribed(topic),
@@ -129,18 +132,18 @@ impl Group {
         }
     }
 
-    /// Which of its offsets nobody uses.
-    pub(crate) fn unused_offsets(&self, patterns: &Patterns) -> Unused {
+    /// Which committed offsets may expire, and from when their retention counts.
+    pub(crate) fn unused_offsets(&self, patterns: &Patterns) -> OffsetExpiry {
         match &self.kind {
             Kind::Classic(group) => group.unused_offsets(),
             Kind::Consumer(group) => group.unused_offsets(patterns),
             Kind::Streams(group) => group.unused_offsets(),
-            // It has none.
-            Kind::Share(_) => Unused::Since(0),
+            // A share group has no committed offsets.
+            Kind::Share(_) => OffsetExpiry::Since(0),
         }
     }
 
-    /// Whether the log has a record of it, besides its offsets.
+    /// Whether the log has records of this group other than its offsets.
     pub(crate) fn is_stored(&self) -> bool {
         match &self.kind {
             Kind::Classic(group) => group.stored.is_some(),
@@ -148,7 +151,7 @@ impl Group {
         }
     }
 
-    /// What ends its records, its offsets aside.
+    /// The tombstones that delete the group's records, except its offsets.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<LogRecord> {
         match &self.kind {
             Kind::Classic(group) => group.stored.iter().map(|_| group_record(id, None)).collect(),
@@ -158,12 +161,12 @@ impl Group {
         }
     }
 
-    /// Whether it has any offsets, or may come to have some.
+    /// Whether the group has committed offsets or pending transactional offsets.
     pub(crate) fn has_offsets(&self) -> bool {
         !self.offsets.by_topic.is_empty() || !self.pending_offsets.is_empty()
     }
 
-    /// When something is due next.
+    /// The earliest time at which a timeout of this group can expire.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         match &self.kind {
             Kind::Classic(group) => group.next_deadline(),

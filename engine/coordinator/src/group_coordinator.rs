@@ -1,5 +1,5 @@
-//! The groups of one partition of `__consumer_offsets`: what the log says of them, when they are looked at, how they
-//! end. What their protocols do is beside it, by protocol.
+//! The group coordinator for one partition of `__consumer_offsets`: log replay, the deadline queue
+//! and group deletion. Each group protocol is implemented in its own module.
 
 use crate::classic::group::ClassicGroup;
 use crate::consumer::config::ConsumerGroupConfig;
@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use wire::messages::{JoinGroupResponse, SyncGroupResponse};
 
-/// The bounds and delays of all groups.
+/// The limits and timeouts that apply to all groups.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct CoordinatorConfig {
@@ -31,7 +31,7 @@ pub struct CoordinatorConfig {
     pub session_timeout_ms_max: i32,
     pub initial_rebalance_delay_ms: u64,
     pub group_size_max: usize,
-    /// Of one coordinator: of one partition of `__consumer_offsets`.
+    /// The maximum number of groups in one partition of `__consumer_offsets`.
     pub groups_max: usize,
     pub offset_metadata_bytes_max: usize,
     pub offsets_retention_ms: i64,
@@ -40,48 +40,49 @@ pub struct CoordinatorConfig {
     pub streams: StreamsGroupConfig,
 }
 
-/// An answer that had to wait.
+/// A JoinGroup or SyncGroup response, which may be produced later than its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Answer {
+pub enum DelayedResponse {
     Join(JoinGroupResponse),
     Sync(SyncGroupResponse),
 }
 
-/// What a step brings about, besides what it returns. None of it leaves before the records are
-/// durable.
+/// The side effects of coordinator calls. The caller must not send any response before these
+/// records are durable.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// To be appended, in this order.
+    /// The records to append, in this order.
     pub records: Vec<LogRecord>,
-    /// To be appended as part of that producer's transaction.
+    /// The records to append as part of the given producer's transaction.
     pub transactional: Vec<(Producer, LogRecord)>,
-    /// Answers to joins and syncs, this step's own among them.
-    pub answers: Vec<(Ticket, Answer)>,
+    /// The JoinGroup and SyncGroup responses that are ready, including any for the current request.
+    pub responses: Vec<(Ticket, DelayedResponse)>,
     /// The rebalances that have started, for the operator's log.
     pub rebalances: Vec<RebalanceEvent>,
 }
 
-/// The groups of one partition.
+/// The state machine for the groups of one partition of `__consumer_offsets`. It does no I/O: the
+/// caller collects the records and responses with `take_effects`.
 pub struct GroupCoordinator {
     pub(crate) config: CoordinatorConfig,
     pub(crate) groups: BTreeMap<GroupId, Group>,
     pub(crate) effects: Effects,
-    /// Groups with offsets in a producer's open transaction.
+    /// For each producer with an open transaction, the groups that have pending offsets in it.
     pub(crate) in_transactions: BTreeMap<ProducerId, BTreeSet<GroupId>>,
-    /// How many offsets were committed: which of two came later.
+    /// A counter of transactional offset commits. It orders pending commits for the same partition.
     pub(crate) commits: u64,
-    /// When which group is to be looked at. A heartbeat does not move it: that a member was heard
-    /// of is found when its group is looked at.
+    /// The time at which each group is next checked for timeouts. A heartbeat does not move the
+    /// entry; the check finds the renewed session and reschedules itself.
     deadlines: BTreeSet<(u64, GroupId)>,
-    /// Patterns that members of the consumer protocol want topics by.
+    /// The resolved regular expression subscriptions of all consumer groups.
     pub(crate) patterns: Patterns,
     pub(crate) topic_index: TopicIndex,
     random: u64,
 }
 
 impl GroupCoordinator {
-    /// A coordinator that knows no group yet. `seed` makes its member ids.
+    /// Creates a coordinator without groups. `seed` seeds the generator of member ids.
     #[must_use]
     pub fn new(config: CoordinatorConfig, seed: u64) -> Self {
         Self {
@@ -97,13 +98,13 @@ impl GroupCoordinator {
         }
     }
 
-    /// What the steps since the last call brought about.
+    /// Returns and clears the effects accumulated since the last call.
     pub fn take_effects(&mut self) -> Effects {
         std::mem::take(&mut self.effects)
     }
 
-    /// Takes in a record that was read back from the log; `in_transaction` is its producer, if it
-    /// was written with a transaction.
+    /// Applies a record read from the log. `in_transaction` is the producer id if the record is
+    /// transactional.
     pub fn replay(&mut self, record: StoredRecord, in_transaction: Option<ProducerId>) {
         let fresh = || Group::new(-1);
         match record {
@@ -115,12 +116,12 @@ impl GroupCoordinator {
                 let place = self.groups.entry(GroupId::new(&group)).or_insert_with(fresh);
                 place.offsets.set(&topic, partition, value);
                 self.topic_index.on_commit(&topic, &group);
-                place.pending_offsets.forget_before(&topic, partition, u64::MAX);
+                place.pending_offsets.discard_before(&topic, partition, u64::MAX);
             }
             StoredRecord::Offset { group, topic, partition, value: None } => {
                 if let Some(known) = self.groups.get_mut(group.as_str()) {
                     known.offsets.remove(&topic, partition);
-                    known.pending_offsets.forget_before(&topic, partition, u64::MAX);
+                    known.pending_offsets.discard_before(&topic, partition, u64::MAX);
                     if !known.is_stored() && !known.has_offsets() {
                         self.groups.remove(group.as_str());
                     }
@@ -149,12 +150,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes in a record of a consumer group.
+    /// Replays a consumer group record.
     fn replay_consumer(&mut self, ConsumerRecord { key, value }: ConsumerRecord) {
         let place = self.groups.entry(GroupId::new(key.group()));
         let group = match place {
             Entry::Occupied(known) => known.into_mut(),
-            // Nothing is left that could end.
+            // A tombstone for an unknown group has nothing to delete.
             Entry::Vacant(_) if value.is_none() => return,
             Entry::Vacant(place) => place.insert(Group::new(-1)),
         };
@@ -175,12 +176,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes in a record of a share group.
+    /// Replays a share group record.
     fn replay_share(&mut self, ShareGroupRecord { group: id, key, value }: ShareGroupRecord) {
         let is_end = value.is_none() && key == ShareKey::Epoch;
         let group = match self.groups.entry(GroupId::new(&id)) {
             Entry::Occupied(known) => known.into_mut(),
-            // Nothing is left that could end.
+            // A tombstone for an unknown group has nothing to delete.
             Entry::Vacant(_) if value.is_none() => return,
             Entry::Vacant(place) => place.insert(Group::new(-1)),
         };
@@ -196,12 +197,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes in a record of a streams group.
+    /// Replays a streams group record.
     fn replay_streams(&mut self, StreamsGroupRecord { group: id, key, value }: StreamsGroupRecord) {
         let is_end = value.is_none() && key == StreamsKey::Epoch;
         let group = match self.groups.entry(GroupId::new(&id)) {
             Entry::Occupied(known) => known.into_mut(),
-            // Nothing is left that could end.
+            // A tombstone for an unknown group has nothing to delete.
             Entry::Vacant(_) if value.is_none() => return,
             Entry::Vacant(place) => place.insert(Group::new(-1)),
         };
@@ -222,16 +223,16 @@ impl GroupCoordinator {
         }
     }
 
-    /// The log has been read: members that it tells of have their session from now on.
+    /// Completes loading after replay. Every restored member starts a full session timeout.
     pub fn on_loaded(&mut self, now: Now, topics: &dyn Topics) {
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
             let CoordinatorConfig { consumer, share, streams, .. } = &self.config;
             let ms = |name, unless_set| {
-                topics.set_on_group(&id, name).map_or(unless_set, |ms| ms as u64)
+                topics.group_config(&id, name).map_or(unless_set, |ms| ms as u64)
             };
             match &mut self.groups.get_mut(&id).expect("listed just now").kind {
-                Kind::Classic(group) => group.begin_sessions(now),
+                Kind::Classic(group) => group.start_sessions(now),
                 Kind::Consumer(group) => {
                     group.on_loaded(
                         now,
@@ -248,7 +249,7 @@ impl GroupCoordinator {
                     );
                 }
             }
-            self.look_later(&id);
+            self.schedule_check(&id);
             if !matches!(self.groups[&id].kind, Kind::Classic(_)) {
                 self.topic_index.assigned.insert(id);
             }
@@ -260,7 +261,8 @@ impl GroupCoordinator {
         self.groups.keys().map(|id| &**id)
     }
 
-    /// Everything a log must say to bring this group back.
+    /// The records that restore this group and its committed offsets. Pending transactional offsets
+    /// are not included.
     #[must_use]
     pub fn records_of(&self, id: &str) -> Vec<LogRecord> {
         let Some(group) = self.groups.get(id) else { return Vec::new() };
@@ -275,13 +277,13 @@ impl GroupCoordinator {
         stored.into_iter().chain(offsets).collect()
     }
 
-    /// When `on_time` has something to do, if ever (monotonic milliseconds).
+    /// The time at which `on_time` must next be called, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Does what is due.
+    /// Handles the timeouts of all groups whose deadline has passed.
     pub fn on_time(&mut self, now: Now, topics: &dyn Topics) {
         while let Some((at, id)) = self.deadlines.first().cloned() {
             if at > now.ms {
@@ -289,44 +291,46 @@ impl GroupCoordinator {
             }
             self.deadlines.remove(&(at, id.clone()));
             if let Some(group) = self.groups.get_mut(&id) {
-                group.next_look = None;
+                group.scheduled_check = None;
                 match group.kind {
-                    Kind::Classic(_) => self.look_at_classic(now, &id),
-                    Kind::Consumer(_) => self.look_at_consumers(now, &id, topics),
-                    Kind::Share(_) => self.look_at_share_group(now, &id, topics),
-                    Kind::Streams(_) => self.look_at_streams_group(now, &id, topics),
+                    Kind::Classic(_) => self.check_classic_timeouts(now, &id),
+                    Kind::Consumer(_) => self.check_consumer_timeouts(now, &id, topics),
+                    Kind::Share(_) => self.check_share_timeouts(now, &id, topics),
+                    Kind::Streams(_) => self.check_streams_timeouts(now, &id, topics),
                 }
                 if self.groups.get(&id).is_some_and(|group| !group.is_stored()) {
-                    // Someone asked for a place and never took it: nothing is left to be known.
-                    self.drop_if_nothing_is_left(&id);
+                    // The group was never persisted, for example because its only pending member
+                    // never joined.
+                    self.delete_group_if_unused(&id);
                 }
-                self.look_later(&id);
+                self.schedule_check(&id);
             }
         }
     }
 
-    /// Puts the group's next deadline into the list if it is earlier than what is there.
-    pub(crate) fn look_later(&mut self, id: &str) {
+    /// Schedules a timeout check at the group's next deadline, unless an earlier check is
+    /// scheduled.
+    pub(crate) fn schedule_check(&mut self, id: &str) {
         if let Some(at) = self.groups.get(id).and_then(Group::next_deadline) {
-            self.look_by(id, at);
+            self.schedule_check_by(id, at);
         }
     }
 
-    /// Has a group looked at by then.
-    pub(crate) fn look_by(&mut self, id: &str, at: u64) {
+    /// Schedules a timeout check of the group no later than `at`.
+    pub(crate) fn schedule_check_by(&mut self, id: &str, at: u64) {
         let Some(group) = self.groups.get_mut(id) else { return };
-        match group.next_look {
+        match group.scheduled_check {
             Some(before) if before <= at => return,
             Some(before) => drop(self.deadlines.remove(&(before, GroupId::new(id)))),
             None => {}
         }
-        group.next_look = Some(at);
+        group.scheduled_check = Some(at);
         self.deadlines.insert((at, GroupId::new(id)));
     }
 
     pub(crate) fn forget(&mut self, id: &str) {
         if let Some(group) = self.groups.remove(id)
-            && let Some(at) = group.next_look
+            && let Some(at) = group.scheduled_check
         {
             self.deadlines.remove(&(at, GroupId::new(id)));
         }
@@ -342,7 +346,7 @@ impl GroupCoordinator {
         };
         let (high, low) = (next(), next());
         format!(
-            // With a longer name before it the id might not fit into the group's record.
+            // Limit the prefix, so that the id fits in the group's record.
             "{prefix:.1000}-{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
             high >> 32,
             high >> 16 & 0xffff,
@@ -362,7 +366,7 @@ impl GroupCoordinator {
         self.groups.get(id).is_some_and(|group| matches!(group.kind, Kind::Streams(_)))
     }
 
-    /// The group, if it is one of the classic protocol.
+    /// The classic group with this id, or `None` if the group is missing or has another type.
     pub(crate) fn find_classic(&self, id: &str) -> Option<&ClassicGroup> {
         match &self.groups.get(id)?.kind {
             Kind::Classic(group) => Some(group),
@@ -370,7 +374,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// The same, to change it.
+    /// The mutable form of `find_classic`.
     pub(crate) fn find_classic_mut(&mut self, id: &str) -> Option<&mut ClassicGroup> {
         match &mut self.groups.get_mut(id)?.kind {
             Kind::Classic(group) => Some(group),
@@ -378,31 +382,32 @@ impl GroupCoordinator {
         }
     }
 
-    /// The classic group of this id; asked for by who knows that it is there.
+    /// The classic group with this id. Panics if there is none.
     pub(crate) fn classic(&self, id: &str) -> &ClassicGroup {
-        self.find_classic(id).expect("asked for by who has it")
+        self.find_classic(id).expect("the caller has checked that it exists")
     }
 
-    /// The same, to change it.
+    /// The mutable form of `classic`.
     pub(crate) fn classic_mut(&mut self, id: &str) -> &mut ClassicGroup {
-        self.find_classic_mut(id).expect("asked for by who has it")
+        self.find_classic_mut(id).expect("the caller has checked that it exists")
     }
 
-    /// The classic group of this id, made if it is not there.
+    /// The classic group with this id, which is created if the id is unused.
     pub(crate) fn classic_or_new(&mut self, now: Now, id: &str) -> &mut ClassicGroup {
         self.groups.entry(GroupId::new(id)).or_insert_with(|| Group::new(now.unix_ms));
         self.classic_mut(id)
     }
 
-    /// Whether this group is there or may be made. Names cost a client nothing.
-    pub(crate) fn has_place_for(&self, id: &str) -> bool {
+    /// Whether the group exists or can be created within `groups_max`. The limit is needed because
+    /// clients can create group ids at no cost.
+    pub(crate) fn has_capacity_for(&self, id: &str) -> bool {
         self.groups.len() < self.config.groups_max || self.groups.contains_key(id)
     }
 
-    /// Deletes a group without members, with its offsets.
+    /// Deletes an empty group with its committed and pending offsets.
     pub fn delete_group(&mut self, id: &str) -> ErrorCode {
         let Some(group) = self.groups.get(id) else { return ErrorCode::GroupIdNotFound };
-        // Who was given an id and has not joined is no member.
+        // Pending members do not prevent the deletion.
         if !group.is_empty() {
             return ErrorCode::NonEmptyGroup;
         }

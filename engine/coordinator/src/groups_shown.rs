@@ -1,4 +1,4 @@
-//! What tools are shown of the groups: lists and descriptions.
+//! ListGroups, DescribeGroups and the per-group statistics.
 
 use crate::classic::group::{CONSUMER, GroupState};
 use crate::group::{Group, Kind};
@@ -7,31 +7,31 @@ use model::{ErrorCode, GroupId};
 use std::collections::BTreeSet;
 use wire::messages::{DescribedGroup, DescribedGroupMember, ListGroupsRequest, ListedGroup};
 
-/// The type of a group of the classic protocol, as KIP-848 names it; the other is the word for ordinary consumers.
+/// The group type name of classic groups (KIP-848). Consumer groups use `CONSUMER`.
 const CLASSIC: &str = "classic";
-/// The same of share groups, and the protocol of their members.
+/// The group type and protocol type of share groups.
 const SHARE: &str = "share";
-/// The same of streams groups.
+/// The group type and protocol type of streams groups.
 const STREAMS: &str = "streams";
-/// The state of a group that is not there.
+/// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
-/// From this version on a group that is not there is an error (KIP-1043).
+/// From this DescribeGroups version on, an unknown group is an error (KIP-1043).
 const NOT_FOUND_SINCE: i16 = 6;
 
-/// A group in numbers.
-pub struct GroupFigures<'a> {
-    /// How many are in it.
+/// The statistics of one group.
+pub struct GroupStats<'a> {
+    /// The number of members.
     pub members: usize,
-    /// Its epoch or generation: each rebalance raises it.
+    /// The group epoch or generation, which each rebalance increases.
     pub epoch: i32,
     /// Topic, partition and committed offset.
     pub offsets: Vec<(&'a str, i32, i64)>,
 }
 
 impl GroupCoordinator {
-    /// A group in numbers, if it is there.
+    /// The statistics of a group, or `None` if it does not exist.
     #[must_use]
-    pub fn figures(&self, id: &str) -> Option<GroupFigures<'_>> {
+    pub fn group_stats(&self, id: &str) -> Option<GroupStats<'_>> {
         let group = self.groups.get(id)?;
         let (members, epoch) = match &group.kind {
             Kind::Classic(group) => (group.members.len(), group.generation),
@@ -41,10 +41,10 @@ impl GroupCoordinator {
         };
         let offsets =
             group.offsets.iter().map(|(topic, index, value)| (topic, index, value.offset));
-        Some(GroupFigures { members, epoch, offsets: offsets.collect() })
+        Some(GroupStats { members, epoch, offsets: offsets.collect() })
     }
 
-    /// Groups in the states and of the types asked for.
+    /// Lists the groups that match the request's state and type filters.
     #[must_use]
     pub fn list(&self, request: &ListGroupsRequest) -> Vec<ListedGroup> {
         let words = |filter: &[String]| -> BTreeSet<String> {
@@ -73,26 +73,27 @@ impl GroupCoordinator {
         self.groups.iter().filter_map(shown).collect()
     }
 
-    /// A group and its members. Metadata and assignments are shown once they are settled.
+    /// Describes a classic group. Member metadata and assignments are included only while the group
+    /// is stable.
     #[must_use]
     pub fn describe(&self, version: i16, id: &str) -> DescribedGroup {
-        let mut shown = DescribedGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described = DescribedGroup { group_id: id.to_owned(), ..Default::default() };
         let Some(group) = self.find_classic(id) else {
-            shown.group_state = DEAD.to_owned();
+            described.group_state = DEAD.to_owned();
             if version >= NOT_FOUND_SINCE {
-                shown.error_code = ErrorCode::GroupIdNotFound.code();
-                shown.error_message = Some(format!("group {id} not found"));
+                described.error_code = ErrorCode::GroupIdNotFound.code();
+                described.error_message = Some(format!("group {id} not found"));
             }
-            return shown;
+            return described;
         };
         let is_stable = group.is(GroupState::Stable);
         let protocol = group.protocol.as_deref().filter(|_| is_stable).unwrap_or_default();
         let mut members: Vec<_> = group.members.iter().collect();
-        members.sort_by_key(|(_, member)| member.seat);
-        shown.group_state = group.state.name().to_owned();
-        shown.protocol_type = group.protocol_type.clone().unwrap_or_default();
-        shown.protocol_data = protocol.to_owned();
-        shown.members = members
+        members.sort_by_key(|(_, member)| member.join_order);
+        described.group_state = group.state.name().to_owned();
+        described.protocol_type = group.protocol_type.clone().unwrap_or_default();
+        described.protocol_data = protocol.to_owned();
+        described.members = members
             .into_iter()
             .map(|(id, member)| DescribedGroupMember {
                 member_id: id.clone(),
@@ -106,6 +107,6 @@ impl GroupCoordinator {
                 member_assignment: if is_stable { member.assignment.clone() } else { Vec::new() },
             })
             .collect();
-        shown
+        described
     }
 }

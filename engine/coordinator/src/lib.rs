@@ -35,8 +35,8 @@ pub use classic::group::GroupState;
 pub use consumer::assignors::Assignor;
 pub use consumer::config::{ConsumerGroupConfig, MigrationPolicy};
 pub use consumer::records::ConsumerRecord;
-pub use group_coordinator::{Answer, CoordinatorConfig, Effects, GroupCoordinator};
-pub use groups_shown::GroupFigures;
+pub use group_coordinator::{CoordinatorConfig, DelayedResponse, Effects, GroupCoordinator};
+pub use groups_shown::GroupStats;
 pub use log_record::LogRecord;
 pub use placement::{legacy_partition_of_name, partition_of_name};
 pub use rebalance_event::RebalanceEvent;
@@ -54,5 +54,5 @@ pub use streams::config::StreamsGroupConfig;
 pub use streams::records::StreamsGroupRecord;
 pub use transaction::{EPOCH_LAST, TransactionState};
 pub use transaction_coordinator::{
-    ClientVersion, Ending, TransactionConfig, TransactionCoordinator, TransactionEffects,
+    ClientVersion, PendingMarkers, TransactionConfig, TransactionCoordinator, TransactionEffects,
 };

@@ -1,10 +1,10 @@
-//! A record of an internal topic, to be appended.
+//! The record type that coordinators append to their internal topics.
 
-/// A record to append; no value deletes its key.
+/// A record to append. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRecord {
-    /// What it is about.
+    /// The serialized key.
     pub key: Vec<u8>,
-    /// What is so now.
+    /// The serialized value, or `None` for a tombstone.
     pub value: Option<Vec<u8>>,
 }

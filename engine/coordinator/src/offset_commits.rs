@@ -1,4 +1,4 @@
-//! Committed offsets of a group: commit, fetch, forget, expire.
+//! The committed offsets of groups: OffsetCommit, OffsetFetch, OffsetDelete and expiration.
 
 use crate::classic::group::GroupState;
 use crate::group::{Group, Kind};
@@ -14,7 +14,8 @@ use wire::messages::{
 };
 
 impl GroupCoordinator {
-    /// Keeps offsets.
+    /// Handles OffsetCommit. An accepted offset supersedes all pending transactional offsets of its
+    /// partition.
     pub fn commit(
         &mut self,
         now: Now,
@@ -27,15 +28,15 @@ impl GroupCoordinator {
             _ => ErrorCode::GroupIdNotFound,
         };
         let allowed = self.check_commit(now, version, request, unknown_group);
-        let mut told = Vec::new();
+        let mut topic_responses = Vec::new();
         for topic in &request.topics {
             let mut partitions = Vec::new();
             let known = topics.find(&topic.name);
             let names = (request.group_id.as_str(), request.member_id.as_str());
             let id = (topic.name.as_str(), known.map(|(id, _)| id));
-            for asked in &topic.partitions {
-                let metadata = asked.committed_metadata.as_deref().unwrap_or_default();
-                let index = asked.partition_index;
+            for requested in &topic.partitions {
+                let metadata = requested.committed_metadata.as_deref().unwrap_or_default();
+                let index = requested.partition_index;
                 let is_there = known.is_some_and(|(_, count)| (0..count).contains(&index));
                 let error = match allowed {
                     _ if !is_there => ErrorCode::UnknownTopicOrPartition,
@@ -49,8 +50,8 @@ impl GroupCoordinator {
                     Ok(_) => {
                         let retention_ms = request.retention_time_ms.filter(|ms| *ms >= 0);
                         let value = OffsetCommitValue {
-                            offset: asked.committed_offset,
-                            leader_epoch: asked.committed_leader_epoch,
+                            offset: requested.committed_offset,
+                            leader_epoch: requested.committed_leader_epoch,
                             metadata: metadata.to_owned(),
                             commit_timestamp: now.unix_ms,
                             expire_timestamp: retention_ms.map(|ms| now.unix_ms.saturating_add(ms)),
@@ -63,25 +64,26 @@ impl GroupCoordinator {
                         let place = self.groups.entry(GroupId::new(group));
                         let group = place.or_insert_with(|| Group::new(now.unix_ms));
                         group.offsets.set(&topic.name, index, value);
-                        group.pending_offsets.forget_before(&topic.name, index, u64::MAX);
+                        group.pending_offsets.discard_before(&topic.name, index, u64::MAX);
                         ErrorCode::None
                     }
                 };
                 partitions.push(OffsetCommitPartitionResponse {
-                    partition_index: asked.partition_index,
+                    partition_index: requested.partition_index,
                     error_code: error.code(),
                 });
             }
-            told.push(OffsetCommitTopicResponse {
+            topic_responses.push(OffsetCommitTopicResponse {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
                 partitions,
             });
         }
-        OffsetCommitResponse { topics: told, ..Default::default() }
+        OffsetCommitResponse { topics: topic_responses, ..Default::default() }
     }
 
-    /// Whether a member that commits with an old epoch has had the partition since then (KIP-1251).
+    /// Whether a member that commits with an older epoch has owned the partition continuously since
+    /// that epoch (KIP-1251).
     pub(crate) fn held_since(
         &self,
         (group, member_id): (&str, &str),
@@ -93,8 +95,9 @@ impl GroupCoordinator {
         group.is_some_and(|group| group.held_since(member_id, epoch, topic, partition))
     }
 
-    /// Who may commit: a member of the current generation; anyone who does not claim to be one
-    /// while the group is empty. Returns the epoch of a member that is in a later one by now.
+    /// Checks that the sender may commit. It must be a valid member, or send a negative generation
+    /// while the group is empty or unknown. Returns `Some(epoch)` if the member's epoch is stale,
+    /// in which case the caller checks each partition.
     fn check_commit(
         &mut self,
         now: Now,
@@ -102,13 +105,13 @@ impl GroupCoordinator {
         request: &OffsetCommitRequest,
         unknown_group: ErrorCode,
     ) -> Result<Option<i32>, ErrorCode> {
-        // Offsets may be kept without a group's name, as from the time before it was asked for.
+        // An empty group id is accepted, for compatibility with old clients.
         let Some(known) = self.groups.get_mut(request.group_id.as_str()) else {
             if request.generation_id >= 0 {
                 return Err(unknown_group);
             }
-            // The group lives with whoever keeps offsets in it.
-            let is_full = !self.has_place_for(&request.group_id);
+            // The commit creates the group, so the limit on groups applies.
+            let is_full = !self.has_capacity_for(&request.group_id);
             return if is_full { Err(ErrorCode::GroupMaxSizeReached) } else { Ok(None) };
         };
         if matches!(known.kind, Kind::Share(_)) {
@@ -126,7 +129,9 @@ impl GroupCoordinator {
         if let Some(epoch) = known.check_epoch(&request.member_id, request.generation_id, version) {
             return epoch;
         }
-        let Kind::Classic(group) = &mut known.kind else { unreachable!("looked at above") };
+        let Kind::Classic(group) = &mut known.kind else {
+            unreachable!("other group types have returned above")
+        };
         let instance = request.group_instance_id.as_deref();
         group.check_member(&request.member_id, instance)?;
         if request.generation_id != group.generation {
@@ -135,14 +140,15 @@ impl GroupCoordinator {
         if group.is(GroupState::CompletingRebalance) {
             return Err(ErrorCode::RebalanceInProgress);
         }
-        group.heard_of(&request.member_id, now);
+        group.renew_session(&request.member_id, now);
         Ok(None)
     }
 
-    /// Whether who names a member and its epoch may ask for offsets (KIP-848); who names none may.
+    /// Validates the member id and epoch of an OffsetFetch request (KIP-848). A request with
+    /// neither is always valid.
     ///
     /// # Errors
-    /// It is no member, or in another epoch.
+    /// The member is unknown in a consumer or streams group, or the epoch is not its current epoch.
     pub fn check_fetch(
         &self,
         group_id: &str,
@@ -160,8 +166,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Offsets of these topics, or with `None` all. What is unknown has offset -1 and no error;
-    /// what a transaction may still change has, with `require_stable`, an error (KIP-447).
+    /// Returns the committed offsets of these topics, or of all topics if `topics` is `None`. A
+    /// partition without a commit gets offset -1 and no error. With `require_stable`, a partition
+    /// with a pending transactional offset gets `UnstableOffsetCommit` (KIP-447).
     #[must_use]
     pub fn fetch(
         &self,
@@ -214,11 +221,12 @@ impl GroupCoordinator {
         }
     }
 
-    /// Forgets offsets of topics that the group is not subscribed to (KIP-496).
+    /// Handles OffsetDelete, which deletes offsets only for topics that the group does not
+    /// subscribe to (KIP-496).
     pub fn delete_offsets(
         &mut self,
         request: &OffsetDeleteRequest,
-        knows: impl Fn(&str, i32) -> bool,
+        partition_exists: impl Fn(&str, i32) -> bool,
     ) -> OffsetDeleteResponse {
         let refused = |error: ErrorCode| OffsetDeleteResponse {
             error_code: error.code(),
@@ -239,13 +247,13 @@ impl GroupCoordinator {
             let mut partitions = Vec::new();
             for asked in &topic.partitions {
                 let index = asked.partition_index;
-                let error = if !knows(&topic.name, index) {
+                let error = if !partition_exists(&topic.name, index) {
                     ErrorCode::UnknownTopicOrPartition
                 } else if subscribed {
                     ErrorCode::GroupSubscribedToTopic
                 } else {
                     let was_pending = group.pending_offsets.has(&topic.name, index);
-                    group.pending_offsets.forget_before(&topic.name, index, u64::MAX);
+                    group.pending_offsets.discard_before(&topic.name, index, u64::MAX);
                     if group.offsets.remove(&topic.name, index) || was_pending {
                         let record = offset_record(&request.group_id, &topic.name, index, None);
                         self.effects.records.push(record);
@@ -267,8 +275,8 @@ impl GroupCoordinator {
     /// assignment where a subscribed topic was created, was deleted or has grown.
     pub fn on_topics(&mut self, topics: &dyn Topics) {
         self.follow_topics(None, topics);
-        self.share_groups_follow(topics);
-        self.streams_groups_follow(topics);
+        self.update_share_groups_for_topics(topics);
+        self.update_streams_groups_for_topics(topics);
         for name in Vec::from_iter(self.topic_index.committers.keys().cloned()) {
             self.delete_stale_offsets(&name, topics);
         }
@@ -277,8 +285,8 @@ impl GroupCoordinator {
     /// As `on_topics`, if only the topics with these sorted names have changed since the last call.
     pub fn on_changed_topics(&mut self, names: &[&str], topics: &dyn Topics) {
         self.follow_topics(Some(names), topics);
-        self.share_groups_follow(topics);
-        self.streams_groups_follow(topics);
+        self.update_share_groups_for_topics(topics);
+        self.update_streams_groups_for_topics(topics);
         names.iter().for_each(|name| self.delete_stale_offsets(name, topics));
     }
 
@@ -295,15 +303,16 @@ impl GroupCoordinator {
                 all.filter(|(_, value)| is_gone(value.topic_id)).map(|(partition, _)| *partition);
             for partition in std::collections::BTreeSet::from_iter(gone) {
                 group.offsets.remove(topic, partition);
-                group.pending_offsets.forget_before(topic, partition, u64::MAX);
+                group.pending_offsets.discard_before(topic, partition, u64::MAX);
                 self.effects.records.push(offset_record(id, topic, partition, None));
             }
         }
     }
 
-    /// Forgets offsets that nobody has used for `offsets.retention.minutes` (KIP-211): counted from
-    /// when the group became empty, or from the commit where no members ever were or the topic is
-    /// not subscribed to any more. Groups without members and offsets go.
+    /// Deletes offsets that have been unused for `offsets.retention.minutes` (KIP-211). Retention
+    /// counts from when the group became empty, or from the commit if the group never had members
+    /// or no longer subscribes to the topic. Also deletes groups that have neither members nor
+    /// offsets.
     pub fn expire_offsets(&mut self, now: Now) {
         let retention = self.config.offsets_retention_ms;
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
@@ -318,7 +327,8 @@ impl GroupCoordinator {
                 .offsets
                 .iter()
                 .filter(|(topic, partition, value)| {
-                    // What a transaction may change is in use.
+                    // An offset does not expire while its partition has a pending transactional
+                    // commit.
                     !group.pending_offsets.has(topic, *partition)
                         && unused.since(topic, value).is_some_and(|since| is_expired(value, since))
                 })
@@ -328,13 +338,13 @@ impl GroupCoordinator {
                 group.offsets.remove(&topic, partition);
                 self.effects.records.push(offset_record(&id, &topic, partition, None));
             }
-            self.drop_if_nothing_is_left(&id);
+            self.delete_group_if_unused(&id);
         }
         self.topic_index.prune(&self.groups);
     }
 
-    /// An empty group without offsets has nothing to be known for.
-    pub(crate) fn drop_if_nothing_is_left(&mut self, id: &str) {
+    /// Deletes the group if it has no members, no offsets and no other state.
+    pub(crate) fn delete_group_if_unused(&mut self, id: &str) {
         let Some(group) = self.groups.get(id) else { return };
         if group.is_abandoned() && !group.has_offsets() {
             self.effects.records.extend(group.tombstones(id));

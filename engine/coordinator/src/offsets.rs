@@ -35,27 +35,28 @@ impl Offsets {
     }
 }
 
-/// Which offsets of a group nobody uses, and since when that counts (KIP-211).
+/// Which committed offsets of a group may expire, and from when their retention counts (KIP-211).
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Unused {
-    /// All are in use, as far as can be told.
+pub(crate) enum OffsetExpiry {
+    /// No offset expires, because any of them may be in use.
     None,
-    /// All, since their commits.
+    /// The retention of each offset counts from its commit.
     SinceCommit,
-    /// All, since this time (milliseconds since the Unix epoch).
+    /// The retention of all offsets counts from this time, in milliseconds since the Unix epoch.
     Since(i64),
-    /// Those of other topics than these, since their commits.
-    Beside(Vec<String>),
+    /// The offsets of these subscribed topics do not expire. The retention of any other offset
+    /// counts from its commit.
+    ExceptTopics(Vec<String>),
 }
 
-impl Unused {
-    /// Since when an offset is not used, if it is not.
+impl OffsetExpiry {
+    /// The time from which this offset's retention counts, or `None` if the offset is in use.
     pub(crate) fn since(&self, topic: &str, value: &OffsetCommitValue) -> Option<i64> {
         match self {
             Self::None => None,
             Self::SinceCommit => Some(value.commit_timestamp),
             Self::Since(unix_ms) => Some(*unix_ms),
-            Self::Beside(topics) => {
+            Self::ExceptTopics(topics) => {
                 (!topics.iter().any(|other| other == topic)).then_some(value.commit_timestamp)
             }
         }

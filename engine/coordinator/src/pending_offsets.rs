@@ -1,18 +1,20 @@
-//! Offsets in transactions that are open: they count once their transaction is committed (KIP-447).
+//! Offsets committed in open transactions. They take effect when their transaction commits
+//! (KIP-447).
 
 use crate::offsets::Offsets;
 use crate::records::OffsetCommitValue;
 use model::ProducerId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a transaction may make of a group's offsets. The number is the commit's place among all.
+/// A group's pending transactional offsets, by producer and partition. The `u64` is the sequence
+/// number of the commit, which keeps an older commit from overwriting a newer one.
 #[derive(Debug, Default)]
 pub(crate) struct PendingOffsets {
     by_producer: BTreeMap<ProducerId, BTreeMap<(String, i32), (u64, OffsetCommitValue)>>,
 }
 
 impl PendingOffsets {
-    /// Of all transactions.
+    /// The pending offsets of all open transactions.
     pub(crate) fn values(&self) -> impl Iterator<Item = (&(String, i32), &OffsetCommitValue)> {
         self.by_producer.values().flatten().map(|(place, (_, value))| (place, value))
     }
@@ -21,14 +23,15 @@ impl PendingOffsets {
         self.by_producer.is_empty()
     }
 
-    /// Whether this partition's offset may change when a transaction ends.
+    /// Whether an open transaction has a pending offset for this partition.
     pub(crate) fn has(&self, topic: &str, partition: i32) -> bool {
         let key = (topic.to_owned(), partition);
         self.by_producer.values().any(|offsets| offsets.contains_key(&key))
     }
 
-    /// Another commit of this partition came later than those before `order`.
-    pub(crate) fn forget_before(&mut self, topic: &str, partition: i32, order: u64) {
+    /// Discards the partition's pending offsets with a sequence number below `order`, because a
+    /// later commit or deletion supersedes them.
+    pub(crate) fn discard_before(&mut self, topic: &str, partition: i32, order: u64) {
         if self.by_producer.is_empty() {
             return;
         }
@@ -41,7 +44,7 @@ impl PendingOffsets {
         });
     }
 
-    /// Which partitions.
+    /// The partitions that have a pending offset.
     pub(crate) fn partitions(&self) -> BTreeSet<(String, i32)> {
         self.by_producer.values().flat_map(|offsets| offsets.keys().cloned()).collect()
     }
@@ -56,12 +59,13 @@ impl PendingOffsets {
         self.by_producer.entry(id).or_default().insert(key, (order, value));
     }
 
-    /// A producer's transaction has ended.
+    /// Completes a producer's transaction. A commit moves its pending offsets to `offsets`, and an
+    /// abort discards them.
     pub(crate) fn end(&mut self, id: ProducerId, commit: bool, offsets: &mut Offsets) {
         for ((topic, partition), (order, value)) in self.by_producer.remove(&id).unwrap_or_default()
         {
             if commit {
-                self.forget_before(&topic, partition, order);
+                self.discard_before(&topic, partition, order);
                 offsets.set(&topic, partition, value);
             }
         }

@@ -1,5 +1,6 @@
-//! The records of `__consumer_offsets`, in Kafka's format (its OffsetCommit and GroupMetadata keys
-//! and values): groups are written at value version 3 and offsets at 4, as Kafka 4.4 does; all versions up to 4 are read.
+//! The OffsetCommit and GroupMetadata records of `__consumer_offsets`, in Kafka's format. Groups
+//! are written at value version 3, and offsets with a topic id at version 4, as Kafka 4.4 does. All
+//! versions up to 4 are read.
 
 use crate::consumer::records::{ConsumerRecord, read_key, read_value};
 use crate::log_record::LogRecord;
@@ -12,27 +13,28 @@ use wire::primitives::{Reader, put_count, put_string};
 const OFFSET_KEY_VERSION: i16 = 1;
 const GROUP_KEY_VERSION: i16 = 2;
 const VALUE_VERSION: i16 = 3;
-/// The same in flexible encoding; an offset's topic id is in a tag.
+/// Version 3 in the flexible encoding, with an offset's topic id in a tagged field.
 const FLEXIBLE_VERSION: i16 = 4;
 
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetCommitValue {
-    /// Where the group goes on.
+    /// The offset of the next record to consume.
     pub offset: i64,
-    /// The leader epoch of the record before it, if known.
+    /// The leader epoch of the last consumed record, if known.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The committer's own note.
+    /// The metadata string that the client supplied.
     pub metadata: String,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the commit, in milliseconds since the Unix epoch.
     pub commit_timestamp: i64,
-    /// When it goes, if its committer said so (before KIP-211).
+    /// The expiration time, if the client requested its own retention (before KIP-211).
     pub expire_timestamp: Option<i64>,
-    /// Which of the topics of that name it is of, if known.
+    /// The topic id, if known. It distinguishes a recreated topic from an earlier one with the same
+    /// name.
     pub topic_id: Option<TopicId>,
 }
 
-/// A member as it is stored.
+/// A member in a GroupMetadata record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub(crate) struct StoredMember {
@@ -46,7 +48,7 @@ pub(crate) struct StoredMember {
     pub(crate) assignment: Vec<u8>,
 }
 
-/// A group as it is stored, once it is stable or empty.
+/// The value of a GroupMetadata record, which describes a stable or empty classic group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct StoredGroup {
@@ -58,7 +60,7 @@ pub struct StoredGroup {
     pub(crate) members: Vec<StoredMember>,
 }
 
-/// What a record says.
+/// A decoded record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum StoredRecord {
@@ -72,13 +74,13 @@ pub enum StoredRecord {
         group: String,
         value: Option<StoredGroup>,
     },
-    /// Of a group of the consumer protocol.
+    /// A record of a consumer group.
     Consumer(ConsumerRecord),
-    /// Of a share group.
+    /// A record of a share group.
     Share(ShareGroupRecord),
-    /// Of a streams group.
+    /// A record of a streams group.
     Streams(StreamsGroupRecord),
-    /// A kind of key that this version does not know: newer software wrote it.
+    /// A record with an unknown key type, which newer software wrote.
     Unknown {
         key_version: i16,
     },
@@ -98,7 +100,7 @@ fn group_key(group: &str) -> Vec<u8> {
     key
 }
 
-/// The record of a committed offset, or of its end.
+/// Builds the record of a committed offset, or its tombstone if `value` is `None`.
 #[must_use]
 pub fn offset_record(
     group: &str,
@@ -107,7 +109,7 @@ pub fn offset_record(
     value: Option<&OffsetCommitValue>,
 ) -> LogRecord {
     let value = value.map(|value| {
-        // Only version 1 has room for the committer's own end.
+        // Only version 1 has a field for the expiration time.
         let version = match (value.expire_timestamp, value.topic_id) {
             (Some(_), _) => 1,
             (None, None) => VALUE_VERSION,
@@ -123,7 +125,7 @@ pub fn offset_record(
         if let Some(at) = value.expire_timestamp {
             out.extend_from_slice(&at.to_be_bytes());
         } else if let Some(id) = value.topic_id {
-            // One tag: number 0, of 16 bytes.
+            // One tagged field: tag 0, with a length of 16 bytes.
             out.extend([1, 0, 16]);
             out.extend(id.0);
         }
@@ -132,12 +134,12 @@ pub fn offset_record(
     LogRecord { key: offset_key(group, topic, partition), value }
 }
 
-/// The record of a group, or of its end.
+/// Builds a GroupMetadata record, or its tombstone if `value` is `None`.
 pub(crate) fn group_record(group: &str, value: Option<Vec<u8>>) -> LogRecord {
     LogRecord { key: group_key(group), value }
 }
 
-/// A group's value.
+/// Serializes the value of a GroupMetadata record.
 pub(crate) fn group_value(group: &StoredGroup) -> Vec<u8> {
     let mut out = VALUE_VERSION.to_be_bytes().to_vec();
     put_string(&mut out, Some(&group.protocol_type), false);
@@ -161,10 +163,10 @@ pub(crate) fn group_value(group: &StoredGroup) -> Vec<u8> {
     out
 }
 
-/// Reads a record of `__consumer_offsets`.
+/// Decodes a record of `__consumer_offsets`.
 ///
 /// # Errors
-/// Bytes that are no such record.
+/// The key or value is malformed, or the value has an unsupported version.
 pub fn read_record(whole_key: &[u8], value: Option<&[u8]>) -> Result<StoredRecord, WireError> {
     let mut key = Reader::new(whole_key);
     let text = |reader: &mut Reader<'_>| -> Result<String, WireError> {
@@ -298,7 +300,7 @@ mod tests {
             topic_id: None,
         };
         let record = offset_record("g", "t", 5, Some(&value));
-        // Byte for byte what Kafka writes: any lag tool reads it.
+        // The bytes are identical to Kafka's, so consumer lag tools can read them.
         assert_eq!(record.key, b"\0\x01\0\x01g\0\x01t\0\0\0\x05");
         let expected =
             b"\0\x03\0\0\0\0\0\0\0\x2a\0\0\0\x03\0\x04n\xc3\xa4h\0\0\x01\x8b\xcf\xe5\x68\0";
@@ -334,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_4_4_writes_is_read() {
+    fn records_written_by_kafka_4_4_are_decoded() {
         let offset = b"\0\x04\0\0\0\0\0\0\0\x2a\0\0\0\x03\x02n\0\0\x01\x8b\xcf\xe5\x68\0\x01\0\x10\
             0123456789abcdef";
         let read = read_record(b"\0\x01\0\x01g\0\x01t\0\0\0\x05", Some(offset)).unwrap();
@@ -356,14 +358,14 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_are_refused_without_panic() {
+    fn corrupt_records_are_rejected_without_panic() {
         let record = group_record("g", Some(group_value(&group())));
         let value = record.value.unwrap();
         for cut in 0..value.len() {
-            assert!(read_record(&record.key, Some(&value[..cut])).is_err(), "cut at {cut}");
-            let mut damaged = value.clone();
-            damaged[cut] ^= 0x80;
-            let _ = read_record(&record.key, Some(&damaged));
+            assert!(read_record(&record.key, Some(&value[..cut])).is_err(), "truncated at {cut}");
+            let mut corrupt = value.clone();
+            corrupt[cut] ^= 0x80;
+            let _ = read_record(&record.key, Some(&corrupt));
         }
         assert!(read_record(b"", None).is_err());
     }

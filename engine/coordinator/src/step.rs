@@ -1,61 +1,63 @@
-//! What a step is told besides its request: the time, who asks, and by what name its answer may come later.
+//! The inputs of a coordinator call other than the request: the time, the client, the topic
+//! metadata, and the ticket for a delayed response.
 
 use model::TopicId;
 use std::collections::BTreeMap;
 
-/// What time it is, on both clocks.
+/// The current time on the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// Milliseconds of a clock that never jumps: for timeouts.
+    /// Monotonic milliseconds, used for timeouts.
     pub ms: u64,
-    /// Milliseconds since the Unix epoch: for what is stored.
+    /// Milliseconds since the Unix epoch, used in records.
     pub unix_ms: i64,
 }
 
-/// Names a request whose answer may come later. Chosen by who asks.
+/// Identifies a request whose response may be delayed. The caller chooses the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// Who asks.
+/// The client that sent a request.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
-    /// The client id in its request's header.
+    /// The client id from the request header.
     pub id: String,
-    /// Its address, as Kafka shows it: `/127.0.0.1`.
+    /// The client's address in Kafka's notation, such as `/127.0.0.1`.
     pub host: String,
 }
 
-/// Which topics there are, and what is set on groups.
+/// The coordinator's view of the cluster metadata: topics, racks, group configs and authorization.
 pub trait Topics {
-    /// A topic's id, and how many partitions it has.
+    /// The id and partition count of a topic, if it exists.
     fn find(&self, name: &str) -> Option<(TopicId, i32)>;
-    /// The name of a topic.
+    /// The name of the topic with this id, if it exists.
     fn name_of(&self, id: TopicId) -> Option<&str>;
-    /// All names.
+    /// The names of all topics.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
 
-    /// A number that is set on a group by itself, if it is.
-    fn set_on_group(&self, _group: &str, _setting: &str) -> Option<i64> {
+    /// The value of a numeric group config, if the group overrides it.
+    fn group_config(&self, _group: &str, _setting: &str) -> Option<i64> {
         None
     }
 
-    /// The racks in which a partition has replicas.
+    /// The racks that have a replica of the partition.
     fn racks_of(&self, _topic: TopicId, _partition: i32) -> Vec<&str> {
         Vec::new()
     }
 
-    /// Says of each name whether who asks may know of that topic; `None`: of all.
-    fn sight(&self) -> Option<&dyn Fn(&str) -> bool> {
+    /// A predicate for whether the requesting client is authorized to describe a topic. `None`
+    /// means that no check applies.
+    fn describe_authorizer(&self) -> Option<&dyn Fn(&str) -> bool> {
         None
     }
 
-    /// Whether there is such a partition.
+    /// Whether the partition exists.
     fn has(&self, name: &str, partition: i32) -> bool {
         self.find(name).is_some_and(|(_, count)| (0..count).contains(&partition))
     }
 }
 
-/// For whoever has only a few.
+/// A simple implementation for small sets of topics. `name_of` is a linear search.
 impl Topics for BTreeMap<String, (TopicId, i32)> {
     fn find(&self, name: &str) -> Option<(TopicId, i32)> {
         self.get(name).copied()

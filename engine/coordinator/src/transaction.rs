@@ -1,22 +1,24 @@
-//! One transactional id: who has it, what its transaction has touched; rules that need nothing else.
+//! The state of one transactional id (its producer, transaction state and partitions), and the
+//! transitions that depend only on that state.
 
 use model::{ErrorCode, Producer, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The last epoch that clients are given: the one after it is kept for fencing them.
+/// The highest producer epoch in which a client may write. `i16::MAX` is reserved for the marker
+/// that fences this epoch.
 pub const EPOCH_LAST: i16 = i16::MAX - 1;
 
 macro_rules! transaction_states {
     ($($(#[$doc:meta])* $name:ident = $code:literal;)*) => {
-        /// Where a transaction is in its life, in Kafka's words.
+        /// The state of a transaction, with Kafka's names and codes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum TransactionState { $($(#[$doc])* $name = $code,)* }
 
         impl TransactionState {
-            /// All of them.
+            /// All states.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// The word that tools show.
+            /// The name of the state in ListTransactions and DescribeTransactions responses.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => stringify!($name),)* }
@@ -26,21 +28,22 @@ macro_rules! transaction_states {
 }
 
 transaction_states! {
-    /// None was begun yet.
+    /// No transaction has started since InitProducerId.
     Empty = 0;
-    /// It has partitions, and may get more.
+    /// The transaction is open, and partitions can be added.
     Ongoing = 1;
-    /// It is committed; not every partition knows yet.
+    /// The commit is decided, but some partitions may not have the marker yet.
     PrepareCommit = 2;
-    /// It is aborted; not every partition knows yet.
+    /// The abort is decided, but some partitions may not have the marker yet.
     PrepareAbort = 3;
-    /// The last one was committed.
+    /// The last transaction committed, and all its markers are written.
     CompleteCommit = 4;
-    /// The last one was aborted.
+    /// The last transaction aborted, and all its markers are written.
     CompleteAbort = 5;
-    /// It expired. Never stored here: its record goes.
+    /// The transactional id expired. Weir never writes this state; it writes a tombstone instead.
     Dead = 6;
-    /// Kafka fences in two steps. Never met here, but tools may ask for it.
+    /// An intermediate state of Kafka's fencing. Weir never enters it, but tools may use it as a
+    /// filter.
     PrepareEpochFence = 7;
 }
 
@@ -53,32 +56,39 @@ impl TransactionState {
         Self::ALL.iter().copied().find(|state| state.code() == code)
     }
 
-    /// Whether its outcome is decided and partitions are being told.
+    /// Whether the outcome is decided and the markers are being written.
     pub(crate) fn is_ending(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 }
 
-/// What is known of a transactional id.
+/// The coordinator's metadata for one transactional id. All fields except `deadline` are persisted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Transaction {
-    /// Who has it now.
+    /// The current producer id and epoch.
     pub(crate) producer: Producer,
-    /// Its producer id before that one ran out of epochs.
+    /// The producer id that was replaced when its epochs were exhausted. It is kept to fence that
+    /// producer and to recognize its retries.
     pub(crate) previous_id: Option<ProducerId>,
-    /// Its producer id from the end of this transaction on, if that is to change.
+    /// The producer id that takes effect when the current transaction completes. It is set only if
+    /// the epochs are exhausted.
     pub(crate) next_id: Option<ProducerId>,
-    /// The epoch before the present one, if its holder may come back for that (KIP-360).
+    /// The epoch before a bump that the producer itself requested. InitProducerId with this epoch
+    /// is a retry and is not fenced (KIP-360). It is cleared when a transaction starts or the
+    /// producer is fenced.
     pub(crate) last_epoch: Option<i16>,
     pub(crate) timeout_ms: i32,
     pub(crate) state: TransactionState,
     pub(crate) partitions: BTreeSet<(String, i32)>,
-    /// When it began, ms since the Unix epoch.
+    /// When the latest transaction started, in milliseconds since the Unix epoch. InitProducerId
+    /// clears it.
     pub(crate) started_ms: Option<i64>,
     pub(crate) updated_ms: i64,
-    /// 2 if its client bumps the epoch with each transaction (KIP-890).
+    /// The transaction version: 2 if the epoch is bumped with each transaction (KIP-890), and
+    /// otherwise 0.
     pub(crate) client_version: i16,
-    /// When it is aborted if it has not ended (monotonic ms). Not stored.
+    /// The monotonic time at which an ongoing transaction times out and is aborted. It is
+    /// recomputed on loading.
     pub(crate) deadline: Option<u64>,
 }
 
@@ -99,7 +109,7 @@ impl Transaction {
         }
     }
 
-    /// Its partitions by topic.
+    /// The transaction's partitions, grouped by topic.
     pub(crate) fn by_topic(&self) -> BTreeMap<&str, Vec<i32>> {
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in &self.partitions {
@@ -108,10 +118,10 @@ impl Transaction {
         topics
     }
 
-    /// Whether who asks is who has it.
+    /// Checks that the request's producer id and epoch are the current ones.
     pub(crate) fn check(&self, producer: Producer) -> Result<(), ErrorCode> {
         if Some(producer.id) == self.previous_id {
-            // It had this transactional id until its epochs were exhausted.
+            // This producer id held the transactional id until its epochs were exhausted.
             return Err(ErrorCode::ProducerFenced);
         }
         if producer.id != self.producer.id {
@@ -123,29 +133,33 @@ impl Transaction {
         Ok(())
     }
 
-    /// Decides the outcome. `bumps`: markers carry the next epoch, so that what the producer sent
-    /// before and comes late is refused; `keeps_holder`: its client goes on with that epoch, else it
-    /// is fenced. `fresh` is the id to go on with when the epochs run out.
+    /// Decides the outcome, by moving to `PrepareCommit` or `PrepareAbort`.
+    ///
+    /// With `bump_epoch`, the markers carry the next epoch, so that partitions reject late batches
+    /// of this transaction. With `keeps_holder`, the same client continues in the new epoch;
+    /// otherwise it is fenced. `fresh` is the producer id to switch to if the epochs are exhausted.
     pub(crate) fn prepare(
         &mut self,
         commit: bool,
-        bumps: bool,
+        bump_epoch: bool,
         keeps_holder: bool,
         fresh: ProducerId,
         unix_ms: i64,
     ) {
         if self.state != TransactionState::Ongoing {
-            // Nothing was begun. Apache Kafka's coordinator completes no ending that has no start.
+            // No transaction is open. Set a start time anyway, because Apache Kafka's coordinator
+            // does not complete a transaction without one.
             self.started_ms = Some(unix_ms);
         }
         self.state =
             if commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         (self.deadline, self.updated_ms) = (None, unix_ms);
-        if !bumps {
-            // Partitions would take its marker for one that they have had.
+        if !bump_epoch {
+            // A version 2 marker must carry a new epoch. Otherwise partitions would treat it as a
+            // duplicate.
             self.client_version = 0;
         }
-        if bumps {
+        if bump_epoch {
             if self.producer.epoch >= EPOCH_LAST {
                 self.next_id = Some(fresh);
             }
@@ -154,7 +168,8 @@ impl Transaction {
         }
     }
 
-    /// Every partition knows.
+    /// Completes the transaction after all markers are written, and switches to `next_id` if that
+    /// is set.
     pub(crate) fn complete(&mut self, unix_ms: i64) {
         self.state = match self.state {
             TransactionState::PrepareCommit => TransactionState::CompleteCommit,
@@ -168,7 +183,7 @@ impl Transaction {
         self.updated_ms = unix_ms;
     }
 
-    /// Who its client is once this transaction has ended.
+    /// The producer id and epoch that the client must use after this transaction.
     pub(crate) fn next_producer(&self) -> Producer {
         self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
     }

@@ -1,9 +1,11 @@
-//! The coordinator of the transactional ids of one partition of `__transaction_state`: who has an id,
-//! what its transaction has touched, how it ends (KIP-98, KIP-360, KIP-588, KIP-664, KIP-890).
+//! The transaction coordinator for one partition of `__transaction_state`: producer fencing, the
+//! partitions of each transaction, and commit and abort (KIP-98, KIP-360, KIP-588, KIP-664,
+//! KIP-890).
 //!
-//! A transaction ends in two steps. Its outcome is decided when the record of `PrepareCommit` or
-//! `PrepareAbort` is durable; then its client is answered, and every partition gets a marker; then
-//! `complete` is recorded. A coordinator that stops in between goes on where it was.
+//! A transaction ends in two phases. The outcome is decided once the `PrepareCommit` or
+//! `PrepareAbort` record is durable. The client then gets its response, and every partition gets a
+//! marker. Finally, `complete` records the completion. A coordinator that loads a prepared
+//! transaction sends its markers again.
 
 use crate::log_record::LogRecord;
 use crate::step::Now;
@@ -14,68 +16,72 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::WireError;
 use wire::messages::{DescribedTransaction, ListedTransaction, TransactionTopic};
 
-/// The bounds of all transactions.
+/// The limits that apply to all transactions.
 #[derive(Clone, Debug)]
 pub struct TransactionConfig {
-    /// Longest timeout a client may ask for (`transaction.max.timeout.ms`).
+    /// The longest transaction timeout that a client may request (`transaction.max.timeout.ms`).
     pub timeout_ms_max: i32,
-    /// An id that was not used for so long is forgotten (`transactional.id.expiration.ms`).
+    /// An idle transactional id is deleted after this time (`transactional.id.expiration.ms`).
     pub id_expiration_ms: i64,
-    /// Transactional ids of one coordinator: of one partition of `__transaction_state`.
+    /// The maximum number of transactional ids in one partition of `__transaction_state`.
     pub ids_max: usize,
 }
 
-/// A transaction whose outcome is decided: every partition is to get the marker.
+/// A transaction whose outcome is decided, and whose marker must be written to each of its
+/// partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ending {
-    /// Whose.
+pub struct PendingMarkers {
+    /// The transactional id.
     pub transactional_id: String,
-    /// What the partitions are told.
+    /// The marker to write.
     pub marker: Marker,
     /// When the outcome was decided, in milliseconds since the Unix epoch. Every marker gets this
     /// timestamp, so that a restore can keep or drop the transaction as a whole.
     pub decided_ms: i64,
-    /// Which.
+    /// The topic name and index of each partition that needs the marker.
     pub partitions: Vec<(String, i32)>,
-    /// 2 if the marker has an epoch in which the transaction wrote nothing (KIP-1228).
+    /// 2 if the marker carries a bumped epoch, in which the transaction wrote no records
+    /// (KIP-1228).
     pub transaction_version: i8,
-    /// As `TransactionCoordinator::read_again` was told.
-    reading: i32,
+    /// The load generation of the coordinator that created this value.
+    load_generation: i32,
 }
 
-/// What a step brings about, besides what it returns. None of it leaves before the records are
-/// durable.
+/// The side effects of coordinator calls. The caller must not send any response or marker before
+/// these records are durable.
 #[derive(Debug, Default)]
 pub struct TransactionEffects {
-    /// To be appended, in this order.
+    /// The records to append, in this order.
     pub records: Vec<LogRecord>,
-    /// To be told to partitions.
-    pub endings: Vec<Ending>,
+    /// The transactions whose markers must be written.
+    pub pending_markers: Vec<PendingMarkers>,
 }
 
-/// How a client ends its transaction.
+/// The transaction protocol version that a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientVersion {
-    /// It keeps its epoch.
+    /// The producer keeps its epoch across transactions.
     V1,
-    /// It gets another epoch with each transaction, and partitions join as they are written to
-    /// (KIP-890).
+    /// Each transaction bumps the producer epoch, and partitions are added implicitly on the first
+    /// write (KIP-890).
     V2,
 }
 
-/// The transactional ids of one partition.
+/// The state machine for the transactional ids of one partition of `__transaction_state`. It does
+/// no I/O: the caller collects the records and markers with `take_effects`.
 pub struct TransactionCoordinator {
     config: TransactionConfig,
     transactions: BTreeMap<String, Transaction>,
     deadlines: BTreeSet<(u64, String)>,
     effects: TransactionEffects,
-    /// The epoch that markers carry: grows with each time the log was taken over.
+    /// The coordinator epoch that markers carry. It increases with each change of coordinator.
     epoch: i32,
-    reading: i32,
+    load_generation: i32,
 }
 
 impl TransactionCoordinator {
-    /// A coordinator that knows no id yet. `epoch` grows with every start.
+    /// Creates a coordinator without transactional ids. `epoch` must be higher than that of any
+    /// earlier coordinator of the partition, unless this is a reload (see `with_load_generation`).
     #[must_use]
     pub fn new(config: TransactionConfig, epoch: i32) -> Self {
         Self {
@@ -84,26 +90,26 @@ impl TransactionCoordinator {
             deadlines: BTreeSet::new(),
             effects: TransactionEffects::default(),
             epoch,
-            reading: 0,
+            load_generation: 0,
         }
     }
 
-    /// The same, whose log is read for this time, perhaps in one epoch: endings of another time are not its own.
+    /// Sets the load generation, which distinguishes reloads of the log within one coordinator
+    /// epoch. Markers from another generation are not current.
     #[must_use]
-    pub fn read_again(self, reading: i32) -> Self {
-        Self { reading, ..self }
+    pub fn with_load_generation(self, load_generation: i32) -> Self {
+        Self { load_generation, ..self }
     }
 
-    /// What the steps since the last call brought about.
+    /// Returns and clears the effects accumulated since the last call.
     pub fn take_effects(&mut self) -> TransactionEffects {
         std::mem::take(&mut self.effects)
     }
 
-    /// Takes in a record that was read back from the log. A record of a kind that newer software
-    /// wrote is passed over.
+    /// Applies a record read from the log. A record with an unknown key version is skipped.
     ///
     /// # Errors
-    /// Bytes that are no such record.
+    /// The key or value is malformed, or the value has an unsupported version.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), WireError> {
         match read_transaction(key, value)? {
             Some((id, Some(transaction))) => drop(self.transactions.insert(id, transaction)),
@@ -113,40 +119,43 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    /// The log has been read: what was begun goes on, what was decided is told.
+    /// Completes loading after replay. Restarts the timeouts of ongoing transactions, and resends
+    /// the markers of prepared transactions.
     pub fn on_loaded(&mut self, now: Now) {
         let ids: Vec<String> = self.transactions.keys().cloned().collect();
         for id in ids {
             let transaction = &self.transactions[&id];
             if transaction.state == TransactionState::Ongoing {
-                // How much of its time is left; a clock that jumped takes none of it away twice.
+                // Clamp the remaining time between zero and the full timeout, because the wall
+                // clock may have jumped.
                 let timeout = i64::from(transaction.timeout_ms.max(0));
                 let left = (transaction.started_ms.unwrap_or(-1).saturating_add(timeout))
                     .saturating_sub(now.unix_ms)
                     .clamp(0, timeout);
-                self.arm(&id, Some(now.ms + left as u64));
+                self.set_deadline(&id, Some(now.ms + left as u64));
             } else if transaction.state.is_ending() {
-                self.tell(&id);
+                self.queue_markers(&id);
             }
         }
     }
 
-    /// How many ids it knows.
+    /// The number of transactional ids.
     #[must_use]
     pub fn count(&self) -> usize {
         self.transactions.len()
     }
 
-    /// When `on_time` has something to do, if ever (monotonic milliseconds).
+    /// The time at which `on_time` must next be called, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Aborts transactions that ran for too long; their producers are fenced. `fresh` makes
-    /// producer ids, for those whose epochs have run out: while it has none they wait.
+    /// Aborts the transactions that have timed out, and fences their producers. `fresh` allocates a
+    /// producer id for a producer whose epochs are exhausted. If it returns `None`, the abort is
+    /// retried a second later.
     pub fn on_time(&mut self, now: Now, mut fresh: impl FnMut() -> Option<ProducerId>) {
-        const AGAIN_MS: u64 = 1000;
+        const RETRY_MS: u64 = 1000;
         while let Some((at, id)) = self.deadlines.first().cloned() {
             if at > now.ms {
                 break;
@@ -154,12 +163,13 @@ impl TransactionCoordinator {
             let producer = self.transactions[&id].producer;
             match if producer.epoch >= EPOCH_LAST { fresh() } else { Some(producer.id) } {
                 Some(next) => self.prepare(now, &id, false, true, false, next),
-                None => self.arm(&id, Some(now.ms + AGAIN_MS)),
+                None => self.set_deadline(&id, Some(now.ms + RETRY_MS)),
             }
         }
     }
 
-    /// Forgets ids that nobody has used for long.
+    /// Deletes the transactional ids that have no open transaction and have not been updated for
+    /// `id_expiration_ms`.
     pub fn expire(&mut self, now: Now) {
         let limit = now.unix_ms.saturating_sub(self.config.id_expiration_ms);
         let is_old = |(id, t): (&String, &Transaction)| {
@@ -173,8 +183,9 @@ impl TransactionCoordinator {
         }
     }
 
-    fn arm(&mut self, id: &str, deadline: Option<u64>) {
-        let transaction = self.transactions.get_mut(id).expect("asked for by who has it");
+    fn set_deadline(&mut self, id: &str, deadline: Option<u64>) {
+        let transaction =
+            self.transactions.get_mut(id).expect("the caller has checked that it exists");
         if let Some(before) = std::mem::replace(&mut transaction.deadline, deadline) {
             self.deadlines.remove(&(before, id.to_owned()));
         }
@@ -187,9 +198,9 @@ impl TransactionCoordinator {
         self.effects.records.push(transaction_record(id, self.transactions.get(id)));
     }
 
-    fn tell(&mut self, id: &str) {
+    fn queue_markers(&mut self, id: &str) {
         let transaction = &self.transactions[id];
-        self.effects.endings.push(Ending {
+        self.effects.pending_markers.push(PendingMarkers {
             transactional_id: id.to_owned(),
             marker: Marker {
                 producer: transaction.producer,
@@ -199,7 +210,7 @@ impl TransactionCoordinator {
             decided_ms: transaction.updated_ms,
             partitions: transaction.partitions.iter().cloned().collect(),
             transaction_version: transaction.client_version.clamp(0, 2) as i8,
-            reading: self.reading,
+            load_generation: self.load_generation,
         });
     }
 
@@ -208,22 +219,25 @@ impl TransactionCoordinator {
         now: Now,
         id: &str,
         commit: bool,
-        bumps: bool,
+        bump_epoch: bool,
         keeps_holder: bool,
         fresh: ProducerId,
     ) {
-        self.arm(id, None);
-        let transaction = self.transactions.get_mut(id).expect("asked for by who has it");
-        transaction.prepare(commit, bumps, keeps_holder, fresh, now.unix_ms);
+        self.set_deadline(id, None);
+        let transaction =
+            self.transactions.get_mut(id).expect("the caller has checked that it exists");
+        transaction.prepare(commit, bump_epoch, keeps_holder, fresh, now.unix_ms);
         self.store(id);
-        self.tell(id);
+        self.queue_markers(id);
     }
 
-    /// A client takes a transactional id over, or asks for another epoch of it (KIP-360: then
-    /// `expected` is what it has). `fresh` is a producer id nobody has yet.
+    /// Handles InitProducerId: a new producer takes over the transactional id, or the current one
+    /// requests an epoch bump by passing its id and epoch as `expected` (KIP-360). `fresh` is an
+    /// unused producer id.
     ///
     /// # Errors
-    /// As Kafka's; `ConcurrentTransactions` while the transaction of who had it is being aborted.
+    /// Kafka's error codes. `ConcurrentTransactions` means that the previous transaction is still
+    /// being aborted or completed, and the client must retry.
     pub fn init_producer_id(
         &mut self,
         now: Now,
@@ -239,16 +253,16 @@ impl TransactionCoordinator {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
         if !self.transactions.contains_key(id) {
-            return self.begin_id(now, id, timeout_ms, fresh);
+            return self.register_id(now, id, timeout_ms, fresh);
         }
-        let transaction = self.transactions.get_mut(id).expect("looked at above");
+        let transaction = self.transactions.get_mut(id).expect("checked above");
         let is_exhausted = |epoch: i16| epoch >= EPOCH_LAST;
-        let expected = expected.filter(|stated| is_meant(*stated, transaction.producer));
+        let expected = expected.filter(|stated| is_real_producer(*stated, transaction.producer));
         if let Some(expected) = expected {
-            let came_back = Some(expected.id) == transaction.previous_id
+            let is_retry_after_rotation = Some(expected.id) == transaction.previous_id
                 && is_exhausted(expected.epoch)
                 && transaction.producer.epoch == 0;
-            if expected.id != transaction.producer.id && !came_back {
+            if expected.id != transaction.producer.id && !is_retry_after_rotation {
                 return Err(ErrorCode::ProducerFenced);
             }
         }
@@ -258,7 +272,8 @@ impl TransactionCoordinator {
                 if expected.is_some_and(|expected| expected != transaction.producer) {
                     return Err(ErrorCode::ProducerFenced);
                 }
-                // Who has shown that it holds the id asks again with the epoch that it has.
+                // A producer that sent the current epoch will retry with that same epoch, so the
+                // abort must not fence it.
                 self.prepare(now, id, false, true, expected.is_some(), fresh);
                 return Err(ErrorCode::ConcurrentTransactions);
             }
@@ -266,7 +281,8 @@ impl TransactionCoordinator {
         }
         let current = transaction.producer;
         match expected {
-            // The answer to its last try was lost.
+            // This is a retry whose response was lost. Return the current producer without another
+            // bump.
             Some(expected)
                 if expected != current
                     && (expected.id == current.id
@@ -294,8 +310,8 @@ impl TransactionCoordinator {
         Ok(producer)
     }
 
-    /// A transactional id is used for the first time.
-    fn begin_id(
+    /// Registers a transactional id on its first use.
+    fn register_id(
         &mut self,
         now: Now,
         id: &str,
@@ -303,7 +319,7 @@ impl TransactionCoordinator {
         fresh: ProducerId,
     ) -> Result<Producer, ErrorCode> {
         if self.transactions.len() >= self.config.ids_max {
-            // Names cost a client nothing.
+            // The limit is needed because clients can create transactional ids at no cost.
             return Err(ErrorCode::PolicyViolation);
         }
         let producer = Producer { id: fresh, epoch: 0 };
@@ -313,10 +329,10 @@ impl TransactionCoordinator {
         Ok(producer)
     }
 
-    /// Partitions join a producer's transaction; the first ones begin it.
+    /// Adds partitions to the producer's transaction, and starts the transaction if none is open.
     ///
     /// # Errors
-    /// As Kafka's.
+    /// Kafka's AddPartitionsToTxn error codes.
     pub fn add_partitions(
         &mut self,
         now: Now,
@@ -345,19 +361,21 @@ impl TransactionCoordinator {
         if begins {
             transaction.state = TransactionState::Ongoing;
             transaction.started_ms = Some(now.unix_ms);
-            // From here on a lost answer to an earlier bump is of no use any more.
+            // The producer has used its current epoch, so a retry of the earlier bump is no longer
+            // valid.
             transaction.last_epoch = None;
             let deadline = now.ms + transaction.timeout_ms.max(0) as u64;
-            self.arm(id, Some(deadline));
+            self.set_deadline(id, Some(deadline));
         }
         self.store(id);
         Ok(())
     }
 
-    /// Whether this partition is in the transaction that this producer has open.
+    /// Verifies that the partition belongs to the producer's open transaction (KIP-890).
     ///
     /// # Errors
-    /// It is not: as Kafka's.
+    /// Kafka's error codes: the producer is not the current one, the transaction is ending, or it
+    /// does not include the partition.
     pub fn verify(
         &self,
         id: &str,
@@ -374,10 +392,10 @@ impl TransactionCoordinator {
         if is_in { Ok(()) } else { Err(ErrorCode::InvalidTxnState) }
     }
 
-    /// A client ends its transaction. Returns who it is from then on.
+    /// Handles EndTxn. Returns the producer id and epoch that the client must use next.
     ///
     /// # Errors
-    /// As Kafka's.
+    /// Kafka's EndTxn error codes.
     pub fn end(
         &mut self,
         now: Now,
@@ -398,31 +416,33 @@ impl TransactionCoordinator {
             TransactionState::PrepareAbort | TransactionState::CompleteAbort => !commit,
             _ => true,
         };
-        // With KIP-890 a repeated request has the epoch before; the same epoch is a new request.
+        // In transaction version 2, a retry carries the epoch from before the bump. A request with
+        // the current epoch is a new one.
         let has_ended = !matches!(state, TransactionState::Empty | TransactionState::Ongoing);
-        let is_repeated = version == ClientVersion::V2
+        let is_retry = version == ClientVersion::V2
             && has_ended
             && (producer.id == current.id && producer.epoch.checked_add(1) == Some(current.epoch)
                 || Some(producer.id) == transaction.previous_id
                     && producer.epoch >= EPOCH_LAST
                     && current.epoch == 0);
-        if !is_repeated {
+        if !is_retry {
             transaction.check(producer)?;
         }
         let invalid = Err(ErrorCode::InvalidTxnState);
         match state {
             TransactionState::Ongoing => {
-                let bumps = version == ClientVersion::V2;
-                self.prepare(now, id, commit, bumps, true, fresh);
+                let bump_epoch = version == ClientVersion::V2;
+                self.prepare(now, id, commit, bump_epoch, true, fresh);
                 Ok(self.transactions[id].next_producer())
             }
             _ if state.is_ending() => {
-                // Only who has ended this transaction knows its new epoch, and means the next one.
-                let is_next = version == ClientVersion::V2 && !is_repeated;
+                // Only the client that ended this transaction knows the new epoch, so this request
+                // is about the next transaction and must be retried.
+                let is_next = version == ClientVersion::V2 && !is_retry;
                 if matching || is_next { Err(ErrorCode::ConcurrentTransactions) } else { invalid }
             }
             TransactionState::CompleteCommit | TransactionState::CompleteAbort
-                if version == ClientVersion::V1 || is_repeated =>
+                if version == ClientVersion::V1 || is_retry =>
             {
                 if matching {
                     Ok(current)
@@ -430,7 +450,8 @@ impl TransactionCoordinator {
                     invalid
                 }
             }
-            // Nothing was begun. A client of KIP-890 cannot know that, and may abort.
+            // No transaction is open. A version 2 client cannot know whether a partition was added,
+            // so it may abort anyway.
             _ if version == ClientVersion::V2 && !commit => {
                 self.prepare(now, id, false, true, true, fresh);
                 Ok(self.transactions[id].next_producer())
@@ -439,34 +460,39 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Every partition of this ending has its marker.
-    pub fn complete(&mut self, now: Now, ending: &Ending) {
+    /// Records that all markers of this transaction are written. Does nothing if they are no longer
+    /// current.
+    pub fn complete(&mut self, now: Now, ending: &PendingMarkers) {
         if self.is_current(ending) {
             let transaction = self.transactions.get_mut(&ending.transactional_id);
-            transaction.expect("it is current").complete(now.unix_ms);
+            transaction
+                .expect("current markers imply a known transactional id")
+                .complete(now.unix_ms);
             self.store(&ending.transactional_id);
         }
     }
 
-    /// Whether this ending is the one that partitions are being told, by this coordinator. Another
-    /// one that was told of it before must not go on: a later transaction may have begun.
+    /// Whether these markers belong to this coordinator epoch and load generation, and their
+    /// transaction is still prepared. The writer of stale markers must stop, because they could end
+    /// a later transaction.
     #[must_use]
-    pub fn is_current(&self, ending: &Ending) -> bool {
+    pub fn is_current(&self, ending: &PendingMarkers) -> bool {
         let known = self.transactions.get(&ending.transactional_id);
         ending.marker.coordinator_epoch == self.epoch
-            && ending.reading == self.reading
+            && ending.load_generation == self.load_generation
             && known.is_some_and(|transaction| {
                 transaction.state.is_ending() && transaction.producer == ending.marker.producer
             })
     }
 
-    /// Whether the outcome of its transaction is decided and partitions are being told.
+    /// Whether the outcome of this id's transaction is decided and its markers are being written.
     #[must_use]
     pub fn is_ending(&self, id: &str) -> bool {
         self.transactions.get(id).is_some_and(|transaction| transaction.state.is_ending())
     }
 
-    /// The ids in one of these states, or of these producers; none named: all.
+    /// Lists the transactional ids that match all filters: state, producer id, and more than
+    /// `running_ms` since the start. An empty or negative filter matches everything.
     #[must_use]
     pub fn list(
         &self,
@@ -476,7 +502,8 @@ impl TransactionCoordinator {
         running_ms: i64,
     ) -> Vec<ListedTransaction> {
         let wanted = |t: &Transaction| {
-            // What never ran began at -1, as in Kafka: longer ago than any time.
+            // As in Kafka, an id without a transaction has start time -1, so it passes the duration
+            // filter.
             let never_ran = t.state == TransactionState::Empty;
             let started_ms = t.started_ms.filter(|_| !never_ran);
             let lasted_ms = now.unix_ms.saturating_sub(started_ms.unwrap_or(-1));
@@ -500,7 +527,7 @@ impl TransactionCoordinator {
         self.transactions.values().filter(is_open).filter_map(|t| t.started_ms).min()
     }
 
-    /// All that is known of an id.
+    /// Describes a transactional id for DescribeTransactions.
     #[must_use]
     pub fn describe(&self, id: &str) -> DescribedTransaction {
         let Some(transaction) = self.transactions.get(id) else {
@@ -531,16 +558,17 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The epoch that markers carry.
+    /// The coordinator epoch that markers carry.
     #[must_use]
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
 }
 
-/// Whether a client means the producer that it states. Some say 0 and 0 where they have none; but Apache Kafka's brokers give
-/// out the id 0, too.
-fn is_meant(stated: Producer, holder: Producer) -> bool {
+/// Whether the producer in an InitProducerId request is real. Some clients send id 0 and epoch 0 to
+/// mean none, but Apache Kafka's brokers also allocate id 0. That pair therefore counts only if the
+/// holder has id 0.
+fn is_real_producer(stated: Producer, holder: Producer) -> bool {
     stated.id.0 > 0 || stated.epoch > 0 || stated.id == holder.id
 }
 
@@ -550,12 +578,12 @@ mod tests {
 
     const T: &str = "t";
 
-    struct Rig {
+    struct Harness {
         coordinator: TransactionCoordinator,
         now: Now,
         fresh: i64,
         log: Vec<LogRecord>,
-        endings: Vec<Ending>,
+        endings: Vec<PendingMarkers>,
     }
 
     fn config() -> TransactionConfig {
@@ -566,7 +594,7 @@ mod tests {
         Producer { epoch, ..producer }
     }
 
-    impl Rig {
+    impl Harness {
         fn new() -> Self {
             let coordinator = TransactionCoordinator::new(config(), 1);
             let now = Now { ms: 0, unix_ms: 1_000 };
@@ -581,7 +609,7 @@ mod tests {
         fn settle(&mut self) {
             let effects = self.coordinator.take_effects();
             self.log.extend(effects.records);
-            self.endings.extend(effects.endings);
+            self.endings.extend(effects.pending_markers);
         }
 
         fn init(&mut self, expected: Option<Producer>) -> Result<Producer, ErrorCode> {
@@ -611,8 +639,8 @@ mod tests {
             got
         }
 
-        fn complete(&mut self) -> Ending {
-            assert_eq!(self.endings.len(), 1, "one ending is told once");
+        fn complete(&mut self) -> PendingMarkers {
+            assert_eq!(self.endings.len(), 1, "the markers are queued exactly once");
             let ending = self.endings.remove(0);
             self.coordinator.complete(self.now, &ending);
             self.settle();
@@ -623,7 +651,7 @@ mod tests {
             self.coordinator.describe(T).transaction_state
         }
 
-        /// What a start finds.
+        /// Replaces the coordinator with one that loads the log in the next coordinator epoch.
         fn restart(&mut self) {
             self.read_into(TransactionCoordinator::new(config(), self.coordinator.epoch + 1));
         }
@@ -640,315 +668,327 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_begun_decided_told_and_done() {
-        let mut rig = Rig::new();
-        let producer = rig.init(None).unwrap();
-        assert_eq!(rig.add(producer), Ok(()));
+    fn transaction_goes_from_ongoing_through_prepare_to_complete() {
+        let mut harness = Harness::new();
+        let producer = harness.init(None).unwrap();
+        assert_eq!(harness.add(producer), Ok(()));
         let a = ("a".to_owned(), 0);
-        assert_eq!(rig.coordinator.verify(T, producer, &a), Ok(()));
+        assert_eq!(harness.coordinator.verify(T, producer, &a), Ok(()));
         let other = ("a".to_owned(), 1);
-        assert_eq!(rig.coordinator.verify(T, producer, &other), Err(ErrorCode::InvalidTxnState));
-        assert_eq!(rig.end(producer, true, ClientVersion::V1), Ok(producer));
-        assert_eq!(rig.state(), "PrepareCommit");
-        // Until all know, nothing else goes on.
+        assert_eq!(
+            harness.coordinator.verify(T, producer, &other),
+            Err(ErrorCode::InvalidTxnState)
+        );
+        assert_eq!(harness.end(producer, true, ClientVersion::V1), Ok(producer));
+        assert_eq!(harness.state(), "PrepareCommit");
+        // Until all markers are written, other requests must be retried.
         let busy = Err(ErrorCode::ConcurrentTransactions);
-        assert_eq!(rig.end(producer, true, ClientVersion::V1).map(drop), busy);
-        assert_eq!(rig.add(producer), busy);
-        assert_eq!(rig.init(None).map(drop), busy);
-        assert_eq!(rig.coordinator.verify(T, producer, &a), busy);
+        assert_eq!(harness.end(producer, true, ClientVersion::V1).map(drop), busy);
+        assert_eq!(harness.add(producer), busy);
+        assert_eq!(harness.init(None).map(drop), busy);
+        assert_eq!(harness.coordinator.verify(T, producer, &a), busy);
         let invalid = Err(ErrorCode::InvalidTxnState);
-        assert_eq!(rig.end(producer, false, ClientVersion::V1).map(drop), invalid);
-        let ending = rig.complete();
+        assert_eq!(harness.end(producer, false, ClientVersion::V1).map(drop), invalid);
+        let ending = harness.complete();
         assert_eq!((ending.marker.producer, ending.marker.commit), (producer, true));
         assert_eq!(ending.partitions.len(), 2);
-        // The same once more is the answer to a request that was repeated.
-        assert_eq!(rig.end(producer, true, ClientVersion::V1), Ok(producer));
-        assert_eq!(rig.end(producer, false, ClientVersion::V1).map(drop), invalid);
-        assert_eq!(rig.coordinator.verify(T, producer, &a), invalid);
+        // A retry of the same EndTxn succeeds.
+        assert_eq!(harness.end(producer, true, ClientVersion::V1), Ok(producer));
+        assert_eq!(harness.end(producer, false, ClientVersion::V1).map(drop), invalid);
+        assert_eq!(harness.coordinator.verify(T, producer, &a), invalid);
     }
 
     #[test]
-    fn an_ending_from_before_the_log_was_read_again_does_not_end_the_next_transaction() {
-        let mut rig = Rig::new();
-        let producer = rig.init(None).unwrap();
-        rig.add(producer).unwrap();
-        rig.end(producer, true, ClientVersion::V1).unwrap();
-        let commit = rig.endings[0].clone();
-        rig.read_into(TransactionCoordinator::new(config(), 1).read_again(1));
-        rig.complete();
-        rig.add(producer).unwrap();
-        rig.end(producer, false, ClientVersion::V1).unwrap();
-        assert!(!rig.coordinator.is_current(&commit));
+    fn markers_from_before_a_reload_do_not_end_the_next_transaction() {
+        let mut harness = Harness::new();
+        let producer = harness.init(None).unwrap();
+        harness.add(producer).unwrap();
+        harness.end(producer, true, ClientVersion::V1).unwrap();
+        let commit = harness.endings[0].clone();
+        harness.read_into(TransactionCoordinator::new(config(), 1).with_load_generation(1));
+        harness.complete();
+        harness.add(producer).unwrap();
+        harness.end(producer, false, ClientVersion::V1).unwrap();
+        assert!(!harness.coordinator.is_current(&commit));
     }
 
     #[test]
-    fn a_marker_is_of_version_2_only_with_a_new_epoch() {
+    fn marker_has_transaction_version_2_only_with_an_epoch_bump() {
         for (ended_as, version) in [(ClientVersion::V1, 0), (ClientVersion::V2, 2)] {
-            let mut rig = Rig::new();
-            let (producer, joins) = (rig.init(None).unwrap(), [("a".to_owned(), 0)]);
-            rig.coordinator
-                .add_partitions(rig.now, T, producer, &joins, ClientVersion::V2)
+            let mut harness = Harness::new();
+            let (producer, joins) = (harness.init(None).unwrap(), [("a".to_owned(), 0)]);
+            harness
+                .coordinator
+                .add_partitions(harness.now, T, producer, &joins, ClientVersion::V2)
                 .unwrap();
-            rig.end(producer, true, ended_as).unwrap();
-            rig.restart();
-            assert_eq!(rig.complete().transaction_version, version);
+            harness.end(producer, true, ended_as).unwrap();
+            harness.restart();
+            assert_eq!(harness.complete().transaction_version, version);
         }
     }
 
     #[test]
-    fn a_decided_transaction_is_told_again_after_a_stop() {
-        let mut rig = Rig::new();
-        let producer = rig.init(None).unwrap();
-        rig.add(producer).unwrap();
-        rig.restart();
-        assert_eq!((rig.state().as_str(), rig.endings.len()), ("Ongoing", 0));
-        assert!(rig.coordinator.next_deadline().is_some());
-        rig.end(producer, false, ClientVersion::V1).unwrap();
-        rig.restart();
-        // Who told it before has no more to say.
-        let late = Ending {
-            marker: Marker { coordinator_epoch: 2, ..rig.endings[0].marker },
-            ..rig.endings[0].clone()
+    fn prepared_transaction_resends_markers_after_restart() {
+        let mut harness = Harness::new();
+        let producer = harness.init(None).unwrap();
+        harness.add(producer).unwrap();
+        harness.restart();
+        assert_eq!((harness.state().as_str(), harness.endings.len()), ("Ongoing", 0));
+        assert!(harness.coordinator.next_deadline().is_some());
+        harness.end(producer, false, ClientVersion::V1).unwrap();
+        harness.restart();
+        // A completion from the previous coordinator epoch is ignored.
+        let late = PendingMarkers {
+            marker: Marker { coordinator_epoch: 2, ..harness.endings[0].marker },
+            ..harness.endings[0].clone()
         };
-        rig.coordinator.complete(rig.now, &late);
-        assert!(!rig.coordinator.is_current(&late) && rig.state() == "PrepareAbort");
-        let ending = rig.complete();
+        harness.coordinator.complete(harness.now, &late);
+        assert!(!harness.coordinator.is_current(&late) && harness.state() == "PrepareAbort");
+        let ending = harness.complete();
         assert!(!ending.marker.commit && ending.marker.coordinator_epoch == 3);
-        rig.restart();
-        assert_eq!((rig.state().as_str(), rig.endings.len()), ("CompleteAbort", 0));
+        harness.restart();
+        assert_eq!((harness.state().as_str(), harness.endings.len()), ("CompleteAbort", 0));
     }
 
     #[test]
-    fn who_takes_the_id_over_fences_and_aborts() {
-        let mut rig = Rig::new();
-        let old = rig.init(None).unwrap();
-        rig.add(old).unwrap();
-        assert_eq!(rig.init(None), Err(ErrorCode::ConcurrentTransactions));
-        // The zombie is out from here on, and its transaction is aborted with the newer epoch.
-        assert_eq!(rig.add(old), Err(ErrorCode::ProducerFenced));
-        let ending = rig.complete();
+    fn new_producer_fences_the_old_one_and_aborts_its_transaction() {
+        let mut harness = Harness::new();
+        let old = harness.init(None).unwrap();
+        harness.add(old).unwrap();
+        assert_eq!(harness.init(None), Err(ErrorCode::ConcurrentTransactions));
+        // The old producer is fenced from now on, and the abort marker carries the bumped epoch.
+        assert_eq!(harness.add(old), Err(ErrorCode::ProducerFenced));
+        let ending = harness.complete();
         assert_eq!((ending.marker.producer.epoch, ending.marker.commit), (old.epoch + 1, false));
-        let new = rig.init(None).unwrap();
+        let new = harness.init(None).unwrap();
         assert_eq!(new, at(old, 2));
         let fenced = Err(ErrorCode::ProducerFenced);
-        assert_eq!(rig.end(old, true, ClientVersion::V1), fenced);
-        assert_eq!(rig.end(at(old, 1), true, ClientVersion::V2), fenced);
+        assert_eq!(harness.end(old, true, ClientVersion::V1), fenced);
+        assert_eq!(harness.end(at(old, 1), true, ClientVersion::V2), fenced);
         let stranger = Producer { id: ProducerId(5), epoch: 2 };
-        assert_eq!(rig.add(stranger), Err(ErrorCode::InvalidProducerIdMapping));
-        let nobody = rig.coordinator.verify("other", new, &("a".to_owned(), 0));
-        assert_eq!(nobody, Err(ErrorCode::InvalidProducerIdMapping));
+        assert_eq!(harness.add(stranger), Err(ErrorCode::InvalidProducerIdMapping));
+        let unknown = harness.coordinator.verify("other", new, &("a".to_owned(), 0));
+        assert_eq!(unknown, Err(ErrorCode::InvalidProducerIdMapping));
     }
 
     #[test]
-    fn with_kip_890_each_transaction_has_an_epoch_of_its_own() {
-        let mut rig = Rig::new();
-        let first = rig.init(None).unwrap();
-        rig.add(first).unwrap();
-        assert_eq!(rig.end(first, true, ClientVersion::V2), Ok(at(first, 1)));
-        // Repeated while markers are written, and after.
+    fn transaction_v2_bumps_the_epoch_with_each_transaction() {
+        let mut harness = Harness::new();
+        let first = harness.init(None).unwrap();
+        harness.add(first).unwrap();
+        assert_eq!(harness.end(first, true, ClientVersion::V2), Ok(at(first, 1)));
+        // Retry while the markers are being written, and again afterwards.
         let busy = Err(ErrorCode::ConcurrentTransactions);
-        assert_eq!(rig.end(first, true, ClientVersion::V2), busy);
-        assert_eq!(rig.complete().marker.producer, at(first, 1));
-        assert_eq!(rig.end(first, true, ClientVersion::V2), Ok(at(first, 1)));
+        assert_eq!(harness.end(first, true, ClientVersion::V2), busy);
+        assert_eq!(harness.complete().marker.producer, at(first, 1));
+        assert_eq!(harness.end(first, true, ClientVersion::V2), Ok(at(first, 1)));
         let invalid = Err(ErrorCode::InvalidTxnState);
-        assert_eq!(rig.end(first, false, ClientVersion::V2), invalid);
-        // With the new epoch it is a request of its own: there is nothing to commit.
-        assert_eq!(rig.end(at(first, 1), true, ClientVersion::V2), invalid);
-        // It may abort what it cannot know was never begun, and has the next epoch then.
-        assert_eq!(rig.end(at(first, 1), false, ClientVersion::V2), Ok(at(first, 2)));
-        assert!(rig.complete().partitions.is_empty());
-        rig.add(at(first, 2)).unwrap();
-        // A request from before is no repetition once another transaction was begun.
-        assert_eq!(rig.end(at(first, 1), true, ClientVersion::V2), Err(ErrorCode::ProducerFenced));
+        assert_eq!(harness.end(first, false, ClientVersion::V2), invalid);
+        // With the new epoch, this is a new request, and there is nothing to commit.
+        assert_eq!(harness.end(at(first, 1), true, ClientVersion::V2), invalid);
+        // An abort without an open transaction is allowed, and bumps the epoch.
+        assert_eq!(harness.end(at(first, 1), false, ClientVersion::V2), Ok(at(first, 2)));
+        assert!(harness.complete().partitions.is_empty());
+        harness.add(at(first, 2)).unwrap();
+        // Once another transaction has started, the old epoch no longer counts as a retry.
+        assert_eq!(
+            harness.end(at(first, 1), true, ClientVersion::V2),
+            Err(ErrorCode::ProducerFenced)
+        );
     }
 
     #[test]
-    fn epochs_that_run_out_go_on_with_another_id() {
-        let mut rig = Rig::new();
-        let mut producer = rig.init(None).unwrap();
+    fn exhausted_epochs_rotate_the_producer_id() {
+        let mut harness = Harness::new();
+        let mut producer = harness.init(None).unwrap();
         for _ in 0..EPOCH_LAST {
-            producer = rig.init(None).unwrap();
+            producer = harness.init(None).unwrap();
         }
         assert_eq!(producer.epoch, EPOCH_LAST);
-        rig.add(producer).unwrap();
-        let next = rig.end(producer, true, ClientVersion::V2).unwrap();
+        harness.add(producer).unwrap();
+        let next = harness.end(producer, true, ClientVersion::V2).unwrap();
         assert_ne!(next.id, producer.id);
         assert_eq!(next.epoch, 0);
-        assert_eq!(rig.complete().marker.producer, at(producer, i16::MAX));
-        assert_eq!(rig.end(producer, true, ClientVersion::V2), Ok(next));
-        rig.add(next).unwrap();
-        rig.end(next, true, ClientVersion::V1).unwrap();
-        rig.complete();
-        // And by taking the id over.
+        assert_eq!(harness.complete().marker.producer, at(producer, i16::MAX));
+        assert_eq!(harness.end(producer, true, ClientVersion::V2), Ok(next));
+        harness.add(next).unwrap();
+        harness.end(next, true, ClientVersion::V1).unwrap();
+        harness.complete();
+        // InitProducerId also rotates the producer id.
         for _ in 0..EPOCH_LAST {
-            producer = rig.init(None).unwrap();
+            producer = harness.init(None).unwrap();
         }
-        let after = rig.init(None).unwrap();
+        let after = harness.init(None).unwrap();
         assert!(after.id != producer.id && after.epoch == 0);
-        // The answer was lost; and once someone else has it, it is not for who had the old one.
-        assert_eq!(rig.init(Some(producer)), Ok(after));
-        assert_eq!(rig.init(None), Ok(at(after, 1)));
-        assert_eq!(rig.init(Some(producer)), Err(ErrorCode::ProducerFenced));
+        // A retry with the old producer id succeeds only until another producer takes over.
+        assert_eq!(harness.init(Some(producer)), Ok(after));
+        assert_eq!(harness.init(None), Ok(at(after, 1)));
+        assert_eq!(harness.init(Some(producer)), Err(ErrorCode::ProducerFenced));
     }
 
     #[test]
-    fn another_epoch_is_given_to_who_has_the_last_one() {
-        let mut rig = Rig::new();
-        let first = rig.init(None).unwrap();
-        let second = rig.init(Some(first)).unwrap();
+    fn epoch_bump_requires_the_current_epoch_and_is_retriable() {
+        let mut harness = Harness::new();
+        let first = harness.init(None).unwrap();
+        let second = harness.init(Some(first)).unwrap();
         assert_eq!(second, at(first, 1));
-        // Its answer was lost: the same again.
-        assert_eq!(rig.init(Some(first)), Ok(second));
-        assert_eq!(rig.init(Some(second)), Ok(at(first, 2)));
-        assert_eq!(rig.init(Some(first)), Err(ErrorCode::ProducerFenced));
+        // A retry after a lost response returns the same epoch.
+        assert_eq!(harness.init(Some(first)), Ok(second));
+        assert_eq!(harness.init(Some(second)), Ok(at(first, 2)));
+        assert_eq!(harness.init(Some(first)), Err(ErrorCode::ProducerFenced));
         let stranger = Producer { id: ProducerId(5), epoch: 2 };
-        assert_eq!(rig.init(Some(stranger)), Err(ErrorCode::ProducerFenced));
+        assert_eq!(harness.init(Some(stranger)), Err(ErrorCode::ProducerFenced));
     }
 
     #[test]
-    fn another_epoch_is_given_once_also_by_the_next_coordinator() {
-        let mut rig = Rig::new();
-        let first = rig.init(None).unwrap();
-        assert_eq!(rig.init(Some(first)), Ok(at(first, 1)));
-        rig.restart();
-        assert_eq!(rig.init(Some(first)), Ok(at(first, 1)));
-        // Not once somebody else has the id.
-        assert_eq!(rig.init(None), Ok(at(first, 2)));
-        rig.restart();
-        assert_eq!(rig.init(Some(at(first, 1))), Err(ErrorCode::ProducerFenced));
+    fn epoch_bump_retry_is_recognized_after_coordinator_restart() {
+        let mut harness = Harness::new();
+        let first = harness.init(None).unwrap();
+        assert_eq!(harness.init(Some(first)), Ok(at(first, 1)));
+        harness.restart();
+        assert_eq!(harness.init(Some(first)), Ok(at(first, 1)));
+        // The retry is fenced once another producer has taken over.
+        assert_eq!(harness.init(None), Ok(at(first, 2)));
+        harness.restart();
+        assert_eq!(harness.init(Some(at(first, 1))), Err(ErrorCode::ProducerFenced));
     }
 
     #[test]
-    fn who_asks_for_another_epoch_in_its_transaction_does_not_fence_itself() {
+    fn epoch_bump_during_own_transaction_does_not_fence_the_producer() {
         for is_taken_over in [false, true] {
-            let mut rig = Rig::new();
-            let first = rig.init(None).unwrap();
-            rig.add(first).unwrap();
+            let mut harness = Harness::new();
+            let first = harness.init(None).unwrap();
+            harness.add(first).unwrap();
             let asks = Some(first).filter(|_| !is_taken_over);
-            assert_eq!(rig.init(asks), Err(ErrorCode::ConcurrentTransactions));
-            assert!(!rig.complete().marker.commit);
+            assert_eq!(harness.init(asks), Err(ErrorCode::ConcurrentTransactions));
+            assert!(!harness.complete().marker.commit);
             let expected =
                 if is_taken_over { Err(ErrorCode::ProducerFenced) } else { Ok(at(first, 1)) };
-            assert_eq!(rig.init(Some(first)), expected);
+            assert_eq!(harness.init(Some(first)), expected);
         }
     }
 
     #[test]
-    fn who_aborts_while_its_last_markers_are_under_way_is_not_fenced() {
-        let mut rig = Rig::new();
-        let first = rig.init(None).unwrap();
-        rig.add(first).unwrap();
-        let next = rig.end(first, true, ClientVersion::V2).unwrap();
-        assert_eq!(rig.end(next, false, ClientVersion::V2), Err(ErrorCode::ConcurrentTransactions));
-        assert!(rig.complete().marker.commit);
-        assert_eq!(rig.end(next, false, ClientVersion::V2), Ok(at(first, 2)));
+    fn abort_while_previous_markers_are_pending_is_retriable() {
+        let mut harness = Harness::new();
+        let first = harness.init(None).unwrap();
+        harness.add(first).unwrap();
+        let next = harness.end(first, true, ClientVersion::V2).unwrap();
+        assert_eq!(
+            harness.end(next, false, ClientVersion::V2),
+            Err(ErrorCode::ConcurrentTransactions)
+        );
+        assert!(harness.complete().marker.commit);
+        assert_eq!(harness.end(next, false, ClientVersion::V2), Ok(at(first, 2)));
     }
 
     #[test]
-    fn what_runs_too_long_is_aborted_and_its_producer_fenced() {
-        let mut rig = Rig::new();
-        let producer = rig.init(None).unwrap();
-        rig.add(producer).unwrap();
-        let deadline = rig.coordinator.next_deadline().unwrap();
+    fn timed_out_transaction_is_aborted_and_its_producer_fenced() {
+        let mut harness = Harness::new();
+        let producer = harness.init(None).unwrap();
+        harness.add(producer).unwrap();
+        let deadline = harness.coordinator.next_deadline().unwrap();
         assert_eq!(deadline, 60_000);
-        rig.now = Now { ms: 60_000, unix_ms: 61_000 };
-        rig.coordinator.on_time(rig.now, || None);
-        rig.settle();
-        assert_eq!(rig.coordinator.next_deadline(), None);
+        harness.now = Now { ms: 60_000, unix_ms: 61_000 };
+        harness.coordinator.on_time(harness.now, || None);
+        harness.settle();
+        assert_eq!(harness.coordinator.next_deadline(), None);
         let fenced = Err(ErrorCode::ProducerFenced);
-        assert_eq!(rig.end(producer, true, ClientVersion::V1), fenced);
+        assert_eq!(harness.end(producer, true, ClientVersion::V1), fenced);
         let invalid = Err(ErrorCode::InvalidTxnState);
-        assert_eq!(rig.end(producer, true, ClientVersion::V2), invalid);
-        assert_eq!(rig.complete().marker.producer, at(producer, 1));
-        assert_eq!(rig.end(producer, true, ClientVersion::V2), invalid);
-        assert_eq!(rig.end(producer, false, ClientVersion::V1), fenced);
-        // It may only learn that it was aborted, as if it had asked for that.
-        assert_eq!(rig.end(producer, false, ClientVersion::V2), Ok(at(producer, 1)));
+        assert_eq!(harness.end(producer, true, ClientVersion::V2), invalid);
+        assert_eq!(harness.complete().marker.producer, at(producer, 1));
+        assert_eq!(harness.end(producer, true, ClientVersion::V2), invalid);
+        assert_eq!(harness.end(producer, false, ClientVersion::V1), fenced);
+        // A version 2 abort succeeds, as if it were a retry of the abort that the timeout caused.
+        assert_eq!(harness.end(producer, false, ClientVersion::V2), Ok(at(producer, 1)));
     }
 
     #[test]
-    fn requests_without_sense_are_refused_and_idle_ids_forgotten() {
-        let mut rig = Rig::new();
-        let now = rig.now;
+    fn invalid_requests_are_rejected_and_idle_ids_expire() {
+        let mut harness = Harness::new();
+        let now = harness.now;
         let mut init = |id: &str, timeout| {
-            rig.coordinator.init_producer_id(now, id, timeout, None, ProducerId(1)).map(drop)
+            harness.coordinator.init_producer_id(now, id, timeout, None, ProducerId(1)).map(drop)
         };
         assert_eq!(init("", 1), Err(ErrorCode::InvalidRequest));
         assert_eq!(init("x", 0), Err(ErrorCode::InvalidTransactionTimeout));
         assert_eq!(init("x", 900_001), Err(ErrorCode::InvalidTransactionTimeout));
-        let producer = rig.init(None).unwrap();
+        let producer = harness.init(None).unwrap();
         let invalid = Err(ErrorCode::InvalidTxnState);
-        assert_eq!(rig.end(producer, true, ClientVersion::V1), invalid);
-        assert_eq!(rig.end(producer, false, ClientVersion::V1), invalid);
-        rig.now.unix_ms += 999_999;
-        rig.coordinator.expire(rig.now);
-        assert_eq!(rig.coordinator.count(), 1);
-        rig.now.unix_ms += 1;
-        rig.coordinator.expire(rig.now);
-        rig.settle();
-        assert_eq!(rig.coordinator.count(), 0);
-        rig.restart();
-        assert_eq!(rig.coordinator.count(), 0);
+        assert_eq!(harness.end(producer, true, ClientVersion::V1), invalid);
+        assert_eq!(harness.end(producer, false, ClientVersion::V1), invalid);
+        harness.now.unix_ms += 999_999;
+        harness.coordinator.expire(harness.now);
+        assert_eq!(harness.coordinator.count(), 1);
+        harness.now.unix_ms += 1;
+        harness.coordinator.expire(harness.now);
+        harness.settle();
+        assert_eq!(harness.coordinator.count(), 0);
+        harness.restart();
+        assert_eq!(harness.coordinator.count(), 0);
     }
 
     #[test]
-    fn beyond_so_many_ids_no_new_one_is_taken() {
-        let mut rig = Rig::new();
-        rig.coordinator.config.ids_max = 1;
-        let first = rig.init(None).unwrap();
-        let other = rig.coordinator.init_producer_id(rig.now, "other", 1, None, ProducerId(7));
+    fn new_transactional_id_is_rejected_at_the_limit() {
+        let mut harness = Harness::new();
+        harness.coordinator.config.ids_max = 1;
+        let first = harness.init(None).unwrap();
+        let other =
+            harness.coordinator.init_producer_id(harness.now, "other", 1, None, ProducerId(7));
         assert_eq!(other, Err(ErrorCode::PolicyViolation));
-        assert_eq!(rig.init(None), Ok(at(first, 1)));
+        assert_eq!(harness.init(None), Ok(at(first, 1)));
     }
 
     #[test]
-    fn when_a_transaction_began_is_told_until_the_next_one() {
-        let mut rig = Rig::new();
-        let producer = rig.init(None).unwrap();
-        let began = |rig: &Rig| rig.coordinator.describe(T).transaction_start_time_ms;
-        assert_eq!(began(&rig), None);
-        assert_eq!(rig.add(producer), Ok(()));
-        rig.now.unix_ms += 500;
-        rig.end(producer, true, ClientVersion::V1).unwrap();
-        rig.complete();
-        assert_eq!(began(&rig), Some(1_000));
-        rig.restart();
-        assert_eq!(began(&rig), Some(1_000));
-        let longer_than =
-            |rig: &Rig, ms: i64| rig.coordinator.list(rig.now, &[], &BTreeSet::new(), ms).len();
-        assert_eq!((longer_than(&rig, 499), longer_than(&rig, 500)), (1, 0));
-        rig.init(Some(producer)).unwrap();
-        assert_eq!(began(&rig), None);
+    fn start_time_is_reported_until_the_next_init_producer_id() {
+        let mut harness = Harness::new();
+        let producer = harness.init(None).unwrap();
+        let began = |harness: &Harness| harness.coordinator.describe(T).transaction_start_time_ms;
+        assert_eq!(began(&harness), None);
+        assert_eq!(harness.add(producer), Ok(()));
+        harness.now.unix_ms += 500;
+        harness.end(producer, true, ClientVersion::V1).unwrap();
+        harness.complete();
+        assert_eq!(began(&harness), Some(1_000));
+        harness.restart();
+        assert_eq!(began(&harness), Some(1_000));
+        let longer_than = |harness: &Harness, ms: i64| {
+            harness.coordinator.list(harness.now, &[], &BTreeSet::new(), ms).len()
+        };
+        assert_eq!((longer_than(&harness, 499), longer_than(&harness, 500)), (1, 0));
+        harness.init(Some(producer)).unwrap();
+        assert_eq!(began(&harness), None);
     }
 
     #[test]
-    fn who_runs_too_long_in_its_last_epoch_waits_for_another_id() {
-        let mut rig = Rig::new();
-        let producer = at(rig.init(None).unwrap(), EPOCH_LAST);
-        rig.coordinator.transactions.values_mut().for_each(|one| one.producer = producer);
-        rig.add(producer).unwrap();
+    fn timeout_in_the_last_epoch_waits_for_a_new_producer_id() {
+        let mut harness = Harness::new();
+        let producer = at(harness.init(None).unwrap(), EPOCH_LAST);
+        harness.coordinator.transactions.values_mut().for_each(|one| one.producer = producer);
+        harness.add(producer).unwrap();
         for (ms, fresh) in [(60_000, None), (61_000, Some(ProducerId(999)))] {
-            assert_eq!(rig.coordinator.next_deadline(), Some(ms));
-            rig.now.ms = ms;
-            rig.coordinator.on_time(rig.now, || fresh);
+            assert_eq!(harness.coordinator.next_deadline(), Some(ms));
+            harness.now.ms = ms;
+            harness.coordinator.on_time(harness.now, || fresh);
         }
-        rig.settle();
-        rig.complete();
-        assert_eq!(rig.init(None).unwrap().id, ProducerId(999));
+        harness.settle();
+        harness.complete();
+        assert_eq!(harness.init(None).unwrap().id, ProducerId(999));
     }
 
     #[test]
-    fn id_0_in_epoch_0_is_nobody_unless_it_was_given_out() {
+    fn producer_id_0_epoch_0_means_none_unless_it_was_allocated() {
         let zero = Producer { id: ProducerId(0), epoch: 0 };
-        let mut rig = Rig::new();
-        let first = rig.init(Some(zero)).unwrap();
-        assert_eq!(rig.init(Some(zero)), Ok(at(first, 1)));
+        let mut harness = Harness::new();
+        let first = harness.init(Some(zero)).unwrap();
+        assert_eq!(harness.init(Some(zero)), Ok(at(first, 1)));
 
-        let mut rig = Rig { fresh: -1, ..Rig::new() };
-        assert_eq!(rig.init(None), Ok(zero));
-        assert_eq!(rig.init(Some(zero)), Ok(at(zero, 1)));
-        assert_eq!(rig.init(Some(zero)), Ok(at(zero, 1)), "it asks again");
-        assert_eq!(rig.init(None), Ok(at(zero, 2)));
-        assert_eq!(rig.init(Some(zero)), Err(ErrorCode::ProducerFenced));
+        let mut harness = Harness { fresh: -1, ..Harness::new() };
+        assert_eq!(harness.init(None), Ok(zero));
+        assert_eq!(harness.init(Some(zero)), Ok(at(zero, 1)));
+        assert_eq!(harness.init(Some(zero)), Ok(at(zero, 1)), "a retry returns the same epoch");
+        assert_eq!(harness.init(None), Ok(at(zero, 2)));
+        assert_eq!(harness.init(Some(zero)), Err(ErrorCode::ProducerFenced));
     }
 }

@@ -1,5 +1,6 @@
-//! The records of `__transaction_state`, in Kafka's format (TransactionLogKey 0, TransactionLogValue 0
-//! and 1): written at value version 1, whose tagged fields hold what KIP-890 added.
+//! The records of `__transaction_state`, in Kafka's format (TransactionLogKey 0,
+//! TransactionLogValue 0 and 1). Weir writes value version 1, whose tagged fields hold the
+//! additions of KIP-890.
 
 use crate::log_record::LogRecord;
 use crate::transaction::{Transaction, TransactionState};
@@ -14,10 +15,11 @@ const VALUE_VERSION: i16 = 1;
 const TAG_PREVIOUS_PRODUCER_ID: u32 = 0;
 const TAG_NEXT_PRODUCER_ID: u32 = 1;
 const TAG_CLIENT_VERSION: u32 = 2;
-/// Weir's own, far from Apache Kafka's, which passes over it: else the next coordinator would fence a producer whose answer was lost.
+/// Weir's own tag, numbered far above Apache Kafka's, which skips it. Without it, the next
+/// coordinator would fence a producer that retries an epoch bump after a lost response.
 const TAG_LAST_EPOCH: u32 = 10_000;
 
-/// The record of a transactional id, or of its end.
+/// Builds the record of a transactional id, or its tombstone if `transaction` is `None`.
 pub(crate) fn transaction_record(id: &str, transaction: Option<&Transaction>) -> LogRecord {
     let mut key = KEY_VERSION.to_be_bytes().to_vec();
     put_string(&mut key, Some(id), false);
@@ -65,10 +67,11 @@ fn value_of(transaction: &Transaction) -> Vec<u8> {
     out
 }
 
-/// Reads a record of `__transaction_state`; `None` is a kind of key that newer software wrote.
+/// Decodes a record of `__transaction_state`. Returns `None` for an unknown key version, which
+/// newer software wrote.
 ///
 /// # Errors
-/// Bytes that are no such record.
+/// The key or value is malformed, or the value has an unsupported version.
 #[allow(clippy::type_complexity)]
 pub(crate) fn read_transaction(
     key: &[u8],
@@ -137,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abort_of_nothing_has_a_start() {
+    fn abort_without_open_transaction_gets_a_start_time() {
         let mut nothing = Transaction::new(transaction().producer, 60_000, 5);
         let mut begun = transaction();
         for one in [&mut nothing, &mut begun] {
@@ -160,7 +163,7 @@ mod tests {
     fn records_read_back_as_written() {
         let mut one = transaction();
         let record = transaction_record("t", Some(&one));
-        // Byte for byte as Kafka's schema says it.
+        // The bytes match Kafka's schema exactly.
         assert_eq!(record.key, b"\0\0\0\x01t");
         let expected = b"\0\x01\0\0\0\0\0\0\0\x07\0\x03\0\0\xea\x60\x01\x03\
             \x02a\x03\0\0\0\0\0\0\0\x02\0\x02b\x02\0\0\0\x01\0\
@@ -181,14 +184,17 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_are_refused_without_panic() {
+    fn corrupt_records_are_rejected_without_panic() {
         let record = transaction_record("t", Some(&transaction()));
         let value = record.value.unwrap();
         for cut in 0..value.len() {
-            assert!(read_transaction(&record.key, Some(&value[..cut])).is_err(), "cut at {cut}");
-            let mut damaged = value.clone();
-            damaged[cut] ^= 0x80;
-            let _ = read_transaction(&record.key, Some(&damaged));
+            assert!(
+                read_transaction(&record.key, Some(&value[..cut])).is_err(),
+                "truncated at {cut}"
+            );
+            let mut corrupt = value.clone();
+            corrupt[cut] ^= 0x80;
+            let _ = read_transaction(&record.key, Some(&corrupt));
         }
         assert!(read_transaction(b"", None).is_err());
     }

@@ -1,5 +1,5 @@
-//! Offsets that are committed with a producer's transaction: pending until its marker comes
-//! (KIP-98, KIP-447).
+//! TxnOffsetCommit: offsets that are committed in a producer's transaction stay pending until its
+//! marker is written (KIP-98, KIP-447).
 
 use crate::group::Group;
 use crate::group_coordinator::GroupCoordinator;
@@ -11,7 +11,8 @@ use wire::messages::{
 };
 
 impl GroupCoordinator {
-    /// Keeps offsets until their transaction ends. The records go to the log in a batch of that producer.
+    /// Handles TxnOffsetCommit. The offsets stay pending until the transaction ends, and their
+    /// records are appended in a transactional batch of that producer.
     pub fn commit_in_transaction(
         &mut self,
         now: Now,
@@ -21,9 +22,9 @@ impl GroupCoordinator {
         let allowed = self.check_transactional_commit(now, request);
         let id = ProducerId(request.producer_id);
         let producer = Producer { id, epoch: request.producer_epoch };
-        let mut one = |topic: &str, asked: &TxnOffsetCommitPartition| {
-            let metadata = asked.committed_metadata.as_deref().unwrap_or_default();
-            let (group, index) = (&request.group_id, asked.partition_index);
+        let mut one = |topic: &str, requested: &TxnOffsetCommitPartition| {
+            let metadata = requested.committed_metadata.as_deref().unwrap_or_default();
+            let (group, index) = (&request.group_id, requested.partition_index);
             let found = topics.find(topic).filter(|(_, count)| (0..*count).contains(&index));
             let Some((id_of_topic, _)) = found else { return ErrorCode::UnknownTopicOrPartition };
             match allowed {
@@ -40,8 +41,8 @@ impl GroupCoordinator {
                 return ErrorCode::OffsetMetadataTooLarge;
             }
             let value = OffsetCommitValue {
-                offset: asked.committed_offset,
-                leader_epoch: asked.committed_leader_epoch,
+                offset: requested.committed_offset,
+                leader_epoch: requested.committed_leader_epoch,
                 metadata: metadata.to_owned(),
                 commit_timestamp: now.unix_ms,
                 expire_timestamp: None,
@@ -52,15 +53,17 @@ impl GroupCoordinator {
             self.set_pending(now.unix_ms, group, id, (topic.to_owned(), index), value);
             ErrorCode::None
         };
-        let told = request.topics.iter().map(|topic| {
+        let topic_responses = request.topics.iter().map(|topic| {
             let errors = topic.partitions.iter().map(|p| (p.partition_index, one(&topic.name, p)));
             TopicErrors::new(&topic.name, errors)
         });
-        TxnOffsetCommitResponse { topics: told.collect(), ..Default::default() }
+        TxnOffsetCommitResponse { topics: topic_responses.collect(), ..Default::default() }
     }
 
-    /// Who claims to be a member must be one of the current generation; who does not is believed:
-    /// its transactional id fences it. Returns the epoch of a member that is in a later one by now.
+    /// Checks that the sender may commit. A request that claims membership must come from a valid
+    /// member. Any other request is accepted, because the transactional id fences its producer.
+    /// Returns `Some(epoch)` if the member's epoch is stale, in which case the caller checks each
+    /// partition.
     fn check_transactional_commit(
         &mut self,
         now: Now,
@@ -72,7 +75,7 @@ impl GroupCoordinator {
         if self.is_share_group(&request.group_id) {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        if !self.has_place_for(&request.group_id) {
+        if !self.has_capacity_for(&request.group_id) {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
         let instance = request.group_instance_id.as_deref();
@@ -82,13 +85,14 @@ impl GroupCoordinator {
             return Ok(None);
         }
         let known = self.groups.get(request.group_id.as_str());
-        // As for other commits: who names no generation may keep offsets where nobody is a member.
+        // As in OffsetCommit, a request without a generation may commit to an empty group.
         if request.generation_id < 0 && known.is_none_or(Group::is_empty) {
             return Ok(None);
         }
         let (member_id, epoch) = (&request.member_id, request.generation_id);
         if let Some(epoch) = known.and_then(|group| group.check_epoch(member_id, epoch, i16::MAX)) {
-            // Its clients know these errors, and no other of a member's epoch.
+            // Transactional producers do not know the member epoch errors, so report them as
+            // `IllegalGeneration`.
             return epoch.map_err(|error| match error {
                 ErrorCode::UnknownMemberId => error,
                 _ => ErrorCode::IllegalGeneration,
@@ -101,7 +105,7 @@ impl GroupCoordinator {
         if request.generation_id != group.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        group.heard_of(&request.member_id, now);
+        group.renew_session(&request.member_id, now);
         Ok(None)
     }
 
@@ -121,13 +125,14 @@ impl GroupCoordinator {
         self.in_transactions.entry(id).or_default().insert(GroupId::new(group));
     }
 
-    /// The marker of a producer's transaction is in the log.
+    /// Applies a transaction marker from the log: commits or discards the producer's pending
+    /// offsets in all groups.
     pub fn on_marker(&mut self, id: ProducerId, commit: bool) {
         for group in self.in_transactions.remove(&id).unwrap_or_default() {
             if let Some(known) = self.groups.get_mut(&group) {
                 known.pending_offsets.end(id, commit, &mut known.offsets);
                 if !known.is_stored() {
-                    self.drop_if_nothing_is_left(&group);
+                    self.delete_group_if_unused(&group);
                 }
             }
         }
@@ -205,7 +210,7 @@ mod tests {
         }
     }
 
-    /// The committed offset, and whether it may still change.
+    /// The committed offset, and whether a transactional commit is pending.
     fn fetched(coordinator: &GroupCoordinator) -> (Option<i64>, bool) {
         let topics = [OffsetFetchTopic {
             name: "t".to_owned(),
@@ -225,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_count_once_their_transaction_is_committed() {
+    fn pending_offsets_take_effect_when_their_transaction_commits() {
         let mut coordinator = coordinator();
         let knows = &topics();
         assert_eq!(
@@ -258,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_follows_from_the_log() {
+    fn replay_yields_the_same_transactional_offsets() {
         let mut one = coordinator();
         let knows = &topics();
         let mut two = coordinator();
@@ -287,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_the_group_takes_what_is_pending_with_it() {
+    fn deleting_a_group_discards_its_pending_offsets() {
         let mut coordinator = coordinator();
         let knows = &topics();
         coordinator.commit_in_transaction(NOW, &in_transaction(1, 10), knows);
@@ -307,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_member_of_this_generation_is_refused() {
+    fn commit_with_invalid_generation_or_member_is_rejected() {
         let mut coordinator = coordinator();
         let knows = &topics();
         let mut request = in_transaction(1, 10);
@@ -325,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_so_many_groups_no_new_one_is_made() {
+    fn commit_to_a_new_group_is_rejected_at_the_group_limit() {
         let mut coordinator = coordinator();
         coordinator.config.groups_max = 1;
         let refused = ErrorCode::GroupMaxSizeReached.code();
@@ -342,7 +347,7 @@ mod tests {
         };
         assert_eq!([transactional_of("h"), transactional_of("g")], [refused, 0]);
         assert_eq!(coordinator.group_ids().collect::<Vec<_>>(), ["g"]);
-        // Once there is room again one may be made.
+        // After a group is deleted, a new one can be created.
         coordinator.on_marker(ProducerId(1), true);
         assert_eq!(coordinator.delete_group("g"), ErrorCode::None);
         let request = OffsetCommitRequest { group_id: "h".to_owned(), ..plain(5) };

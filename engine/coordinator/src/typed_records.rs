@@ -1,5 +1,6 @@
-//! How the records of all newer groups are written in `__consumer_offsets`: the key says its type, group and member; the
-//! value has compact types and ends in tagged fields.
+//! Encoding helpers for the records of consumer, share and streams groups in `__consumer_offsets`.
+//! A key holds the record type, the group id and an optional member id. A value uses the flexible
+//! encoding and ends with tagged fields.
 
 use crate::log_record::LogRecord;
 use model::TopicId;
@@ -8,7 +9,7 @@ use std::collections::BTreeMap;
 use wire::WireError;
 use wire::primitives::{Reader, put_count, put_string};
 
-/// A key: its type, its group, and a member if it is about one.
+/// Serializes a key from its record type, group id and optional member id.
 pub(crate) fn key_of(number: i16, group: &str, member_id: Option<&str>) -> Vec<u8> {
     let mut out = number.to_be_bytes().to_vec();
     put_string(&mut out, Some(group), false);
@@ -16,19 +17,19 @@ pub(crate) fn key_of(number: i16, group: &str, member_id: Option<&str>) -> Vec<u
     out
 }
 
-/// A record whose value is of version 0, as all of them are.
+/// Builds a record with value version 0, which all these record types use.
 pub(crate) fn record(key: Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> LogRecord {
     let mut out = 0i16.to_be_bytes().to_vec();
     write(&mut out);
     LogRecord { key, value: Some(out) }
 }
 
-/// Ends a structure with one tagged field, number 0.
+/// Ends a struct with a single tagged field, tag 0.
 pub(crate) fn put_tag(out: &mut Vec<u8>, bytes: &[u8]) {
     put_tags(out, &[(0, bytes)]);
 }
 
-/// Ends a structure with tagged fields, by rising numbers.
+/// Ends a struct with these tagged fields, which must be in ascending tag order.
 pub(crate) fn put_tags(out: &mut Vec<u8>, tags: &[(u64, &[u8])]) {
     put_unsigned(out, tags.len() as u64);
     for (number, bytes) in tags {
@@ -38,12 +39,12 @@ pub(crate) fn put_tags(out: &mut Vec<u8>, tags: &[(u64, &[u8])]) {
     }
 }
 
-/// Reads the tagged fields at the end of a structure; returns the one of number 0.
+/// Reads the tagged fields at the end of a struct, and returns the one with tag 0.
 pub(crate) fn tag<'a>(reader: &mut Reader<'a>) -> Result<Option<Reader<'a>>, WireError> {
     Ok(tags(reader)?.remove(&0))
 }
 
-/// Reads the tagged fields at the end of a structure, by their numbers.
+/// Reads the tagged fields at the end of a struct into a map by tag.
 pub(crate) fn tags<'a>(reader: &mut Reader<'a>) -> Result<BTreeMap<u64, Reader<'a>>, WireError> {
     let mut found = BTreeMap::new();
     for _ in 0..reader.unsigned()? {
@@ -54,7 +55,7 @@ pub(crate) fn tags<'a>(reader: &mut Reader<'a>) -> Result<BTreeMap<u64, Reader<'
     Ok(found)
 }
 
-/// A topic's id and some of its partitions; its tagged fields follow.
+/// Writes a topic id and its partition indexes. The caller writes the tagged fields that follow.
 pub(crate) fn put_partitions<'a>(
     out: &mut Vec<u8>,
     topic: TopicId,
@@ -64,7 +65,7 @@ pub(crate) fn put_partitions<'a>(
     put_indexes(out, partitions);
 }
 
-/// Indexes of partitions.
+/// Writes a compact array of partition indexes.
 pub(crate) fn put_indexes<'a>(
     out: &mut Vec<u8>,
     partitions: impl ExactSizeIterator<Item = &'a i32>,
@@ -83,12 +84,12 @@ pub(crate) fn read_indexes(reader: &mut Reader<'_>) -> Result<Vec<i32>, WireErro
     (0..count).map(|_| reader.i32()).collect()
 }
 
-/// A text that is there.
+/// Reads a non-null string.
 pub(crate) fn text(reader: &mut Reader<'_>, flexible: bool) -> Result<String, WireError> {
     Ok(reader.string(flexible)?.ok_or(WireError::Null)?.to_owned())
 }
 
-/// Topics that are named.
+/// Reads a compact array of non-null strings, such as topic names.
 pub(crate) fn read_names<T: FromIterator<String>>(reader: &mut Reader<'_>) -> Result<T, WireError> {
     let count = reader.count(true)?.unwrap_or(0);
     (0..count).map(|_| text(reader, true)).collect()

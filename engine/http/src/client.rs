@@ -235,7 +235,7 @@ impl Client {
         let name = name.map_err(|error| TlsSettings(error.to_string()))?;
         let session = ClientConnection::new(self.tls.clone().map_err(TlsSettings)?, name);
         let session = session.map_err(|error| TlsSettings(error.to_string()))?;
-        Stream::within_tls(socket, session.into(), Rc::clone(&self.pool)).await.map_err(Handshake)
+        Stream::with_tls(socket, session.into(), Rc::clone(&self.pool)).await.map_err(Handshake)
     }
 
     /// Returns the proxy's status. The server sends nothing before the client starts the handshake.
@@ -266,7 +266,7 @@ fn refusal(proxy: &Proxy, status: u16) -> ConnectError {
 impl Response<'_> {
     /// Returns the next bytes of the body, or `None` at its end.
     pub async fn piece(&mut self) -> Result<Option<SharedBytes>, Error> {
-        self.slice.rest().await;
+        self.slice.yield_if_over().await;
         let Some((connection, mut incoming)) = self.source.take() else { return Ok(None) };
         let timeout = self.client.stall_timeout;
         let piece = within(timeout, incoming.piece(&mut self.head.framing)).await;
@@ -291,7 +291,7 @@ impl Response<'_> {
         let (connection, mut incoming) = self.source.take().expect("the caller has checked");
         incoming.continue_in(chunk);
         loop {
-            self.slice.rest().await;
+            self.slice.yield_if_over().await;
             let step = incoming.receive_whole(&mut self.head.framing, length);
             let timeout = self.client.stall_timeout;
             if let Some(bytes) = within(timeout, step).await.ok_or(Error::Stalled(timeout))?? {
@@ -353,7 +353,7 @@ async fn send_all(stream: &Stream, head: SharedBytes, body: &[SharedBytes]) -> R
         while start < piece.len() {
             if room == 0 {
                 send_batch(stream, &mut batch).await?;
-                slice.rest().await;
+                slice.yield_if_over().await;
                 room = batch_bytes;
             }
             let length = room.min(piece.len() - start);

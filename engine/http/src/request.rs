@@ -37,7 +37,7 @@ const OAUTH_ERRORS: [&str; 6] = [
     "invalid_scope",
 ];
 
-/// The body of `http://HOST:PORT/PATH`.
+/// Fetches `http://HOST:PORT/PATH` with a 5 s timeout and returns the body.
 ///
 /// # Errors
 /// As `HttpRequest::send`.

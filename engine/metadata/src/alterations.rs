@@ -1,4 +1,4 @@
-//! How requests change settings: the rules that hold whoever decides, a node of its own or a controller.
+//! Validates and applies configuration changes, for both standalone brokers and controllers.
 
 use crate::changes::Refusal;
 use crate::effective_config::{EffectiveConfig, SettingValues};
@@ -10,25 +10,25 @@ use model::{ErrorCode, ids};
 use std::collections::BTreeSet;
 use wire::messages::{AlterableConfig, IncrementalConfig};
 
-/// Kafka's number for topics among what has settings.
+/// The resource type of a topic.
 pub const RESOURCE_TOPIC: i8 = 2;
-/// For brokers.
+/// The resource type of a broker.
 pub const RESOURCE_BROKER: i8 = 4;
-/// For groups.
+/// The resource type of a group.
 pub const RESOURCE_GROUP: i8 = 32;
 /// The resource type of a broker's loggers.
 pub const RESOURCE_BROKER_LOGGER: i8 = 8;
 /// The resource type of client metrics subscriptions.
 pub const RESOURCE_CLIENT_METRICS: i8 = 16;
 
-/// The change that gives a setting a value.
+/// The IncrementalAlterConfigs operation that sets a value.
 pub const SET: i8 = 0;
-/// The change that takes a setting back.
+/// The IncrementalAlterConfigs operation that deletes a value.
 pub const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// The setting that holds back moves between the directories of a broker.
+/// The limit on replica moves between a broker's log directories.
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The limit on a broker's uploads to the object store (KIP-956).
@@ -45,8 +45,8 @@ pub const PER_IP: &str = "max.connections.per.ip";
 /// The addresses that have their own limit.
 pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// What only brokers have, and what can be set while they run.
-const OF_BROKERS: &[TopicSetting] = &[
+/// The dynamic broker settings that are not topic defaults.
+const BROKER_SETTINGS: &[TopicSetting] = &[
     TopicSetting {
         name: LOG_LEVEL,
         from_broker: None,
@@ -123,7 +123,7 @@ const OF_BROKERS: &[TopicSetting] = &[
 #[must_use]
 pub fn overridden_settings(configured: &SettingValues, in_force: &SettingValues) -> Vec<String> {
     let mut applied = in_force.clone();
-    applied.retain(|name, _| OF_BROKERS.iter().all(|setting| setting.name != name));
+    applied.retain(|name, _| BROKER_SETTINGS.iter().all(|setting| setting.name != name));
     overridden_on_broker(configured, &applied)
 }
 
@@ -142,16 +142,16 @@ pub fn overridden_on_broker(configured: &SettingValues, in_force: &SettingValues
     configured.iter().filter_map(warning).collect()
 }
 
-/// The setting of this name that such a resource has.
+/// Looks up a setting of this resource type by name.
 ///
 /// # Errors
-/// There is none.
+/// The setting is unknown or not dynamic.
 pub fn setting_of(resource_type: i8, name: &str) -> Result<&'static TopicSetting, String> {
     match resource_type {
         RESOURCE_GROUP => group_settings::setting(name),
         RESOURCE_BROKER => {
             let of_topics = TOPIC_SETTINGS.iter().find(|set| set.from_broker == Some(name));
-            let found = of_topics.or_else(|| OF_BROKERS.iter().find(|set| set.name == name));
+            let found = of_topics.or_else(|| BROKER_SETTINGS.iter().find(|set| set.name == name));
             found.ok_or_else(|| {
                 format!(
                     "{name} is not a dynamic broker setting; if `weir serve --help` lists it, it changes with a restart"
@@ -162,10 +162,10 @@ pub fn setting_of(resource_type: i8, name: &str) -> Result<&'static TopicSetting
     }
 }
 
-/// Checks a setting of such a resource; its value as it is to be kept.
+/// Validates a value and returns its normalized form for storage.
 ///
 /// # Errors
-/// There is no such setting, or it has no such value.
+/// The setting is unknown, or the value is invalid.
 pub fn read_setting(resource_type: i8, name: &str, value: &str) -> Result<String, Refusal> {
     let read = match resource_type {
         RESOURCE_BROKER if value.len() > SETTING_BYTES_MAX => Err(format!(
@@ -181,13 +181,13 @@ pub fn read_setting(resource_type: i8, name: &str, value: &str) -> Result<String
     read.map_err(|why| (ErrorCode::InvalidConfig, why))
 }
 
-/// The first key that comes again; of few.
+/// Returns the first duplicate key. It does not yield, so use it only for short lists.
 pub fn first_repeated<K: Ord + Clone>(keys: impl IntoIterator<Item = K>) -> Option<K> {
     let mut seen = BTreeSet::new();
     keys.into_iter().find(|key| !seen.insert(key.clone()))
 }
 
-/// Why there is no topic of a name.
+/// The error for a topic name that is empty, invalid or unknown.
 #[must_use]
 pub fn no_topic(name: &str) -> Refusal {
     if name.is_empty() {
@@ -201,10 +201,10 @@ pub fn no_topic(name: &str) -> Refusal {
     (ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist"))
 }
 
-/// Whether settings can be asked for so, whatever they are (AlterConfigs).
+/// Checks the structure of an AlterConfigs resource.
 ///
 /// # Errors
-/// One is named twice, or has no value.
+/// A setting appears twice or has no value.
 pub fn check_whole(configs: &[AlterableConfig]) -> Result<(), Refusal> {
     if let Some(name) = first_repeated(configs.iter().map(|config| &config.name)) {
         return Err((ErrorCode::InvalidRequest, format!("{name} is specified twice")));
@@ -215,10 +215,10 @@ pub fn check_whole(configs: &[AlterableConfig]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Puts these settings in the place of all that were set.
+/// Replaces all dynamic settings with `configs`.
 ///
 /// # Errors
-/// One is not known, or has no such value.
+/// A setting is unknown, or its value is invalid.
 pub fn replace(
     resource_type: i8,
     set: &mut SettingValues,
@@ -243,10 +243,11 @@ fn check_named(changes: &[IncrementalConfig]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether changes can be asked for so, whatever is set (IncrementalAlterConfigs).
+/// Checks the structure of an IncrementalAlterConfigs resource, regardless of the current values.
 ///
 /// # Errors
-/// A setting is named twice, lacks its value, or is no list that could be added to.
+/// A setting appears twice or has no value, or an append or subtract targets a setting that is not
+/// a list.
 pub fn check_changes(resource_type: i8, changes: &[IncrementalConfig]) -> Result<(), Refusal> {
     check_named(changes)?;
     for change in changes.iter().filter(|c| matches!(c.config_operation, APPEND | SUBTRACT)) {
@@ -260,7 +261,8 @@ pub fn check_changes(resource_type: i8, changes: &[IncrementalConfig]) -> Result
     Ok(())
 }
 
-/// Of records and offsets, and read at a start only, by Apache Kafka's brokers too: who sets one must not believe that it holds.
+/// Static settings, mostly for retention, that Apache Kafka's brokers also read only at startup. A
+/// dynamic value is rejected, so that the operator does not assume that it applies.
 const READ_AT_START: [&str; 5] = [
     "log.retention.hours",
     "log.retention.minutes",
@@ -269,11 +271,12 @@ const READ_AT_START: [&str; 5] = [
     "auto.create.topics.enable",
 ];
 
-/// Whether changes may go on to controllers. Apache Kafka's leave this to brokers: they take a change without a value for a
-/// deletion, and keep whatever is set on brokers, also what they cannot read themselves.
+/// Validates changes before a broker forwards them. Apache Kafka's controllers rely on this: they
+/// treat a missing value as a deletion, and store any broker setting, even one that they cannot
+/// parse.
 ///
 /// # Errors
-/// A setting is named twice, lacks its value, has no such value, or does not change while brokers run.
+/// A setting appears twice, has a missing or invalid value, or is not dynamic.
 pub fn check_for_controllers(
     resource_type: i8,
     changes: &[IncrementalConfig],
@@ -292,7 +295,7 @@ pub fn check_for_controllers(
 /// The value is out of bounds, or the setting is not dynamic.
 pub fn check_broker_value(name: &str, value: &str) -> Result<(), Refusal> {
     let invalid = |why: &str| (ErrorCode::InvalidConfig, format!("{name}={value:?}: {why}"));
-    // Where Apache Kafka's brokers have other bounds theirs count: this one takes the nearest.
+    // Where Apache Kafka's bounds differ, they apply. Weir clamps the value to its own.
     let within = |min, max| Kind::Number(min, max).read(value).map_err(|why| invalid(&why));
     match name {
         "message.max.bytes" => drop(within(0, i32::MAX.into())?),
@@ -304,16 +307,16 @@ pub fn check_broker_value(name: &str, value: &str) -> Result<(), Refusal> {
         _ if setting_of(RESOURCE_BROKER, name).is_ok() || READ_AT_START.contains(&name) => {
             read_setting(RESOURCE_BROKER, name, value)?;
         }
-        // It may be one of Kafka's own.
+        // An unknown name may be a setting of Apache Kafka's brokers.
         _ => {}
     }
     Ok(())
 }
 
-/// Applies one change to what is set; `on_broker` is what holds where nothing is.
+/// Applies one incremental change to `set`. `on_broker` supplies the defaults.
 ///
 /// # Errors
-/// The setting is not known, or has no such value.
+/// The setting or the operation is unknown, or the value is invalid.
 pub fn apply(
     resource_type: i8,
     change: &IncrementalConfig,
@@ -323,7 +326,8 @@ pub fn apply(
     let invalid = |why: String| (ErrorCode::InvalidConfig, why);
     let name = &change.name;
     if change.config_operation == DELETE {
-        // Of whatever is not set, known or not: MirrorMaker 2 deletes what is a default at its source.
+        // Deleting an unset or unknown setting succeeds, because MirrorMaker 2 deletes every
+        // setting that has its default at the source.
         set.remove(name);
         return Ok(());
     }
@@ -338,7 +342,7 @@ pub fn apply(
             let asked = change.value.clone().unwrap_or_default();
             let asked: Vec<&str> = asked.split(',').map(str::trim).collect();
             let mut words: Vec<&str> = before.split(',').map(str::trim).collect();
-            // Both may name thousands of replicas.
+            // Use a set, because both lists may name thousands of replicas.
             let named: BTreeSet<&str> = asked.iter().copied().collect();
             // An appended element that the list already has keeps its position.
             words.retain(|word| !word.is_empty() && (operation == APPEND || !named.contains(word)));

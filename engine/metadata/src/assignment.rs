@@ -7,23 +7,24 @@ use std::sync::Arc;
 /// The replicas and leadership of one partition in the metadata image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
-    /// Who leads it.
+    /// The leader, or `NO_LEADER`.
     pub leader: BrokerId,
-    /// Since which epoch.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Grows with each change of what is here.
+    /// The partition epoch, which increases with every change.
     pub partition_epoch: i32,
-    /// Its leader was not in sync when it was elected, and is yet to say that it has begun anew.
+    /// Whether the leader was elected uncleanly and has not yet reported that it has recovered.
     pub is_recovering: bool,
-    /// Who is to have it.
+    /// The assigned replicas.
     pub replicas: Arc<[BrokerId]>,
-    /// Of the replicas: those that have all that is committed.
+    /// The ISR.
     pub in_sync: Arc<[BrokerId]>,
-    /// Not in sync, and may be elected all the same (KIP-966).
+    /// The eligible leader replicas, which are outside the ISR but can be elected safely (KIP-966).
     pub eligible: Arc<[BrokerId]>,
-    /// Were eligible, and may have lost something since.
+    /// The last known ELR: replicas that were eligible but may have lost records since.
     pub last_eligible: Arc<[BrokerId]>,
-    /// The data directory of each replica, in their order, as far as brokers have told (KIP-858).
+    /// The log directory of each replica, in the order of `replicas`, as reported by the brokers
+    /// (KIP-858).
     pub directories: Arc<[TopicId]>,
 }
 
@@ -32,7 +33,7 @@ impl PartitionImage {
     #[must_use]
     pub fn unassigned() -> Self {
         Self {
-            leader: NOBODY,
+            leader: NO_LEADER,
             leader_epoch: LeaderEpoch(0),
             partition_epoch: -1,
             is_recovering: false,
@@ -44,7 +45,7 @@ impl PartitionImage {
         }
     }
 
-    /// In which data directory a broker has its replica, as far as the controllers know.
+    /// The log directory of a broker's replica, if the metadata records one.
     #[must_use]
     pub fn directory_on(&self, broker: BrokerId) -> Option<TopicId> {
         let at = self.replicas.iter().position(|id| *id == broker)?;
@@ -52,22 +53,23 @@ impl PartitionImage {
     }
 }
 
-/// Who leads a partition that has no leader.
-pub const NOBODY: BrokerId = BrokerId(-1);
+/// The leader id of a partition that has no leader.
+pub const NO_LEADER: BrokerId = BrokerId(-1);
 
 /// A registered broker in the metadata image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerImage {
-    /// In which it is registered.
+    /// The broker epoch.
     pub epoch: i64,
-    /// Where its listeners are, by their names.
+    /// The host and port of each listener, by name.
     pub endpoints: BTreeMap<String, (String, u16)>,
-    /// Where it stands.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// It leads nothing, and clients are not told of it.
+    /// Whether the broker is fenced. A fenced broker leads no partition and is not advertised to
+    /// clients.
     pub is_fenced: bool,
-    /// It is about to stop.
+    /// Whether the broker is in controlled shutdown.
     pub is_stopping: bool,
-    /// What it says that it has is durable there.
-    pub speaks_of_durable: bool,
+    /// Whether the broker's fetch offsets cover only durable records (`DURABLE_OFFSETS`).
+    pub reports_durable_offsets: bool,
 }

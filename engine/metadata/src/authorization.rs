@@ -16,7 +16,7 @@ use wire::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfigsResource,
 };
 
-/// Beside those of `alterations`.
+/// Further configuration resource types, which are authorized on the cluster.
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 
@@ -25,14 +25,14 @@ pub const NO_AUTHORIZER: &str = "no authorizer is configured; set authorizer.cla
 
 /// A principal's permissions, with the lookup of topic names that ACL checks need.
 pub struct Permits<'p> {
-    /// Whether somebody may do something with a thing.
+    /// Whether the principal may perform an operation on a resource.
     pub may: &'p dyn Fn(Operation, Kind, &str) -> bool,
     /// Reports an operation that the request needs, and whether it is allowed.
     pub report: &'p dyn Fn(bool, Operation, Kind, &str),
-    /// The name of a topic.
+    /// Looks up a topic's name by id.
     pub name_of: &'p dyn Fn(TopicId) -> Option<String>,
-    /// Whether there is a topic of this name.
-    pub is_there: &'p dyn Fn(&str) -> bool,
+    /// Whether a topic with this name exists.
+    pub topic_exists: &'p dyn Fn(&str) -> bool,
 }
 
 impl Permits<'_> {
@@ -61,14 +61,14 @@ impl Permits<'_> {
             RESOURCE_BROKER | BROKER_LOGGER | CLIENT_METRICS => {
                 (Kind::Cluster, CLUSTER, ErrorCode::ClusterAuthorizationFailed)
             }
-            // There is nothing of this type.
+            // No resource of this type exists, so there is nothing to authorize.
             _ => return None,
         };
         (!self.require(Operation::AlterConfigs, kind, name)).then_some(error)
     }
 }
 
-/// What one must be allowed to do to the cluster for a whole request, if that is what is looked at.
+/// The operation on the cluster resource that a request requires, if it is authorized as a whole.
 #[must_use]
 pub fn to_cluster(key: ApiKey) -> Option<Operation> {
     use ApiKey as K;
@@ -102,15 +102,15 @@ pub fn to_cluster(key: ApiKey) -> Option<Operation> {
 /// The unauthorized entries that were removed from a request, kept for its response.
 #[derive(Debug, Default)]
 pub struct Withheld<A> {
-    /// An answer with that alone.
+    /// A response that contains only the unauthorized entries.
     pub refused: A,
-    /// Topics whose settings are not told.
-    unseen: BTreeSet<String>,
+    /// The topics whose configuration the principal may not describe.
+    hidden_configs: BTreeSet<String>,
 }
 
 impl<A> Withheld<A> {
     fn new(refused: A) -> Self {
-        Self { refused, unseen: BTreeSet::new() }
+        Self { refused, hidden_configs: BTreeSet::new() }
     }
 }
 
@@ -119,10 +119,10 @@ pub trait InParts {
     /// The response type of the request.
     type Answer;
 
-    /// Takes out what is not allowed.
+    /// Removes the unauthorized entries from the request.
     fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<Self::Answer>;
 
-    /// Adds it to the answer of the rest.
+    /// Merges the errors for the removed entries into the response.
     fn put_back(answer: &mut Self::Answer, withheld: Withheld<Self::Answer>);
 }
 
@@ -130,7 +130,8 @@ fn why(error: ErrorCode) -> Option<String> {
     Some(error.meaning().to_owned())
 }
 
-/// Takes out what is refused. What is named twice stays: it is refused for that.
+/// Removes the entries that `refuse` rejects and returns their results. Duplicates stay, so that
+/// they fail as duplicates.
 fn take_out<T, K: Ord, R>(
     all: &mut Vec<T>,
     key: impl Fn(&T) -> K,
@@ -167,12 +168,12 @@ impl InParts for CreateTopicsRequest {
         let is_seen = |name: &String| (permits.may)(Operation::DescribeConfigs, Kind::Topic, name);
         let unseen = self.topics.iter().map(name).filter(|name| !is_seen(name)).collect();
         let refused = CreateTopicsResponse { topics, ..Default::default() };
-        Withheld { refused, unseen }
+        Withheld { refused, hidden_configs: unseen }
     }
 
     fn put_back(answer: &mut CreateTopicsResponse, withheld: Withheld<CreateTopicsResponse>) {
         for topic in &mut answer.topics {
-            if topic.error_code == 0 && withheld.unseen.contains(&topic.name) {
+            if topic.error_code == 0 && withheld.hidden_configs.contains(&topic.name) {
                 topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
                 (topic.num_partitions, topic.replication_factor) = (-1, -1);
                 topic.configs = Some(Vec::new());
@@ -190,7 +191,7 @@ impl InParts for DeleteTopicsRequest {
         let refuse = |name: Option<&str>, topic_id: TopicId| {
             let called = name.map(str::to_owned).or_else(|| (permits.name_of)(topic_id))?;
             let may = |operation| (permits.may)(operation, Kind::Topic, &called);
-            if may(Operation::Describe) && !(permits.is_there)(&called) {
+            if may(Operation::Describe) && !(permits.topic_exists)(&called) {
                 return None;
             }
             (!permits.require_on_topic_or_cluster(Operation::Delete, &called)).then(|| {
@@ -281,7 +282,7 @@ mod tests {
     use wire::messages::DeleteTopicState;
 
     #[test]
-    fn what_is_not_allowed_is_refused_and_the_rest_stays() {
+    fn unauthorized_entries_are_withheld_and_the_others_remain() {
         let may = |operation, kind, name: &str| match (operation, kind) {
             (Operation::Describe, Kind::Topic) => name != "secret",
             (_, Kind::Topic) => name.starts_with("mine"),
@@ -295,8 +296,12 @@ mod tests {
         let name_of =
             |id| named.iter().find(|(known, _)| *known == id).map(|(_, name)| (*name).to_owned());
         let is_there = |name: &str| name != "gone";
-        let permits =
-            Permits { may: &may, report: &|_, _, _, _| (), name_of: &name_of, is_there: &is_there };
+        let permits = Permits {
+            may: &may,
+            report: &|_, _, _, _| (),
+            name_of: &name_of,
+            topic_exists: &is_there,
+        };
         let new = |name: &str| CreatableTopic { name: name.to_owned(), ..Default::default() };
         let mut asked =
             CreateTopicsRequest { topics: vec![new("mine"), new("theirs")], ..Default::default() };
@@ -309,7 +314,7 @@ mod tests {
             ..Default::default()
         };
         let refused = asked.withhold(&permits);
-        // Also what is unknown, and what is named twice.
+        // Unknown and duplicate topics also stay in the request.
         assert_eq!((asked.topic_names.len(), asked.topics.len()), (4, 2));
         let names: Vec<_> =
             refused.refused.responses.iter().map(|one| one.name.as_deref()).collect();

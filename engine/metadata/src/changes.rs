@@ -7,25 +7,26 @@ use model::{ErrorCode, Topic, TopicId, TopicName};
 use std::collections::BTreeMap;
 use wire::messages::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
 
-/// A topic to create; its settings are checked.
+/// A topic to create, with validated settings.
 #[derive(Clone, Debug)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// How many partitions it is to have.
+    /// The number of partitions.
     pub partitions: i32,
-    /// What is set on it.
+    /// The topic's configuration overrides.
     pub settings: SettingValues,
 }
 
 /// The error code and the message of a rejected request.
 pub type Refusal = (ErrorCode, String);
 
-/// Takes over topics of another cluster, with their ids. One that is gone there stays here, under another name if its own
-/// is another topic's now. Returns those for which there is no room.
-pub fn follow(topics: &mut Vec<Topic>, there: &[Topic]) -> Vec<(TopicName, Refusal)> {
+/// Merges the topics of a shadow's source cluster into `topics`, keeping their ids. A topic that
+/// was deleted at the source stays, and is renamed if a new topic has taken its name. Returns the
+/// topics that exceed the partition limit.
+pub fn follow(topics: &mut Vec<Topic>, source: &[Topic]) -> Vec<(TopicName, Refusal)> {
     let mut refused = Vec::new();
-    let taken: BTreeMap<&TopicName, TopicId> = there.iter().map(|t| (&t.name, t.id)).collect();
+    let taken: BTreeMap<&TopicName, TopicId> = source.iter().map(|t| (&t.name, t.id)).collect();
     for topic in topics.iter_mut() {
         if taken.get(&topic.name).is_some_and(|id| *id != topic.id) {
             topic.name = topic.name_aside();
@@ -34,7 +35,7 @@ pub fn follow(topics: &mut Vec<Topic>, there: &[Topic]) -> Vec<(TopicName, Refus
     let mut at: BTreeMap<TopicId, usize> =
         topics.iter().enumerate().map(|(at, topic)| (topic.id, at)).collect();
     let mut partitions = partitions_of(topics);
-    for topic in there {
+    for topic in source {
         let before = at.get(&topic.id).map_or(0, |at| topics[*at].partitions);
         let added = (topic.partitions.max(before) - before) as usize;
         match add_partitions(partitions, added) {
@@ -56,10 +57,11 @@ pub fn follow(topics: &mut Vec<Topic>, there: &[Topic]) -> Vec<(TopicName, Refus
     refused
 }
 
-/// Applies a change to what is set on a topic, and checks what comes of it as a whole.
+/// Applies a change to a topic's settings, and validates the result as a whole.
 ///
 /// # Errors
-/// `change` refuses, settings contradict each other, or an internal topic would be cleaned in another way.
+/// `change` fails, the settings conflict, or the `cleanup.policy` of an internal topic would
+/// change.
 pub fn change_settings(
     set: &mut SettingValues,
     on_broker: &SettingValues,
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_of_another_cluster_are_taken_over_and_none_is_lost() {
+    fn following_a_source_cluster_adds_its_topics_and_drops_none() {
         let topic = |id: u8, name: &str, partitions| Topic {
             id: TopicId([id; 16]),
             name: TopicName::new(name).expect("a valid name"),

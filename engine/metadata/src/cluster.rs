@@ -1,14 +1,15 @@
-//! What the metadata log of a cluster says: brokers, topics, who has which partition, settings and features.
+//! A broker's replay of the metadata log: brokers, topics, partition assignments, configuration and
+//! features.
 //!
-//! Records are applied in their order, and only once they are committed. What stands between the begin and the end of a
-//! metadata transaction counts at its end, or never (KIP-868).
+//! Records are applied in order, and only after they are committed. The records of a metadata
+//! transaction take effect when it ends, or never if it is aborted (KIP-868).
 
 use crate::assignment::{BrokerImage, PartitionImage};
 use crate::effective_config::SettingValues;
 use crate::partition_list::PartitionList;
 use crate::security::SecurityMetadata;
 use crate::shared_map::SharedMap;
-use crate::transactions::Begun;
+use crate::transactions::TransactionBuffer;
 use model::{BrokerId, LeaderEpoch, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,51 +18,52 @@ use wire::metadata_records::{
     PartitionRecord, RegisterBrokerRecord,
 };
 
-/// Types of resources that have settings.
+/// The configuration resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
 
-/// A topic of the cluster.
+/// A topic in the cluster metadata.
 #[derive(Clone, Debug)]
 pub struct ClusterTopic {
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// By index; each is there before the topic is published.
+    /// The partitions, by index. All of them are present before the topic is published.
     pub partitions: PartitionList,
 }
 
 /// A broker's view of the cluster, built by replaying committed metadata records in order.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    /// All that are registered, fenced ones, too.
+    /// The registered brokers, including fenced ones.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
-    /// By id.
+    /// The topics, by id.
     pub topics: SharedMap<TopicId, ClusterTopic>,
-    /// What is set on each topic, by name.
+    /// The dynamic configuration of each topic, by name.
     pub on_topics: SharedMap<String, SettingValues>,
-    /// What is set on each group.
+    /// The dynamic configuration of each group.
     pub on_groups: SharedMap<String, SettingValues>,
-    /// What is set on all brokers.
+    /// The cluster-wide dynamic broker configuration.
     pub on_cluster: SettingValues,
-    /// What is set on one broker.
+    /// The dynamic configuration of individual brokers.
     pub on_brokers: SharedMap<String, SettingValues>,
-    /// Levels that hold for all.
+    /// The finalized feature levels.
     pub features: BTreeMap<String, i16>,
-    /// Who may log in, and do what.
+    /// The ACLs, SCRAM credentials and client quotas.
     pub secured: Arc<SecurityMetadata>,
     /// The topics that records have deleted, if the reader of the log collects them.
     pub(crate) removed_topics: Option<Vec<TopicId>>,
-    begun: Begun,
+    transaction: TransactionBuffer,
 }
 
 impl Cluster {
-    /// Takes in the next record.
+    /// Applies the next record.
     ///
     /// # Errors
-    /// It does not fit what came before: the log, or this program, is wrong. Nothing of what follows may be used.
+    /// The record is inconsistent with the current state, because of a faulty log or a bug. No
+    /// later record may be applied.
     pub fn apply(&mut self, record: MetadataRecord) -> Result<(), String> {
-        self.begun.pass(record)?.into_iter().try_for_each(|record| self.change(record))
+        self.transaction.push(record)?.into_iter().try_for_each(|record| self.change(record))
     }
 
     fn change(&mut self, record: MetadataRecord) -> Result<(), String> {
@@ -112,7 +114,7 @@ impl Cluster {
             | R::RemoveUserScramCredentialRecord(_) => {
                 return Arc::make_mut(&mut self.secured).apply(&record);
             }
-            // Of controllers, or of what brokers ask controllers for.
+            // These records matter only to controllers.
             R::Other(..)
             | R::NoOpRecord(_)
             | R::ProducerIdsRecord(_)
@@ -122,13 +124,13 @@ impl Cluster {
             R::BeginTransactionRecord(_)
             | R::EndTransactionRecord(_)
             | R::AbortTransactionRecord(_) => {
-                unreachable!("looked at before")
+                unreachable!("`apply` handles transaction records")
             }
         }
         Ok(())
     }
 
-    /// Of all topics if none is named.
+    /// Clears the ELR of a topic's partitions, or of all topics if `name` is empty.
     fn clear_eligible(&mut self, name: &str) {
         let named = self.topics.iter().filter(|(_, one)| name.is_empty() || *one.name == *name);
         let has_any =
@@ -159,7 +161,7 @@ impl Cluster {
             rack: record.rack,
             is_fenced: record.fenced,
             is_stopping: record.in_controlled_shutdown,
-            speaks_of_durable: record
+            reports_durable_offsets: record
                 .features
                 .iter()
                 .any(|feature| feature.name == DURABLE_OFFSETS),
@@ -204,7 +206,7 @@ impl Cluster {
             (BROKER, "") => return set(&mut self.on_cluster, name, value),
             (BROKER, _) => &mut self.on_brokers,
             (GROUP, _) => &mut self.on_groups,
-            // Of clients' metrics.
+            // Client metrics subscriptions are ignored.
             _ => return,
         };
         let mut values = of.get(&resource_name).cloned().unwrap_or_default();
@@ -216,7 +218,7 @@ impl Cluster {
     }
 }
 
-/// The feature by which brokers tell each other that offsets in their fetches are those of durable records.
+/// The feature by which a broker advertises that its fetch offsets cover only durable records.
 pub const DURABLE_OFFSETS: &str = "weir.durable.version";
 
 fn set(values: &mut SettingValues, name: String, value: Option<String>) {
@@ -266,16 +268,16 @@ fn partition_of(record: &PartitionRecord) -> PartitionImage {
 }
 
 fn change_partition(partition: &mut PartitionImage, record: &PartitionChangeRecord) {
-    const AS_BEFORE: i32 = -2;
+    const NO_LEADER_CHANGE: i32 = -2;
     partition.partition_epoch += 1;
-    if record.leader != AS_BEFORE {
-        // Also where it is the same one as before.
+    if record.leader != NO_LEADER_CHANGE {
+        // The leader epoch increases even if the leader stays the same.
         partition.leader = BrokerId(record.leader);
         partition.leader_epoch.0 += 1;
     }
     if let Some(replicas) = &record.replicas {
         partition.replicas = ids(replicas);
-        // Of those that are new it is not known.
+        // The old directories do not match the new replicas.
         partition.directories = Arc::new([]);
     }
     if let Some(in_sync) = &record.isr {
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_rise_as_at_the_controller() {
+    fn partition_changes_bump_epochs_as_on_the_controller() {
         let mut cluster = Cluster::default();
         let shrunk = PartitionChangeRecord { isr: Some(vec![1]), ..Default::default() };
         let same_leader = PartitionChangeRecord { leader: 1, ..Default::default() };
@@ -349,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_counts_as_a_whole_or_not_at_all() {
+    fn metadata_transaction_applies_atomically() {
         let begin = || MetadataRecord::BeginTransactionRecord(BeginTransactionRecord::default());
         let end = || MetadataRecord::EndTransactionRecord(EndTransactionRecord {});
         let abort = || MetadataRecord::AbortTransactionRecord(AbortTransactionRecord::default());
@@ -358,14 +360,14 @@ mod tests {
             cluster.apply(record).unwrap();
             assert!(cluster.topics.is_empty());
         }
-        assert!(cluster.clone().apply(begin()).is_err(), "one inside another");
+        assert!(cluster.clone().apply(begin()).is_err(), "transactions do not nest");
         cluster.apply(end()).unwrap();
         assert_eq!(cluster.topics[&TOPIC_ID].partitions.len(), 1);
         assert!(cluster.apply(end()).is_err() && cluster.apply(abort()).is_err());
     }
 
     #[test]
-    fn what_does_not_fit_is_an_error() {
+    fn inconsistent_record_is_an_error() {
         let mut cluster = Cluster::default();
         assert!(cluster.apply(partition()).is_err());
         assert!(cluster.apply(change(PartitionChangeRecord::default())).is_err());
@@ -377,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_go_with_their_topic() {
+    fn deleting_a_topic_removes_its_settings() {
         let set = |value: Option<&str>| {
             MetadataRecord::ConfigRecord(ConfigRecord {
                 resource_type: TOPIC,

@@ -1,6 +1,7 @@
-//! Durations as Java writes them.
+//! Parses ISO 8601 durations in the format of Java's `Duration`.
 
-/// Milliseconds of an ISO 8601 duration of days, hours, minutes and seconds, as `P1DT2H30M1.5S`; `None` for anything else.
+/// Parses a duration of days, hours, minutes and seconds, such as `P1DT2H30M1.5S`, into
+/// milliseconds. Returns `None` for any other text.
 #[must_use]
 pub(crate) fn duration_ms(text: &str) -> Option<i64> {
     let (days, time) = match text.strip_prefix('P')?.split_once('T') {
@@ -37,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_java_writes_them() {
+    fn iso_8601_durations_parse_and_invalid_ones_are_rejected() {
         for (text, ms) in [
             ("P1D", Some(86_400_000)),
             ("PT1H", Some(3_600_000)),

@@ -15,16 +15,16 @@ pub type SettingValues = BTreeMap<String, String>;
 /// The configuration level that a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// Set on the topic.
+    /// The topic's own configuration.
     Topic,
-    /// Set on the broker, in its file or flags.
+    /// The broker's configuration file or flags.
     Broker,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
 }
 
 impl Source {
-    /// The protocol's number of it (DescribeConfigs v1).
+    /// The config source code in DescribeConfigs v1 and later.
     #[must_use]
     pub fn code(self) -> i8 {
         match self {
@@ -38,20 +38,20 @@ impl Source {
 /// A setting's value, with its source and the name under which it was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
-    /// The topic's name of the setting, or the broker's.
+    /// The topic-level or broker-level name under which the value was set.
     pub name: &'static str,
     /// The value.
     pub value: String,
-    /// Where it comes from.
+    /// The level that the value comes from.
     pub source: Source,
 }
 
 /// A topic's configuration layered over the broker's defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct EffectiveConfig<'a> {
-    /// Set on the topic.
+    /// The topic's overrides.
     pub on_topic: &'a SettingValues,
-    /// Set on the broker.
+    /// The broker's settings.
     pub on_broker: &'a SettingValues,
 }
 
@@ -60,22 +60,22 @@ pub struct EffectiveConfig<'a> {
 pub struct WriteRules {
     /// `max.message.bytes`.
     pub batch_bytes_max: usize,
-    /// `compression.type`, unless it is producer.
+    /// `compression.type`, or `None` for `producer`.
     pub codec: Option<Compression>,
-    /// `message.timestamp.type` is LogAppendTime.
-    pub stamps: bool,
-    /// `cleanup.policy` has compact: every record needs a key.
+    /// Whether `message.timestamp.type` is `LogAppendTime`.
+    pub uses_log_append_time: bool,
+    /// Whether `cleanup.policy` includes `compact`, which requires a key in every record.
     pub needs_keys: bool,
-    /// Compressed batches are decompressed too, to look at their records: for their keys, or because
-    /// `weir.record.validation` is all.
-    pub unpacks: bool,
+    /// Whether compressed batches are decompressed for validation, either to check keys or because
+    /// `weir.record.validation` is `all`.
+    pub decompresses: bool,
     /// `message.timestamp.before.max.ms`.
     pub behind_ms_max: i64,
     /// `message.timestamp.after.max.ms`.
     pub ahead_ms_max: i64,
 }
 
-/// When and how a topic is compacted.
+/// The topic settings that control compaction.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactionRules {
     /// `min.cleanable.dirty.ratio`.
@@ -117,10 +117,10 @@ pub struct Flushing {
     pub ms: i64,
 }
 
-/// Reads a durability level.
+/// Parses a `weir.durability` value.
 ///
 /// # Errors
-/// It is none; one line.
+/// A one-line message if the value is invalid.
 pub fn durability(name: &str, value: &str) -> Result<Durability, String> {
     match value {
         "acks" => Ok(Durability::Acks),
@@ -132,8 +132,8 @@ pub fn durability(name: &str, value: &str) -> Result<Durability, String> {
 }
 
 impl EffectiveConfig<'_> {
-    /// The values there are for a setting, the one in force first. The last resort is not among them where it has no
-    /// name.
+    /// All values of a setting in order of precedence, the effective one first. The default is
+    /// omitted if it has no broker-level name.
     #[must_use]
     pub fn values_of(self, setting: &TopicSetting) -> Vec<Value> {
         let mut values: Vec<Value> = self.set_values_of(setting).collect();
@@ -143,7 +143,7 @@ impl EffectiveConfig<'_> {
         values
     }
 
-    /// The value in force, and where it comes from.
+    /// The effective value and its source.
     #[must_use]
     pub fn value_of(self, setting: &TopicSetting) -> Value {
         let default = || Value {
@@ -169,10 +169,10 @@ impl EffectiveConfig<'_> {
         self.value_of(setting(name).expect("a declared setting")).value
     }
 
-    /// A numeric setting in force.
+    /// The effective value of a numeric setting.
     ///
     /// # Panics
-    /// There is no such setting, or it is no number.
+    /// The setting is unknown or not numeric.
     #[must_use]
     pub fn number(self, name: &str) -> i64 {
         self.text(name).parse().expect("checked when set")
@@ -193,10 +193,10 @@ impl EffectiveConfig<'_> {
         self.text("cleanup.policy").split(',').any(|word| word.trim() == policy)
     }
 
-    /// Checks settings that have to do with each other.
+    /// Validates settings that depend on each other.
     ///
     /// # Errors
-    /// They contradict each other; one line.
+    /// A one-line message if they conflict.
     pub fn check_together(self) -> Result<(), String> {
         let [least, most] =
             ["min.compaction.lag.ms", "max.compaction.lag.ms"].map(|name| self.number(name));
@@ -208,7 +208,7 @@ impl EffectiveConfig<'_> {
         Ok(())
     }
 
-    /// The rules for writers.
+    /// The settings for the produce path.
     #[must_use]
     pub fn write_rules(self) -> WriteRules {
         let compacts = self.has_policy("compact");
@@ -222,21 +222,21 @@ impl EffectiveConfig<'_> {
                 "zstd" => Some(Compression::Zstd),
                 _ => None,
             },
-            stamps: self.text("message.timestamp.type") == "LogAppendTime",
+            uses_log_append_time: self.text("message.timestamp.type") == "LogAppendTime",
             needs_keys: compacts,
-            unpacks: compacts || self.text("weir.record.validation") == "all",
+            decompresses: compacts || self.text("weir.record.validation") == "all",
             behind_ms_max: self.number("message.timestamp.before.max.ms"),
             ahead_ms_max: self.number("message.timestamp.after.max.ms"),
         }
     }
 
-    /// Whether `cleanup.policy` is compact alone.
+    /// Whether `cleanup.policy` includes `compact` but not `delete`.
     #[must_use]
     pub fn only_compacts(self) -> bool {
         self.has_policy("compact") && !self.has_policy("delete")
     }
 
-    /// When its records are made safe.
+    /// The settings that determine when records are fsynced.
     #[must_use]
     pub fn flushing(self) -> Flushing {
         let level = durability("weir.durability", &self.text("weir.durability"));
@@ -247,10 +247,10 @@ impl EffectiveConfig<'_> {
         }
     }
 
-    /// How its logs are cut into files.
+    /// The settings that determine when segments roll.
     #[must_use]
     pub fn log_settings(self) -> LogSettings {
-        // Only closed files are compacted.
+        // Only closed segments are compacted, so they must roll within the maximum compaction lag.
         let compacts = self.has_policy("compact");
         let lag_ms = if compacts { self.number("max.compaction.lag.ms") } else { i64::MAX };
         LogSettings {
@@ -259,7 +259,7 @@ impl EffectiveConfig<'_> {
         }
     }
 
-    /// When its logs are compacted, if ever.
+    /// The compaction settings, or `None` if the topic is not compacted.
     #[must_use]
     pub fn compaction(self) -> Option<CompactionRules> {
         let ratio = self.text("min.cleanable.dirty.ratio");
@@ -298,7 +298,7 @@ impl EffectiveConfig<'_> {
         }
     }
 
-    /// How much of its logs is kept.
+    /// The retention limits. They apply only if `cleanup.policy` includes `delete`.
     #[must_use]
     pub fn retention(self) -> Retention {
         let deletes = self.has_policy("delete");

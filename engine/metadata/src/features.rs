@@ -1,6 +1,7 @@
-//! What this program can read and do, by Kafka's names of features (KIP-584).
+//! The features that Weir supports, by Kafka's names (KIP-584).
 
-/// A feature, and the lowest and highest level that is known here. A cluster that has another one keeps the broker out.
+/// Each feature with its lowest and highest supported level. A broker cannot register in a cluster
+/// whose level is outside this range.
 pub const FEATURES: &[(&str, i16, i16)] = &[
     (METADATA_VERSION, 15, 33),
     (KRAFT_VERSION, 0, 1),
@@ -12,17 +13,17 @@ pub const FEATURES: &[(&str, i16, i16)] = &[
     (crate::cluster::DURABLE_OFFSETS, 0, 1),
 ];
 
-/// Which records there are.
+/// Determines which metadata records and versions are valid.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The log of the controllers says who votes (KIP-853).
+/// At level 1, the metadata log defines the voter set (KIP-853).
 pub const KRAFT_VERSION: &str = "kraft.version";
-/// Replicas that left while too few were in sync may lead (KIP-966).
+/// Allows replicas that left an ISR below its minimum size to be elected (KIP-966).
 pub const ELIGIBLE_LEADERS: &str = "eligible.leader.replicas.version";
-/// Groups of the consumer protocol are served (KIP-848).
+/// Enables the consumer group protocol (KIP-848).
 pub const CONSUMER_GROUPS: &str = "group.version";
-/// Share groups are (KIP-932).
+/// Enables share groups (KIP-932).
 pub const SHARE_GROUPS: &str = "share.version";
-/// Streams groups are (KIP-1071).
+/// Enables streams groups (KIP-1071).
 pub const STREAMS_GROUPS: &str = "streams.version";
 
 /// The fixed feature levels of a standalone broker.

@@ -1,5 +1,5 @@
-//! The settings of a group (KIP-848, KIP-932, KIP-1071), declared once: what IncrementalAlterConfigs accepts DescribeConfigs shows.
-//! A change takes effect with the next image.
+//! The group settings (KIP-848, KIP-932, KIP-1071). IncrementalAlterConfigs and DescribeConfigs
+//! share this one table. A change takes effect with the next metadata image.
 
 use crate::duration::duration_ms;
 use crate::effective_config::{EffectiveConfig, SettingValues};
@@ -7,7 +7,7 @@ use crate::topic_settings::{Kind, TopicSetting};
 use model::limits::SETTING_BYTES_MAX;
 use std::cmp::Ordering;
 
-/// A setting of a group is declared as one of a topic is.
+/// The declaration of a group setting, which has the same form as a topic setting.
 pub type GroupSetting = TopicSetting;
 
 const INT_MAX: i64 = i32::MAX as i64;
@@ -22,7 +22,7 @@ const fn setting_of(
     GroupSetting { name, from_broker, default, kind, about }
 }
 
-/// Every setting of a group, in the order of their names.
+/// All group settings, sorted by name.
 pub const GROUP_SETTINGS: &[GroupSetting] = &[
     setting_of(
         "consumer.heartbeat.interval.ms",
@@ -166,19 +166,19 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
     ),
 ];
 
-/// The setting with this name.
+/// Looks up a group setting by name.
 ///
 /// # Errors
-/// There is none.
+/// The setting is unknown.
 pub fn setting(name: &str) -> Result<&'static GroupSetting, String> {
     let found = GROUP_SETTINGS.iter().find(|setting| setting.name == name);
     found.ok_or_else(|| format!("unknown group setting {name}"))
 }
 
-/// Checks one setting of a group; its value as it is to be kept.
+/// Validates a value and returns its normalized form for storage.
 ///
 /// # Errors
-/// There is no such setting, or it has no such value; one line.
+/// A one-line message if the setting is unknown or the value is invalid.
 pub fn read(name: &str, value: &str) -> Result<String, String> {
     let setting = setting(name)?;
     if value.len() > SETTING_BYTES_MAX {
@@ -190,18 +190,18 @@ pub fn read(name: &str, value: &str) -> Result<String, String> {
     setting.kind.read(value).map_err(|why| format!("{name}={value}: {why}"))
 }
 
-/// Where a share group begins with a partition that it does not know.
+/// Where a share group starts in a partition for which it has no start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShareStart {
-    /// With what comes from now on.
+    /// At the end of the log.
     Latest,
-    /// With the first record that there is.
+    /// At the log start offset.
     Earliest,
-    /// With the first record that is not older than this (milliseconds).
+    /// At the first record that is at most this many milliseconds old.
     Since(i64),
 }
 
-/// What a share group's settings mean for its partitions.
+/// The effective settings of a share group that apply to its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareRules {
     /// `share.record.lock.duration.ms`.
@@ -212,33 +212,33 @@ pub struct ShareRules {
     pub in_flight_max: i64,
     /// `share.auto.offset.reset`.
     pub start: ShareStart,
-    /// `share.isolation.level` is read_committed.
+    /// Whether `share.isolation.level` is `read_committed`.
     pub read_committed: bool,
     /// `share.renew.acknowledge.enable`.
     pub renews: bool,
-    /// The group has a dead letter queue.
+    /// Whether the group has a dead letter queue.
     pub has_dead_letters: bool,
 }
 
-/// Where records go that a share group gives up (KIP-1191).
+/// The destination of records that a share group discards (KIP-1191).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterQueue {
-    /// The name of its topic.
+    /// The name of the dead letter topic.
     pub topic: String,
-    /// Letters have what the record had.
-    pub copies: bool,
+    /// Whether a dead letter includes the content of the original record.
+    pub includes_record: bool,
 }
 
-/// The value in force of a group's setting.
+/// The effective value of a group setting.
 fn text(on_group: &SettingValues, on_broker: &SettingValues, name: &str) -> String {
     let in_force = EffectiveConfig { on_topic: on_group, on_broker };
     in_force.value_of(setting(name).expect("a declared setting")).value
 }
 
-/// A numeric setting of a group in force.
+/// The effective value of a numeric group setting.
 ///
 /// # Panics
-/// There is no such setting, or it is no number.
+/// The setting is unknown or not numeric.
 #[must_use]
 pub fn number(on_group: &SettingValues, on_broker: &SettingValues, name: &str) -> i64 {
     text(on_group, on_broker, name).parse().expect("checked when set")
@@ -273,10 +273,10 @@ fn check_bounds(on_group: &SettingValues, on_broker: &SettingValues) -> Result<(
     Ok(())
 }
 
-/// Checks settings of a group that have to do with each other.
+/// Validates group settings against each other and against the broker's bounds.
 ///
 /// # Errors
-/// They contradict each other; one line.
+/// A one-line message if they conflict.
 pub fn check_together(on_group: &SettingValues, on_broker: &SettingValues) -> Result<(), String> {
     for protocol in ["consumer", "share", "streams"] {
         let [interval, session] = ["heartbeat.interval.ms", "session.timeout.ms"]
@@ -293,7 +293,7 @@ pub fn check_together(on_group: &SettingValues, on_broker: &SettingValues) -> Re
     check_bounds(on_group, on_broker)
 }
 
-/// What holds for a share group.
+/// Derives a share group's effective settings.
 #[must_use]
 pub fn share_rules(on_group: &SettingValues, on_broker: &SettingValues) -> ShareRules {
     let number = |name| number(on_group, on_broker, name);
@@ -323,7 +323,7 @@ pub fn dead_letter_queue(
     let text = |name| text(on_group, on_broker, name);
     let topic = Some(text("errors.deadletterqueue.topic.name")).filter(|name| !name.is_empty())?;
     let copies = text("errors.deadletterqueue.copy.record.enable") == "true";
-    Some(DeadLetterQueue { topic, copies })
+    Some(DeadLetterQueue { topic, includes_record: copies })
 }
 
 #[cfg(test)]
@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_in_order_and_their_defaults_are_values() {
+    fn settings_are_sorted_and_their_defaults_are_valid() {
         assert!(GROUP_SETTINGS.is_sorted_by_key(|setting| setting.name));
         for setting in GROUP_SETTINGS {
             assert_eq!(read(setting.name, setting.default).as_deref(), Ok(setting.default));

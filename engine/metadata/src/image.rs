@@ -1,6 +1,6 @@
 //! The metadata that every shard reads. Successive images share what has not changed.
 
-pub use crate::assignment::{BrokerImage, NOBODY, PartitionImage};
+pub use crate::assignment::{BrokerImage, NO_LEADER, PartitionImage};
 use crate::cluster::Cluster;
 use crate::effective_config::{
     CompactionRules, EffectiveConfig, Flushing, SettingValues, TieringRules, WriteRules,
@@ -19,16 +19,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::metadata_records::LOST;
 
-/// Where partitions are put: on one node all of them on itself, led by it in the epoch of its start.
+/// The assignment on a standalone broker: it is the only replica and the leader of every partition.
 #[derive(Clone, Copy, Debug)]
-pub struct OneNode {
-    /// The node.
+pub struct StandaloneAssignment {
+    /// The broker's id.
     pub id: BrokerId,
-    /// The epoch of its start.
+    /// The leader epoch, which is fixed when the broker starts.
     pub epoch: LeaderEpoch,
 }
 
-impl OneNode {
+impl StandaloneAssignment {
     pub(crate) fn partitions(self, count: i32) -> PartitionList {
         let only: Arc<[BrokerId]> = Arc::new([self.id]);
         let one = PartitionImage {
@@ -46,32 +46,32 @@ impl OneNode {
     }
 }
 
-/// A topic as all shards see it.
+/// A topic in the metadata image, with its effective configuration.
 #[derive(Debug)]
 pub struct TopicImage {
-    /// Its id.
+    /// The topic id.
     pub id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// By index.
+    /// The partitions, by index.
     pub partitions: PartitionList,
-    /// What is set on it.
+    /// The topic's configuration overrides.
     pub settings: SettingValues,
-    /// What is asked of batches.
+    /// The validation rules for produced batches.
     pub rules: WriteRules,
-    /// How its logs are cut into files.
+    /// When segments roll.
     pub log: LogSettings,
-    /// How much of them is kept.
+    /// The retention limits.
     pub retention: Retention,
-    /// How they are compacted, if they are.
+    /// The compaction settings, if the topic is compacted.
     pub compaction: Option<CompactionRules>,
-    /// Nothing of them is deleted but what a newer record of its key replaces.
+    /// Whether records are removed only by compaction, never by retention.
     pub only_compacts: bool,
     /// Whether and when its records move to the object store. An internal topic's never do.
     pub tiering: TieringRules,
     /// `min.insync.replicas`.
     pub in_sync_min: usize,
-    /// `weir.durability`, `flush.messages` and `flush.ms` in force.
+    /// The effective `weir.durability`, `flush.messages` and `flush.ms`.
     pub flushing: Flushing,
     /// `leader.replication.throttled.replicas`.
     pub throttled_leaders: ThrottledReplicas,
@@ -79,12 +79,12 @@ pub struct TopicImage {
     pub throttled_followers: ThrottledReplicas,
 }
 
-/// What controllers have set on a broker while it runs.
+/// A dynamic broker configuration value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DynamicValue {
     /// The value.
     pub value: String,
-    /// It holds for this broker alone, not for all.
+    /// Whether the value is set for this broker instead of cluster-wide.
     pub is_own: bool,
 }
 
@@ -131,17 +131,17 @@ impl TopicImage {
         Topic { id: self.id, name, partitions: self.count(), settings }
     }
 
-    /// How many partitions it has.
+    /// The number of partitions.
     pub fn count(&self) -> i32 {
         self.partitions.len() as i32
     }
 
-    /// Who has a partition, if there is such a one.
+    /// A partition's replicas and leader, if the partition exists.
     pub fn placed(&self, index: i32) -> Option<&PartitionImage> {
         self.partitions.get(index)
     }
 
-    /// Who has a partition, for what its producers ask.
+    /// A partition's replica counts, which decide how produce requests are acknowledged.
     pub fn replication(&self, placed: &PartitionImage) -> Replication {
         Replication {
             replicas: placed.replicas.len(),
@@ -150,12 +150,12 @@ impl TopicImage {
         }
     }
 
-    /// Whether it holds the broker's own records.
+    /// Whether this is an internal topic.
     pub fn is_internal(&self) -> bool {
         is_internal(&self.name)
     }
 
-    /// The partition of this index, if there is one.
+    /// The id of the partition with this index, if it exists.
     #[must_use]
     pub fn partition(&self, index: i32) -> Option<TopicPartition> {
         self.placed(index)?;
@@ -163,26 +163,26 @@ impl TopicImage {
     }
 }
 
-/// All topics. Shared by reference between shards; never changed, only replaced.
+/// An immutable snapshot of the metadata. Shards share it by reference, and a change replaces it.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataImage {
-    /// By name.
+    /// The topics, by name.
     pub by_name: SharedMap<TopicName, Arc<TopicImage>>,
-    /// By id.
+    /// The topics, by id.
     pub by_id: SharedMap<TopicId, Arc<TopicImage>>,
-    /// What is set on groups, by their ids.
+    /// The dynamic configuration of each group, by group id.
     pub groups: SharedMap<String, SettingValues>,
-    /// The brokers of the cluster; none: this node is alone.
+    /// The registered brokers. It is empty on a standalone broker.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
-    /// Levels of features that hold for the cluster, and since which offset of its metadata.
+    /// The finalized feature levels, and the metadata offset at which they apply.
     pub features: (BTreeMap<String, i16>, i64),
-    /// What is set on this broker while it runs, by name, whether it means something here or not.
+    /// This broker's dynamic configuration by name, including settings that Weir ignores.
     pub dynamic: BTreeMap<String, DynamicValue>,
-    /// What is set on all brokers while they run.
+    /// The cluster-wide dynamic broker configuration.
     pub on_all_brokers: SettingValues,
-    /// Who may log in, and do what.
+    /// The ACLs, SCRAM credentials and client quotas.
     pub secured: Arc<SecurityMetadata>,
-    /// What is set on this broker, by the cluster, too.
+    /// This broker's static settings with the dynamic ones applied.
     pub(crate) on_broker: SettingValues,
     /// In a cluster: the replayed metadata that this image shows.
     pub(crate) source: Option<Arc<Cluster>>,
@@ -192,29 +192,29 @@ pub struct MetadataImage {
 pub type ChangedTopic<'a> = (Option<&'a TopicImage>, Option<&'a TopicImage>);
 
 impl MetadataImage {
-    /// Whether a feature is on. Outside of a cluster all are.
+    /// Checks that a feature is enabled. On a standalone broker all features are.
     ///
     /// # Errors
-    /// What Kafka answers to its requests while it is off.
+    /// `UnsupportedVersion`, which Kafka returns for the requests of a disabled feature.
     pub fn check_feature(&self, name: &str) -> Result<(), ErrorCode> {
         let (levels, _) = &self.features;
         let is_on = levels.is_empty() || levels.get(name).is_some_and(|level| *level > 0);
         if is_on { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
     }
 
-    /// Whether there are other brokers, which may have copies of what this one has.
+    /// Whether other brokers are registered, which may have replicas of this broker's partitions.
     #[must_use]
     pub fn has_peers(&self) -> bool {
         self.brokers.len() > 1
     }
 
-    /// What holds for topics that do not say otherwise, where this broker's own settings are `set`.
+    /// The effective broker settings, given the static settings in `set`.
     #[must_use]
     pub fn on_broker<'a>(&'a self, set: &'a SettingValues) -> &'a SettingValues {
         if self.dynamic.is_empty() { set } else { &self.on_broker }
     }
 
-    /// The replicas that cannot be reached: their broker is away, or has lost them.
+    /// The offline replicas: those on a fenced or unregistered broker, or in a lost directory.
     pub fn offline(&self, placed: &PartitionImage) -> Vec<i32> {
         let is_away = |id: &BrokerId| self.brokers.get(id).is_none_or(|one| one.is_fenced);
         let is_offline = |id: &&BrokerId| is_away(id) || placed.directory_on(**id) == Some(LOST);
@@ -222,25 +222,25 @@ impl MetadataImage {
         replicas.filter(is_offline).map(|id| id.0).collect()
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by name.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.by_name.get(name)
     }
 
-    /// What is set on a group.
+    /// A group's dynamic configuration.
     #[must_use]
     pub fn on_group(&self, id: &str) -> &SettingValues {
         static NONE: SettingValues = SettingValues::new();
         self.groups.get(id).unwrap_or(&NONE)
     }
 
-    /// Whether there is such a partition.
+    /// Whether the partition exists.
     pub fn has(&self, topic: &str, partition: i32) -> bool {
         self.by_name.get(topic).is_some_and(|topic| topic.partition(partition).is_some())
     }
 
-    /// The topic that a request names.
+    /// Looks up a topic by the name or id in a request.
     #[must_use]
     pub fn named(&self, topic: TopicRef<'_>) -> Option<&Arc<TopicImage>> {
         match topic {
@@ -249,7 +249,7 @@ impl MetadataImage {
         }
     }
 
-    /// The same without these topics.
+    /// A clone of this image without the given topics.
     #[must_use]
     pub fn without(&self, topics: &BTreeSet<TopicId>) -> Self {
         let mut rest = self.clone();
@@ -257,10 +257,10 @@ impl MetadataImage {
         rest
     }
 
-    /// The partition that a request names.
+    /// Looks up the partition that a request names.
     ///
     /// # Errors
-    /// There is no such topic or partition; the code depends on how the topic was named.
+    /// `UnknownTopicId` for an unknown topic id, and otherwise `UnknownTopicOrPartition`.
     pub fn resolve(
         &self,
         topic: TopicRef<'_>,
@@ -321,7 +321,7 @@ impl MetadataImage {
         self.by_id.get(&id.topic_id)?.placed(id.partition.0)
     }
 
-    /// The topics of the cluster, and which partitions a broker has of each.
+    /// All topics, and the partitions of each that are assigned to broker `me`.
     #[must_use]
     pub fn placed_on(&self, me: BrokerId) -> (Vec<Topic>, BTreeMap<TopicId, BTreeSet<i32>>) {
         let (mut topics, mut here) = (Vec::new(), BTreeMap::new());

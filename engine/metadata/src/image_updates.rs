@@ -1,11 +1,11 @@
-//! Derives the next metadata image from the last one, at a cost that follows the change.
+//! Derives the next metadata image from the last one, at a cost proportional to the change.
 //!
-//! Only a new default for topics visits all of them. The functions that may do so call `rest` between
-//! two topics.
+//! Only a new default for topics visits all of them. The functions that may do so call `yield_now`
+//! between topics.
 
 use crate::cluster::{Cluster, ClusterTopic};
 use crate::effective_config::SettingValues;
-use crate::image::{DynamicValue, MetadataImage, OneNode, PartitionImage, TopicImage};
+use crate::image::{DynamicValue, MetadataImage, PartitionImage, StandaloneAssignment, TopicImage};
 use crate::standalone::StoredRecords;
 use crate::topic_settings::{self, TOPIC_SETTINGS};
 use model::{BrokerId, Topic, TopicId};
@@ -29,7 +29,7 @@ impl MetadataImage {
         groups: &BTreeMap<String, SettingValues>,
         stored: &StoredRecords,
         configured: &SettingValues,
-        node: OneNode,
+        node: StandaloneAssignment,
         before: &Self,
     ) -> Arc<Self> {
         let mut edits = Edits::default();
@@ -45,8 +45,8 @@ impl MetadataImage {
         &self,
         mut edits: Edits,
         stored: &StoredRecords,
-        (node, configured): (OneNode, &SettingValues),
-        rest: &mut impl AsyncFnMut(),
+        (node, configured): (StandaloneAssignment, &SettingValues),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Arc<Self> {
         let mut image = self.clone();
         image.on_all_brokers = stored.on_brokers.get("").cloned().unwrap_or_default();
@@ -57,11 +57,11 @@ impl MetadataImage {
         if !has_same_defaults {
             for topic in self.by_id.values() {
                 edits.topics.entry(topic.id).or_insert_with(|| Some(topic.stored()));
-                rest().await;
+                yield_now().await;
             }
         }
         for (id, topic) in edits.topics {
-            rest().await;
+            yield_now().await;
             let Some(Topic { name, partitions, settings, .. }) = topic else {
                 image.remove(id);
                 continue;
@@ -87,7 +87,7 @@ impl MetadataImage {
         }
     }
 
-    /// The image of a broker in a cluster before its first metadata. No partition has a leader.
+    /// The image of a broker in a cluster before it receives metadata. No partition has a leader.
     #[must_use]
     pub fn before_controllers(
         topics: &[Topic],
@@ -113,7 +113,7 @@ impl MetadataImage {
         cluster: &Cluster,
         offset: i64,
         (me, configured): (BrokerId, &SettingValues),
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> (Arc<Self>, Vec<String>) {
         let (empty, mut unknown) = (Cluster::default(), Vec::new());
         let (mut image, before) = match &self.source {
@@ -128,7 +128,7 @@ impl MetadataImage {
             (cluster.on_cluster.clone(), Arc::clone(&cluster.secured));
         image.source = Some(Arc::new(cluster.clone()));
         for (group, _, set) in cluster.on_groups.differences(&before.on_groups, PartialEq::eq) {
-            // Other controllers keep a value as it was written.
+            // Apache Kafka's controllers store values verbatim, so validate and normalize them.
             let mut set = set.cloned().unwrap_or_default();
             set.retain(|name, value| {
                 let read = crate::group_settings::read(name, value).map(|read| *value = read);
@@ -147,7 +147,7 @@ impl MetadataImage {
             ids.extend(cluster.topics.keys());
         }
         for id in ids {
-            rest().await;
+            yield_now().await;
             let Some(ClusterTopic { name, partitions }) = cluster.topics.get(&id) else {
                 image.remove(id);
                 continue;
@@ -182,10 +182,10 @@ fn broker_config(
             (name.clone(), DynamicValue { value: value.clone(), is_own })
         }
     };
-    // What is set on one counts more than what is set on all.
+    // A per-broker value overrides the cluster-wide value.
     let dynamic: BTreeMap<String, DynamicValue> =
         on_all.iter().map(of(false)).chain(own.into_iter().flatten().map(of(true))).collect();
-    // Of what is set on brokers only that counts which means something for topics.
+    // Only the dynamic values that are topic defaults are applied here.
     let checked = |(name, set): (&String, &DynamicValue)| {
         let of_topics = TOPIC_SETTINGS.iter().find(|set| set.from_broker == Some(name))?;
         Some((name.clone(), topic_settings::nearest(of_topics.name, &set.value).0?))
@@ -214,8 +214,8 @@ mod tests {
     }
 
     #[test]
-    fn only_topics_that_changed_are_made_anew() {
-        let node = OneNode { id: BrokerId(7), epoch: LeaderEpoch(3) };
+    fn only_changed_topics_are_rebuilt() {
+        let node = StandaloneAssignment { id: BrokerId(7), epoch: LeaderEpoch(3) };
         let mut topics: Vec<Topic> = (0..4).map(|number| topic(number, 2, &[])).collect();
         let new = |topics: &[Topic], before: &MetadataImage| {
             let (groups, unset) = (BTreeMap::new(), BTreeMap::new());
@@ -234,14 +234,14 @@ mod tests {
         let [_, grown, set, renamed] = [0u8, 1, 2, 3].map(|n| &after.by_id[&TopicId([n; 16])]);
         assert_eq!((grown.count(), set.retention.age_ms), (5, Some(1)));
         assert!(Arc::ptr_eq(renamed, &after.by_name["renamed"]) && after.by_name.len() == 4);
-        let placed = grown.placed(4).expect("it has five");
+        let placed = grown.placed(4).expect("the topic has five partitions");
         assert_eq!((placed.leader, placed.leader_epoch), (BrokerId(7), LeaderEpoch(3)));
         assert_eq!((&*placed.replicas, &*placed.in_sync), (&[BrokerId(7)][..], &[BrokerId(7)][..]));
         assert!(grown.placed(5).is_none() && grown.placed(-1).is_none());
     }
 
     #[test]
-    fn what_other_controllers_set_on_groups_is_checked() {
+    fn group_settings_from_kafka_controllers_are_normalized() {
         let (mut cluster, none) = (Cluster::default(), SettingValues::new());
         let set = [("share.record.lock.duration.ms".to_owned(), "20000 ".to_owned())];
         cluster.on_groups.insert("g".into(), set.into());

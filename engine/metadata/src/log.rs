@@ -1,5 +1,5 @@
-//! The metadata log of a cluster as an observer of its controllers has it (KIP-595): what is committed is applied, the rest
-//! waits and may be taken back.
+//! The metadata log as a Raft observer replicates it (KIP-595). Committed batches are applied. The
+//! others are buffered and may be truncated.
 
 use crate::cluster::Cluster;
 use crate::features::KRAFT_VERSION;
@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 use wire::control_records::KRaftVersion;
 use wire::metadata_records::MetadataRecord;
 
-/// Batches that are not committed.
-struct Waiting {
-    /// Offset behind its last record.
+/// A fetched batch that is not known to be committed.
+struct UncommittedBatch {
+    /// The offset after the batch's last record.
     end: i64,
     epoch: i32,
     bytes: Vec<u8>,
@@ -20,40 +20,40 @@ struct Waiting {
 #[derive(Default)]
 pub struct MetadataLog {
     cluster: Cluster,
-    /// Offset behind the last record that was applied, and its epoch.
+    /// The offset after the last applied record, and that record's epoch.
     applied: (i64, i32),
-    waiting: VecDeque<Waiting>,
+    uncommitted: VecDeque<UncommittedBatch>,
 }
 
 impl MetadataLog {
-    /// What the committed records say.
+    /// The metadata that results from the committed records.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Offset behind the last record that was applied.
+    /// The offset after the last applied record.
     #[must_use]
     pub fn applied(&self) -> i64 {
         self.applied.0
     }
 
-    /// The epoch of that record.
+    /// The epoch of the last applied record.
     #[must_use]
     pub fn applied_epoch(&self) -> i32 {
         self.applied.1
     }
 
-    /// From where on to fetch, and the epoch of the record before; of an empty log 0.
+    /// The next fetch offset and the last fetched epoch. Both are 0 for an empty log.
     #[must_use]
     pub fn end(&self) -> (i64, i32) {
-        self.waiting.back().map_or(self.applied, |last| (last.end, last.epoch))
+        self.uncommitted.back().map_or(self.applied, |last| (last.end, last.epoch))
     }
 
-    /// Takes what the leader has from `end` on: whole batches, and perhaps a part of one more.
+    /// Buffers fetched batches, which must start at `end`. An incomplete last batch is ignored.
     ///
     /// # Errors
-    /// They are damaged, or do not follow.
+    /// A batch is corrupt or does not continue the log.
     pub fn append(&mut self, mut bytes: &[u8]) -> Result<(), String> {
         while let Ok((batch, rest)) = RecordBatch::split_first(bytes) {
             let (end, _) = self.end();
@@ -68,24 +68,25 @@ impl MetadataLog {
             }
             let epoch = batch.leader_epoch().0;
             let bytes_of = bytes[..bytes.len() - rest.len()].to_vec();
-            self.waiting.push_back(Waiting { end: last + 1, epoch, bytes: bytes_of });
+            self.uncommitted.push_back(UncommittedBatch { end: last + 1, epoch, bytes: bytes_of });
             bytes = rest;
         }
         Ok(())
     }
 
-    /// The leader's log parts from this one: of what is here it has at most this epoch, and nothing behind `end`.
+    /// Handles a diverging epoch: discards the batches with a higher epoch, or that end after
+    /// `end`.
     ///
     /// # Errors
-    /// Something of it was committed: then it never was the log of this cluster.
+    /// Applied records diverge too, which means that the controllers have lost committed metadata.
     pub fn truncate(&mut self, epoch: i32, end: i64) -> Result<(), String> {
-        while self.waiting.back().is_some_and(|last| last.end > end || last.epoch > epoch) {
-            self.waiting.pop_back();
+        while self.uncommitted.back().is_some_and(|last| last.end > end || last.epoch > epoch) {
+            self.uncommitted.pop_back();
         }
         self.check_applied(epoch, end)
     }
 
-    /// Whether a log that goes as far as this can have all that was applied.
+    /// Checks that a log with this last epoch and end offset can contain all applied records.
     fn check_applied(&self, epoch: i32, end: i64) -> Result<(), String> {
         if end < self.applied.0 || epoch < self.applied.1 {
             let applied = self.applied.0;
@@ -97,16 +98,18 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// All below the HighWatermark is committed. Whether anything changed that brokers look at.
+    /// Applies the batches below the high watermark. Returns whether they contain anything but
+    /// no-op records and control records that brokers ignore.
     ///
     /// # Errors
-    /// A record is not known, or does not fit: nothing may be served by what the cluster is taken for now.
+    /// A record is unknown or inconsistent. The resulting metadata must not be used to serve
+    /// requests.
     pub fn commit(&mut self, high_watermark: i64) -> Result<bool, String> {
         let mut changed = false;
-        while self.waiting.front().is_some_and(|next| next.end <= high_watermark) {
-            let next = self.waiting.pop_front().expect("looked at above");
+        while self.uncommitted.front().is_some_and(|next| next.end <= high_watermark) {
+            let next = self.uncommitted.pop_front().expect("the loop condition found a batch");
             changed |= apply(&mut self.cluster, &next.bytes)?;
-            assert!(self.applied.0 < next.end, "metadata goes forward");
+            assert!(self.applied.0 < next.end, "the applied offset increases");
             self.applied = (next.end, next.epoch);
         }
         Ok(changed)
@@ -125,10 +128,12 @@ impl MetadataLog {
         Ok((changed, self.cluster.removed_topics.take().unwrap_or_default()))
     }
 
-    /// Takes a snapshot's file in place of all records before its end.
+    /// Replaces the metadata and all buffered batches with a snapshot. On an error, nothing
+    /// changes.
     ///
     /// # Errors
-    /// It is cut short, damaged or older than what was applied, or as `commit`.
+    /// The snapshot is truncated, corrupt or older than the applied records, or fails as in
+    /// `commit`.
     pub fn load(&mut self, snapshot: &[u8], end: i64, epoch: i32) -> Result<(), String> {
         const HEADER: i16 = 3;
         const FOOTER: i16 = 4;
@@ -148,12 +153,12 @@ impl MetadataLog {
             return Err(format!("the fetched metadata snapshot at offset {end} is truncated"));
         }
         (self.cluster, self.applied) = (cluster, (end, epoch));
-        self.waiting.clear();
+        self.uncommitted.clear();
         Ok(())
     }
 }
 
-/// The kinds of the records of a control batch; of others none.
+/// The record types of a control batch. The list is empty for other batches.
 fn control_kinds(batch: RecordBatch<'_>) -> Result<Vec<i16>, String> {
     let mut kinds = Vec::new();
     if batch.is_control() {
@@ -165,25 +170,26 @@ fn control_kinds(batch: RecordBatch<'_>) -> Result<Vec<i16>, String> {
     Ok(kinds)
 }
 
-/// Keys and values of a batch.
+/// The key and value of each record in a batch.
 ///
 /// # Errors
-/// It cannot be read.
+/// The batch cannot be decoded.
 pub fn records(batch: RecordBatch<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>, String> {
-    let damaged = || format!("the metadata batch at offset {} cannot be read", batch.base_offset());
+    let unreadable =
+        || format!("the metadata batch at offset {} cannot be read", batch.base_offset());
     let mut scratch = Vec::new();
-    let records = batch.records(&mut scratch).map_err(|_| damaged())?;
+    let records = batch.records(&mut scratch).map_err(|_| unreadable())?;
     let read = records.map(|record| {
-        let record = record.map_err(|_| damaged())?;
+        let record = record.map_err(|_| unreadable())?;
         Ok((record.key.unwrap_or_default().to_vec(), record.value.unwrap_or_default().to_vec()))
     });
     read.collect()
 }
 
-/// Applies a whole batch. Whether it says anything.
+/// Applies one batch. Returns whether it may have changed the metadata.
 fn apply(cluster: &mut Cluster, bytes: &[u8]) -> Result<bool, String> {
     let Ok((batch, _)) = RecordBatch::split_first(bytes) else {
-        unreachable!("it was split off before")
+        unreachable!("the bytes are a complete batch")
     };
     let mut changed = false;
     for (key, value) in if batch.is_control() { records(batch)? } else { Vec::new() } {
@@ -202,10 +208,10 @@ fn apply(cluster: &mut Cluster, bytes: &[u8]) -> Result<bool, String> {
     Ok(changed)
 }
 
-/// What a batch says of the cluster.
+/// Decodes the metadata records of a batch. A control batch has none.
 ///
 /// # Errors
-/// It cannot be read, or has records that are not known.
+/// The batch cannot be decoded, or has an unknown record.
 pub fn records_of(batch: RecordBatch<'_>) -> Result<Vec<MetadataRecord>, String> {
     if batch.is_control() {
         return Ok(Vec::new());
@@ -251,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_committed_counts_and_the_rest_may_be_taken_back() {
+    fn only_committed_batches_are_applied_and_the_rest_can_be_truncated() {
         let mut log = MetadataLog::default();
         assert_eq!(log.end(), (0, 0));
         log.append(&[batch(0, 1, &["a", "bb"]), batch(2, 1, &["ccc"])].concat()).unwrap();
@@ -262,14 +268,14 @@ mod tests {
         log.truncate(1, 2).unwrap();
         assert!(log.truncate(1, 1).is_err());
         log.append(&batch(2, 2, &[])).unwrap();
-        assert_eq!((log.commit(3), log.end()), (Ok(false), (3, 2)), "nobody is woken for nothing");
-        let mut damaged = batch(3, 2, &["dddd"]);
-        *damaged.last_mut().unwrap() ^= 1;
-        assert!(log.append(&damaged).is_err());
+        assert_eq!((log.commit(3), log.end()), (Ok(false), (3, 2)), "a no-op is not a change");
+        let mut corrupt = batch(3, 2, &["dddd"]);
+        *corrupt.last_mut().unwrap() ^= 1;
+        assert!(log.append(&corrupt).is_err());
     }
 
     #[test]
-    fn a_snapshot_that_is_cut_short_anywhere_changes_nothing() {
+    fn truncated_snapshot_is_rejected_and_changes_nothing() {
         let control = |kind, base| {
             let mut builder = BatchBuilder::default();
             builder.begin(0);

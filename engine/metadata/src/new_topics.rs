@@ -1,4 +1,5 @@
-//! What is set on a topic that is to be made: read from the request, and told in the answer (KIP-525).
+//! The configuration of a new topic: validated from the CreateTopics request, and returned in the
+//! response (KIP-525).
 
 use crate::changes::Refusal;
 use crate::effective_config::{EffectiveConfig, SettingValues};
@@ -8,17 +9,17 @@ use model::ErrorCode;
 use std::collections::BTreeMap;
 use wire::messages::{CreatableTopicConfig, CreatableTopicConfigResult};
 
-/// Checks what a request sets on a new topic, each by itself and all together.
+/// Validates a new topic's settings, individually and together.
 ///
 /// # Errors
-/// A setting is not known, has no such value, or contradicts another one.
+/// A setting is unknown, has an invalid value, or conflicts with another.
 pub fn settings_of(
     topic: &str,
     configs: &[CreatableTopicConfig],
     on_broker: &SettingValues,
 ) -> Result<SettingValues, Refusal> {
     let mut settings = SettingValues::new();
-    // Of what is named twice the last counts.
+    // If a setting appears twice, the last value applies.
     let last: BTreeMap<&String, &Option<String>> =
         configs.iter().map(|config| (&config.name, &config.value)).collect();
     let invalid = |why| (ErrorCode::InvalidConfig, why);
@@ -35,9 +36,12 @@ pub fn settings_of(
     Ok(settings)
 }
 
-/// All settings of a new topic, as its maker is told.
+/// The effective configuration of a new topic, for the CreateTopics response.
 #[must_use]
-pub fn told(set: &SettingValues, on_broker: &SettingValues) -> Vec<CreatableTopicConfigResult> {
+pub fn response_configs(
+    set: &SettingValues,
+    on_broker: &SettingValues,
+) -> Vec<CreatableTopicConfigResult> {
     let in_force = EffectiveConfig { on_topic: set, on_broker };
     let entry = |setting| {
         let value = in_force.value_of(setting);

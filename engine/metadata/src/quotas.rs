@@ -87,7 +87,7 @@ fn key_of(entity: &[QuotaEntity]) -> Entity {
     entity.iter().cloned().map(|part| (part.entity_type, part.entity_name)).collect()
 }
 
-/// The bits of each value, by entity and key.
+/// The client quotas by entity and key. Each value is stored as the bits of an `f64`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas(RedBlackTreeMapSync<Entity, BTreeMap<String, i64>>);
 
@@ -153,7 +153,7 @@ impl Quotas {
         })
     }
 
-    /// Records that say all of this.
+    /// The records that reproduce these quotas.
     pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.entries().flat_map(|QuotaEntry { entity, values }| {
             values.into_iter().map(move |QuotaValue { key, value_bits }| {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_counts_in_whatever_order_an_entity_is_named() {
+    fn latest_value_applies_regardless_of_entity_part_order() {
         let record = |types: [&str; 2], value_bits, remove| {
             let part = |of: &str| QuotaEntity { entity_type: of.to_owned(), entity_name: None };
             ClientQuotaRecord {

@@ -15,16 +15,16 @@ use wire::metadata_records::{
 /// The SCRAM credentials and ACLs that result from replaying metadata records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityMetadata {
-    /// Who may do what.
+    /// The ACLs.
     pub acls: Acls,
-    /// And how much.
+    /// The client quotas.
     pub quotas: Quotas,
-    /// By user and mechanism.
+    /// The SCRAM credentials, by user and mechanism.
     pub(crate) users: RedBlackTreeMapSync<String, BTreeMap<Hash, Credential>>,
 }
 
 impl SecurityMetadata {
-    /// What is kept of a user's password.
+    /// A user's SCRAM credential for one mechanism.
     #[must_use]
     pub fn credential(&self, hash: Hash, user: &str) -> Option<&Credential> {
         self.users.get(user)?.get(&hash)
@@ -74,10 +74,11 @@ impl SecurityMetadata {
         removed.chain(changed.map(|(name, hash, one)| user_record(name, hash, one))).collect()
     }
 
-    /// Takes in a record that is about this; others change nothing.
+    /// Applies an ACL, SCRAM or quota record. Other records are ignored.
     ///
     /// # Errors
-    /// It has a kind of rule or mechanism that is not known: who ignored it might let in whom it keeps out.
+    /// The ACL or the SCRAM mechanism is unsupported. Ignoring the record could grant access that
+    /// it denies.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), String> {
         use MetadataRecord as R;
         match record {
@@ -120,7 +121,7 @@ impl SecurityMetadata {
         Ok(())
     }
 
-    /// Records that say all of this.
+    /// The records that reproduce this state.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         let users = self.credentials().map(|(name, hash, one)| user_record(name, hash, one));
         let acls = self.acls.iter().map(|(id, acl)| acl_record(TopicId(*id), acl));
@@ -134,7 +135,7 @@ fn hash_of(mechanism: i8) -> Result<Hash, String> {
     })
 }
 
-/// The record of a rule.
+/// Builds the metadata record of an ACL.
 #[must_use]
 pub fn acl_record(id: TopicId, acl: &Acl) -> MetadataRecord {
     MetadataRecord::AccessControlEntryRecord(AccessControlEntryRecord {
@@ -149,7 +150,7 @@ pub fn acl_record(id: TopicId, acl: &Acl) -> MetadataRecord {
     })
 }
 
-/// The record of a credential.
+/// Builds the metadata record of a SCRAM credential.
 pub(crate) fn user_record(name: &str, hash: Hash, credential: &Credential) -> MetadataRecord {
     MetadataRecord::UserScramCredentialRecord(UserScramCredentialRecord {
         name: name.to_owned(),
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_for_a_principal_without_a_type_keeps_no_broker_out() {
+    fn stored_acl_with_an_untyped_principal_is_accepted() {
         let acl = Acl::new((2, 3, "t"), "User:a", "*", 3, 3).unwrap();
         let record = acl_record(TopicId([1; 16]), &Acl { principal: "CN=a".to_owned(), ..acl });
         assert_eq!(SecurityMetadata::default().apply(&record), Ok(()));

@@ -17,7 +17,7 @@ use wire::metadata_records::{
     MetadataRecord, RemoveAccessControlEntryRecord, RemoveUserScramCredentialRecord,
 };
 
-/// Rules, and users, that there may be.
+/// The maximum number of ACLs, and separately of users.
 const EACH_MAX: usize = 50_000;
 
 fn acl_of(new: &AclCreation) -> Result<Acl, (ErrorCode, String)> {
@@ -26,10 +26,10 @@ fn acl_of(new: &AclCreation) -> Result<Acl, (ErrorCode, String)> {
         .map_err(|why| (ErrorCode::InvalidRequest, why))
 }
 
-/// Makes rules; one that is there already is made.
+/// Handles CreateAcls. Creating an existing ACL succeeds and writes no record.
 pub fn create_acls(
     known: &SecurityMetadata,
-    asked: &CreateAclsRequest,
+    request: &CreateAclsRequest,
     mut fresh_id: impl FnMut() -> TopicId,
 ) -> (Vec<MetadataRecord>, CreateAclsResponse) {
     let (mut new, mut records) = (BTreeSet::new(), Vec::new());
@@ -52,21 +52,21 @@ pub fn create_acls(
             AclCreationResult { error_code: error.code(), error_message: Some(why) }
         }
     };
-    let results = asked.creations.iter().map(|wanted| result(create(wanted))).collect();
+    let results = request.creations.iter().map(|wanted| result(create(wanted))).collect();
     (records, CreateAclsResponse { results, ..Default::default() })
 }
 
-/// Deletes the rules that each filter means.
+/// Handles DeleteAcls by deleting the ACLs that match each filter.
 #[must_use]
 pub fn delete_acls(
     known: &SecurityMetadata,
-    asked: &DeleteAclsRequest,
+    request: &DeleteAclsRequest,
 ) -> (Vec<MetadataRecord>, DeleteAclsResponse) {
     let mut gone = BTreeSet::new();
-    /// Of an answer: each filter may match every rule.
+    /// The size limit of the response, needed because every filter may match every ACL.
     const MATCHED_BYTES_MAX: usize = 32 * 1024 * 1024;
     let (mut filter_results, mut bytes) = (Vec::new(), 0);
-    for wanted in &asked.filters {
+    for wanted in &request.filters {
         let filter = Filter {
             kind: wanted.resource_type_filter,
             pattern: wanted.pattern_type_filter,
@@ -122,20 +122,20 @@ pub fn delete_acls(
     (records, DeleteAclsResponse { filter_results, ..Default::default() })
 }
 
-/// The rules that a filter means, by what they speak of.
+/// Handles DescribeAcls. The matching ACLs are grouped by resource.
 #[must_use]
 pub fn describe_acls(
     known: &SecurityMetadata,
-    asked: &DescribeAclsRequest,
+    request: &DescribeAclsRequest,
 ) -> DescribeAclsResponse {
     let filter = Filter {
-        kind: asked.resource_type_filter,
-        pattern: asked.pattern_type_filter,
-        name: asked.resource_name_filter.as_deref(),
-        principal: asked.principal_filter.as_deref(),
-        host: asked.host_filter.as_deref(),
-        operation: asked.operation,
-        permission: asked.permission_type,
+        kind: request.resource_type_filter,
+        pattern: request.pattern_type_filter,
+        name: request.resource_name_filter.as_deref(),
+        principal: request.principal_filter.as_deref(),
+        host: request.host_filter.as_deref(),
+        operation: request.operation,
+        permission: request.permission_type,
     };
     if let Err(why) = filter.check() {
         return DescribeAclsResponse {
@@ -167,19 +167,19 @@ pub fn describe_acls(
     DescribeAclsResponse { resources, ..Default::default() }
 }
 
-/// Gives users passwords, and takes them away. Each user once in a request.
+/// Handles AlterUserScramCredentials. A user may appear only once in a request.
 #[must_use]
 pub fn alter_users(
     known: &SecurityMetadata,
-    asked: &AlterUserScramCredentialsRequest,
+    request: &AlterUserScramCredentialsRequest,
 ) -> (Vec<MetadataRecord>, AlterUserScramCredentialsResponse) {
-    let named = asked.deletions.iter().map(|one| &one.name);
-    let named: Vec<&String> = named.chain(asked.upsertions.iter().map(|one| &one.name)).collect();
+    let named = request.deletions.iter().map(|one| &one.name);
+    let named: Vec<&String> = named.chain(request.upsertions.iter().map(|one| &one.name)).collect();
     let mut seen = BTreeSet::new();
     let twice: BTreeSet<&String> = named.into_iter().filter(|name| !seen.insert(*name)).collect();
     let mut altered: BTreeMap<&String, Result<MetadataRecord, (ErrorCode, String)>> =
         BTreeMap::new();
-    for one in &asked.deletions {
+    for one in &request.deletions {
         let deleted = mechanism(&one.name, one.mechanism).and_then(|hash| {
             if known.credential(hash, &one.name).is_none() {
                 let why = "the credential does not exist".to_owned();
@@ -196,7 +196,7 @@ pub fn alter_users(
         result.is_ok() && has_one_credential && !twice.contains(**name)
     };
     let mut users = known.users.size() - altered.iter().filter(removes_user).count();
-    for one in &asked.upsertions {
+    for one in &request.upsertions {
         let is_new = !known.users.contains_key(&one.name);
         let made = match users >= EACH_MAX && is_new {
             true => {
@@ -255,13 +255,13 @@ fn upsert(one: &ScramUpsertion) -> Result<MetadataRecord, (ErrorCode, String)> {
     Ok(user_record(&one.name, hash, &credential))
 }
 
-/// How users may log in: those that are named, or all.
+/// Handles DescribeUserScramCredentials for the named users, or for all if none is named.
 #[must_use]
 pub fn describe_users(
     known: &SecurityMetadata,
-    asked: &DescribeUserScramCredentialsRequest,
+    request: &DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let named: Vec<&str> = asked.users.iter().flatten().map(|user| &*user.name).collect();
+    let named: Vec<&str> = request.users.iter().flatten().map(|user| &*user.name).collect();
     let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
     twice.extend(named.iter().copied().filter(|name| !seen.insert(*name)));
     let infos = |of: &BTreeMap<Hash, Credential>| {
@@ -303,7 +303,7 @@ mod tests {
 
     fn apply(known: &mut SecurityMetadata, records: &[MetadataRecord]) {
         for record in records {
-            // As it comes back from the log.
+            // Round-trip the record through its log encoding.
             let read = MetadataRecord::decode(&record.encode()).unwrap();
             known.apply(&read).unwrap();
         }
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_made_once_and_go_with_their_filter() {
+    fn acls_are_created_once_and_deleted_by_filter() {
         let mut known = SecurityMetadata::default();
         let mut ids = 0;
         let mut fresh = || {
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn users_get_passwords_and_lose_them() {
+    fn scram_credentials_are_upserted_deleted_and_described() {
         let mut known = SecurityMetadata::default();
         let new = |name: &str, mechanism, iterations| ScramUpsertion {
             name: name.to_owned(),

@@ -1,22 +1,22 @@
-//! Replicas that copy, or are copied, no faster than operators want (KIP-73).
+//! The replicas to which replication throttles apply (KIP-73).
 
 use model::BrokerId;
 use std::collections::BTreeSet;
 
-/// Of which partitions the replicas on which brokers are held back.
+/// The throttled replicas of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// None.
+    /// No replica is throttled.
     #[default]
     None,
-    /// All of the topic.
+    /// All replicas of the topic are throttled.
     All,
-    /// By the partition's index.
+    /// The listed pairs of partition index and broker are throttled.
     These(BTreeSet<(i32, BrokerId)>),
 }
 
 impl ThrottledReplicas {
-    /// Reads the value of `leader.replication.throttled.replicas` or of its sister.
+    /// Parses `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
     #[must_use]
     pub fn read(text: &str) -> Self {
         if text.trim() == "*" {
@@ -30,7 +30,7 @@ impl ThrottledReplicas {
         if these.is_empty() { Self::None } else { Self::These(these) }
     }
 
-    /// Whether the replica on this broker is one of them.
+    /// Whether this broker's replica of the partition is throttled.
     #[must_use]
     pub fn has(&self, partition: i32, broker: BrokerId) -> bool {
         match self {
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_kafka_writes_them() {
+    fn throttled_replica_lists_parse_in_kafka_format() {
         assert_eq!(ThrottledReplicas::read(""), ThrottledReplicas::None);
         assert!(ThrottledReplicas::read("*").has(7, BrokerId(3)));
         let some = ThrottledReplicas::read("0:1, 0:2,3:1");

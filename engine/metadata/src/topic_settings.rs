@@ -1,44 +1,44 @@
-//! The settings of a topic, declared once: what CreateTopics accepts AlterConfigs changes and
-//! DescribeConfigs shows. A change takes effect with the next image.
+//! The topic settings. CreateTopics, AlterConfigs and DescribeConfigs share this one table. A
+//! change takes effect with the next metadata image.
 
 use crate::duration::duration_ms;
 use crate::log_level;
 use model::TopicName;
 use model::limits::{SEGMENT_BYTES_MIN, SETTING_BYTES_MAX, STRING_BYTES_MAX};
 
-/// One topic setting.
+/// The declaration of a topic setting.
 pub struct TopicSetting {
-    /// Kafka's name.
+    /// The setting's name in Kafka.
     pub name: &'static str,
-    /// The broker setting it comes from unless set, if there is one.
+    /// The broker setting that supplies the default, if any.
     pub from_broker: Option<&'static str>,
-    /// Its value where neither says otherwise.
+    /// The value that applies if neither the topic nor the broker sets one.
     pub default: &'static str,
-    /// What values it takes.
+    /// The type and range of valid values.
     pub kind: Kind,
-    /// What it does, as DescribeConfigs tells it.
+    /// The documentation that DescribeConfigs returns.
     pub about: &'static str,
 }
 
-/// What values a setting takes.
+/// The type and range of a setting's values.
 pub enum Kind {
-    /// A whole number in this range.
+    /// An integer in this inclusive range.
     Number(i64, i64),
     /// A number from 0 to 1.
     Ratio,
-    /// A version of Kafka's.
+    /// A Kafka version.
     Version,
-    /// true or false.
+    /// `true` or `false`.
     Flag,
     /// One of these words.
     Word(&'static [&'static str]),
-    /// Some of these words, with commas.
+    /// A comma-separated list of these words.
     Words(&'static [&'static str]),
-    /// Partitions with brokers, `1:2,3:4`, all by `*`, or none.
+    /// A list of `PARTITION:BROKER` pairs such as `1:2,3:4`, `*` for all replicas, or empty.
     Replicas,
-    /// latest, earliest, or `by_duration:` and how far back.
+    /// `latest`, `earliest`, or `by_duration:` followed by an ISO 8601 duration.
     Start,
-    /// The name of a topic, or none.
+    /// A topic name, or empty.
     TopicName,
     /// A list of `IP:COUNT`.
     AddressLimits,
@@ -47,7 +47,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The protocol's number of it (DescribeConfigs v3).
+    /// The config type code in DescribeConfigs v3 and later.
     #[must_use]
     pub fn code(&self) -> i8 {
         match self {
@@ -65,10 +65,11 @@ impl Kind {
         }
     }
 
-    /// The value as it is kept and told; spaces around it, and around the words of a list, mean nothing.
+    /// Validates a value and returns its normalized form. Spaces around the value and around list
+    /// elements are ignored.
     ///
     /// # Errors
-    /// It is none of its values; one line says what is expected.
+    /// A one-line message that states which values are expected.
     pub fn read(&self, value: &str) -> Result<String, String> {
         let value = value.trim();
         let one_of = |words: &[&str], word: &str| {
@@ -129,7 +130,7 @@ impl Kind {
             }
             Self::LogLevel => log_level::canonical(value).map(str::to_owned),
             Self::Word(words) => one_of(words, value),
-            // None of them.
+            // An empty list is valid.
             Self::Words(_) if value.is_empty() => Ok(String::new()),
             Self::Words(words) => {
                 let read = distinct(value).into_iter().map(|word| one_of(words, word));
@@ -169,7 +170,7 @@ pub(crate) fn distinct(list: &str) -> Vec<&str> {
 const MAX: i64 = i64::MAX;
 const NEVER: &str = "9223372036854775807";
 
-/// The setting of a topic that may be a dead letter queue.
+/// The setting that allows a topic to be used as a dead letter queue.
 pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
 /// The setting that moves a topic's old records to the object store (KIP-405).
@@ -181,7 +182,7 @@ pub const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 macro_rules! topic_settings {
     ($($name:expr, $from:expr, $default:expr, $kind:expr, $about:literal;)*) => {
-        /// Every setting of a topic, in the order of their names.
+        /// All topic settings, sorted by name.
         pub const TOPIC_SETTINGS: &[TopicSetting] = &[$(TopicSetting {
             name: $name,
             from_broker: $from,
@@ -294,22 +295,22 @@ topic_settings! {
          must be decompressed anyway, or all";
 }
 
-/// The setting with this name.
+/// Looks up a topic setting by name.
 ///
 /// # Errors
-/// There is none.
+/// The setting is unknown.
 pub fn setting(name: &str) -> Result<&'static TopicSetting, String> {
     let found = TOPIC_SETTINGS.iter().find(|setting| setting.name == name);
     found.ok_or_else(|| format!("unknown topic setting {name}"))
 }
 
-/// Checks one setting of a topic; its value as it is to be kept.
+/// Validates a value and returns its normalized form for storage.
 ///
 /// # Errors
-/// There is no such setting, or it has no such value; one line.
+/// A one-line message if the setting is unknown or the value is invalid.
 pub fn read(name: &str, value: &str) -> Result<String, String> {
     let value_is = setting(name)?;
-    // A throttled move names every replica of the topic. Apache Kafka has the same limit.
+    // A throttled reassignment lists every replica of the topic. Apache Kafka has the same limit.
     let is_of_replicas = matches!(value_is.kind, Kind::Replicas);
     let bytes_max = if is_of_replicas { STRING_BYTES_MAX } else { SETTING_BYTES_MAX };
     if value.len() > bytes_max {
@@ -321,8 +322,8 @@ pub fn read(name: &str, value: &str) -> Result<String, String> {
     value_is.kind.read(value).map_err(|why| format!("{name}={value}: {why}"))
 }
 
-/// What is obeyed of a setting that others decide about, who may take what is not taken here: the nearest value, if there
-/// is one; and in a line why it is not the very same.
+/// Adapts a value from a controller that may accept values that Weir does not. Returns the nearest
+/// valid value, if there is one, and a one-line reason if the value was clamped or ignored.
 #[must_use]
 pub fn nearest(name: &str, value: &str) -> (Option<String>, Option<String>) {
     let found = match setting(name) {
@@ -343,23 +344,23 @@ pub fn nearest(name: &str, value: &str) -> (Option<String>, Option<String>) {
     }
 }
 
-/// The names of internal topics: the broker's own records, which clients may only read.
+/// Whether this is an internal topic, which brokers write and clients may only read.
 #[must_use]
 pub fn is_internal(topic: &str) -> bool {
     [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATES_TOPIC].contains(&topic)
 }
 
-/// Where consumer groups and their offsets are kept.
+/// The topic that stores consumer groups and their offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// Where transactional ids and their transactions are kept.
+/// The topic that stores transactional ids and their transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// Where it is kept what share groups have done with partitions.
+/// The topic that stores the state of share-partitions.
 pub const SHARE_STATES_TOPIC: &str = "__share_group_state";
 
-/// Kafka's name for a topic setting's default on the broker, where its brokers tell one: not for those that it
-/// computes from several.
+/// The broker-level name under which Kafka reports a topic setting's default. Returns `None` where
+/// Kafka reports none, as for defaults that it computes from several settings.
 pub(crate) fn default_name(topic_setting: &'static str) -> Option<&'static str> {
     Some(match topic_setting {
         "cleanup.policy" => "log.cleanup.policy",
@@ -420,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_set_is_obeyed_as_nearly_as_can_be() {
+    fn unsupported_values_are_clamped_or_ignored() {
         let value = |name, value| nearest(name, value).0;
         assert_eq!(nearest("retention.ms", "7"), (Some("7".to_owned()), None));
         assert_eq!(value("segment.bytes", "14"), Some(SEGMENT_BYTES_MIN.to_string()));

@@ -5,20 +5,20 @@ use wire::metadata_records::MetadataRecord;
 
 /// The buffered records of the open metadata transaction, if there is one.
 #[derive(Clone, Debug, Default)]
-pub struct Begun(Option<Vec<MetadataRecord>>);
+pub struct TransactionBuffer(Option<Vec<MetadataRecord>>);
 
-impl Begun {
-    /// Whether a transaction has begun, and not ended.
+impl TransactionBuffer {
+    /// Whether a transaction is open.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.0.is_some()
     }
 
-    /// The records that count now that the next one of the log came.
+    /// Accepts the next record of the log, and returns the records that take effect now.
     ///
     /// # Errors
-    /// Begin and end do not fit: the log, or this program, is wrong.
-    pub fn pass(&mut self, record: MetadataRecord) -> Result<Vec<MetadataRecord>, String> {
+    /// The transaction markers are unbalanced, because of a faulty log or a bug.
+    pub fn push(&mut self, record: MetadataRecord) -> Result<Vec<MetadataRecord>, String> {
         match record {
             MetadataRecord::BeginTransactionRecord(_) if self.0.is_some() => {
                 Err("a metadata transaction begins inside another".to_owned())

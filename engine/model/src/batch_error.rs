@@ -1,41 +1,44 @@
-//! Why bytes are not an acceptable batch.
+//! The validation errors of record batches.
 
 use crate::ErrorCode;
 use crate::compression::CompressionError;
 
-/// Why bytes are not an acceptable batch. Each maps to one Kafka error code.
+/// The reason why a record batch is invalid. Each maps to one Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchError {
-    /// Fewer bytes than a header, or `batchLength` disagrees with the bytes (`CORRUPT_MESSAGE`).
+    /// The data is shorter than a header, or `batchLength` does not match its size
+    /// (`CORRUPT_MESSAGE`).
     Length,
-    /// Magic is 0 or 1: message sets older than Kafka 0.11 (`UNSUPPORTED_FOR_MESSAGE_FORMAT`).
+    /// The magic is 0 or 1, a message set from before Kafka 0.11 (`INVALID_RECORD`).
     OldMagic,
-    /// Magic is unknown (`CORRUPT_MESSAGE`).
+    /// The magic is unknown (`CORRUPT_MESSAGE`).
     Magic,
     /// The checksum does not match (`CORRUPT_MESSAGE`).
     Crc,
-    /// Codec number above 4 (`INVALID_RECORD`).
+    /// The codec number is above 4 (`INVALID_RECORD`).
     Codec,
-    /// The record count, last offset delta and size cannot all be true (`INVALID_RECORD`).
+    /// The record count, the last offset delta and the size are inconsistent (`INVALID_RECORD`).
     Count,
-    /// Not one batch for the partition, but none or several (`INVALID_RECORD`).
+    /// The partition's data is not exactly one batch (`INVALID_RECORD`).
     NotOne,
-    /// The records are not what the header says, or do not decompress (`INVALID_RECORD`).
+    /// The records do not match the header, or cannot be decompressed (`INVALID_RECORD`).
     Records,
-    /// A client set what only a broker may: base offset, control or horizon bit (`INVALID_RECORD`).
+    /// A client set a field that only a broker may set: the base offset, the control bit or the
+    /// delete horizon bit (`INVALID_RECORD`).
     ReservedField,
-    /// A client claimed log-append time (`INVALID_TIMESTAMP`).
+    /// A client set the timestamp type to `LogAppendTime` (`INVALID_TIMESTAMP`).
     TimestampType,
-    /// Producer id, epoch and sequence do not fit together (`INVALID_RECORD`).
+    /// The producer id, epoch and sequence are inconsistent (`INVALID_RECORD`).
     Producer,
-    /// Larger than `max.message.bytes` (`MESSAGE_TOO_LARGE`).
+    /// The batch is larger than `max.message.bytes` (`MESSAGE_TOO_LARGE`).
     TooLarge,
-    /// It unpacks to more than `limits::DECOMPRESSED_BYTES_MAX`, alone or with others (`MESSAGE_TOO_LARGE`).
+    /// The batch, alone or with the others of its request, decompresses to more than
+    /// `limits::DECOMPRESSED_BYTES_MAX` (`MESSAGE_TOO_LARGE`).
     Unpacked,
 }
 
 impl BatchError {
-    /// The code a producer is answered with.
+    /// The error code for the produce response.
     #[must_use]
     pub fn error_code(self) -> ErrorCode {
         match self {
@@ -52,7 +55,7 @@ impl BatchError {
         }
     }
 
-    /// One sentence for the log and for `error_message`.
+    /// A one-line description for the log and for `error_message`.
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {

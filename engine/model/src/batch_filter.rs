@@ -1,24 +1,24 @@
-//! Batches of which compaction keeps some records. What stays keeps its offset, its producer's
-//! sequence and its timestamp; the CRC is made anew.
+//! Filters the records of a batch for compaction. Retained records keep their offset, sequence
+//! number and timestamp, and the CRC is recomputed.
 
 use crate::limits::{BATCH_HEADER_BYTES, BATCH_LENGTH_PREFIX_BYTES};
 use crate::record_batch::{
-    CRC_COVERS_FROM, DELETE_HORIZON_BIT, PART_RECORDS, RecordBatch, TRANSACTIONAL_BIT,
+    CRC_COVERS_FROM, DELETE_HORIZON_BIT, RECORDS_PER_YIELD, RecordBatch, TRANSACTIONAL_BIT,
 };
 use crate::rest::at_once;
 use crate::{BatchError, Compression, Record, crc32c};
 
-/// What is left of a batch.
+/// The result of filtering a batch.
 pub enum Filtered<'b> {
-    /// All of it, as it was.
+    /// The batch is unchanged.
     Whole,
-    /// These records of it.
+    /// A rewritten batch with the retained records.
     Part(RecordBatch<'b>),
-    /// None of its records.
+    /// No record is retained.
     Nothing,
 }
 
-/// Memory that filtering uses again and again.
+/// Filters batches, reusing its buffers between calls.
 #[derive(Default)]
 pub struct BatchFilter {
     plain: Vec<u8>,
@@ -27,37 +27,37 @@ pub struct BatchFilter {
 }
 
 impl BatchFilter {
-    /// The records of `batch` that `keep` keeps. If one of them has no value and the batch has no
-    /// delete horizon yet, it gets `horizon` (ms since the Unix epoch).
+    /// Retains the records for which `keep` returns true. If they include a tombstone and the batch
+    /// has no delete horizon yet, it gets `horizon` (milliseconds since the Unix epoch).
     ///
     /// # Errors
-    /// Records that cannot be read.
+    /// The records cannot be decoded.
     pub fn filter(
         &mut self,
         batch: RecordBatch<'_>,
         horizon: i64,
         keep: impl FnMut(Record<'_>) -> bool,
     ) -> Result<Filtered<'_>, BatchError> {
-        at_once(self.filter_resting(batch, horizon, keep, &mut async || ()))
+        at_once(self.filter_yielding(batch, horizon, keep, &mut async || ()))
     }
 
-    /// The same, with rests in between.
+    /// Like `filter`, but calls `yield_now` periodically.
     ///
     /// # Errors
-    /// As `filter`.
-    pub async fn filter_resting(
+    /// As for `filter`.
+    pub async fn filter_yielding(
         &mut self,
         batch: RecordBatch<'_>,
         horizon: i64,
         mut keep: impl FnMut(Record<'_>) -> bool,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Result<Filtered<'_>, BatchError> {
         let Self { plain, kept, out } = self;
         kept.clear();
         let (mut count, mut max_delta, mut has_tombstone) = (0, i64::MIN, false);
-        for (number, record) in batch.records_resting(plain, rest).await?.enumerate() {
-            if number % PART_RECORDS == 0 {
-                rest().await;
+        for (number, record) in batch.records_yielding(plain, yield_now).await?.enumerate() {
+            if number % RECORDS_PER_YIELD == 0 {
+                yield_now().await;
             }
             let record = record?;
             if keep(record) {
@@ -81,13 +81,13 @@ impl BatchFilter {
         };
         let mut base_timestamp = batch.base_timestamp();
         if gets_horizon {
-            // The base becomes the horizon, and the records' deltas count from there.
+            // The horizon replaces the base timestamp, so the records' deltas must be rebased.
             let shift = base_timestamp.saturating_sub(horizon);
             base_timestamp = horizon;
             out.clear();
             for (number, record) in crate::record::Records::new(kept, count as usize).enumerate() {
-                if number % PART_RECORDS == 0 {
-                    rest().await;
+                if number % RECORDS_PER_YIELD == 0 {
+                    yield_now().await;
                 }
                 let record = record?;
                 record.put_shifted(out, record.timestamp_delta.saturating_add(shift));
@@ -96,20 +96,20 @@ impl BatchFilter {
         }
         let bits = if gets_horizon { DELETE_HORIZON_BIT } else { 0 };
         let part =
-            assemble(out, batch, kept, count, bits, base_timestamp, max_timestamp, rest).await;
+            assemble(out, batch, kept, count, bits, base_timestamp, max_timestamp, yield_now).await;
         Ok(Filtered::Part(part))
     }
 
-    /// A batch without its records: what it says of offsets and of its producer stays.
+    /// Removes all records from a batch, but keeps its offsets and producer fields.
     pub fn emptied(&mut self, batch: RecordBatch<'_>) -> RecordBatch<'_> {
         let (base, max) = (batch.base_timestamp(), batch.max_timestamp());
         at_once(assemble(&mut self.out, batch, &[], 0, 0, base, max, &mut async || ()))
     }
 
-    /// A marker with the time from which on it may go.
+    /// Sets a transaction marker's delete horizon, after which compaction may remove it.
     ///
     /// # Errors
-    /// A record that cannot be read.
+    /// The record cannot be decoded.
     pub fn with_horizon(
         &mut self,
         marker: RecordBatch<'_>,
@@ -136,19 +136,20 @@ async fn assemble<'b>(
     bits: u16,
     base_timestamp: i64,
     max_timestamp: i64,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> RecordBatch<'b> {
     out.clear();
     out.extend_from_slice(&batch.bytes()[..BATCH_HEADER_BYTES]);
     let codec = batch.compression().unwrap_or(Compression::None);
-    // Without records there is nothing to compress, and readers skip the body.
+    // An empty batch has nothing to compress, and readers skip its body.
     let codec = if count == 0 { Compression::None } else { codec };
     match codec {
         Compression::None => out.extend_from_slice(records),
-        codec => codec.compress_resting(records, out, rest).await,
+        codec => codec.compress_yielding(records, out, yield_now).await,
     }
     let length = (out.len() - BATCH_LENGTH_PREFIX_BYTES) as i32;
-    // An empty batch must not seem to begin a transaction: its marker may be gone before it.
+    // An empty batch must not appear to start a transaction, because its marker may be removed
+    // first.
     let gone = if count == 0 { TRANSACTIONAL_BIT } else { 0 };
     let attributes = batch.attributes() & !7 & !gone | codec as u16 | bits;
     out[8..12].copy_from_slice(&length.to_be_bytes());
@@ -158,7 +159,7 @@ async fn assemble<'b>(
     out[57..61].copy_from_slice(&count.to_be_bytes());
     let crc = crc32c::checksum(&out[CRC_COVERS_FROM..]);
     out[17..21].copy_from_slice(&crc.to_be_bytes());
-    RecordBatch::split_first(out).expect("its length was set just now").0
+    RecordBatch::split_first(out).expect("the length field matches the batch").0
 }
 
 #[cfg(test)]
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_as_it_was_and_where_it_was() {
+    fn retained_records_keep_their_content_offsets_and_timestamps() {
         let mut filter = BatchFilter::default();
         for codec in Compression::ALL {
             let bytes = built(codec);
@@ -209,7 +210,7 @@ mod tests {
             );
             assert_eq!((part.producer(), part.last_sequence()), (batch.producer(), 59));
             assert_eq!((part.record_count(), part.max_timestamp()), (7, 1_019));
-            // Number 10 is a tombstone and was kept.
+            // Record 10 is a retained tombstone.
             assert_eq!(part.delete_horizon(), Some(9_000));
             let part = part.bytes().to_vec();
             let (part, _) = RecordBatch::split_first(&part).unwrap();
@@ -220,13 +221,13 @@ mod tests {
                 panic!()
             };
             assert_eq!(live.delete_horizon(), Some(9_000));
-            assert!(seen(live).iter().all(|r| r.1 < 2_000), "times stay");
+            assert!(seen(live).iter().all(|r| r.1 < 2_000), "timestamps are preserved");
             assert!(matches!(filter.filter(batch, 1, |_| false), Ok(Filtered::Nothing)));
         }
     }
 
     #[test]
-    fn an_emptied_batch_says_where_and_whose_it_was() {
+    fn emptied_batch_keeps_its_offsets_and_producer() {
         let mut filter = BatchFilter::default();
         let bytes = built(Compression::Zstd);
         let (batch, _) = RecordBatch::split_first(&bytes).unwrap();
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_with_a_horizon_says_the_same() {
+    fn setting_a_delete_horizon_preserves_the_marker() {
         let producer = Producer { id: ProducerId(7), epoch: 3 };
         let marker = Marker { producer, commit: false, coordinator_epoch: 9 };
         let mut builder = BatchBuilder::default();

@@ -1,90 +1,91 @@
-//! Batches changed by the broker: another codec (`compression.type`), its own timestamp
-//! (`LogAppendTime`). What stays is copied; the CRC is made anew.
+//! Rewrites produced batches with another codec (`compression.type`) or the broker's timestamp
+//! (`LogAppendTime`). The other fields are preserved, and the CRC is recomputed.
 
 use crate::limits::{BATCH_HEADER_BYTES, DECOMPRESSED_BYTES_MAX};
 use crate::record_batch::{CRC_COVERS_FROM, RecordBatch, TIMESTAMP_TYPE_BIT};
 use crate::{BatchError, Compression, crc32c};
 
-/// What is changed of a batch.
+/// The changes to apply to a batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BatchChanges {
-    /// The codec its records are kept in.
+    /// The codec in which the records are stored.
     pub codec: Option<Compression>,
-    /// The broker's time of the append, for all its records; ms since the Unix epoch.
+    /// The log append time for all records, in milliseconds since the Unix epoch.
     pub append_time: Option<i64>,
-    /// The largest timestamp of its records, where its header says another.
+    /// The actual maximum timestamp of the records, if the header's differs.
     pub max_timestamp: Option<i64>,
-    /// `BatchRewriter::unpack` was called for it just now.
-    pub is_unpacked: bool,
+    /// Whether the last call to `BatchRewriter::decompress` was for this batch, so that its output
+    /// can be reused.
+    pub is_decompressed: bool,
 }
 
 impl BatchChanges {
-    /// Whether nothing is.
+    /// Whether the batch needs no rewrite.
     #[must_use]
     pub fn are_none(self) -> bool {
         self.codec.is_none() && self.append_time.is_none() && self.max_timestamp.is_none()
     }
 }
 
-/// Memory that rewriting uses again and again.
+/// Rewrites batches, reusing its buffers between calls.
 #[derive(Default)]
 pub struct BatchRewriter {
     plain: Vec<u8>,
     out: Vec<u8>,
-    /// Bytes unpacked since `begin_request`.
-    unpacked: usize,
+    /// The number of bytes decompressed since `begin_request`.
+    decompressed_bytes: usize,
 }
 
 impl BatchRewriter {
-    /// What is unpacked from now on belongs to another request.
+    /// Resets the decompression budget for a new request.
     pub fn begin_request(&mut self) {
-        self.unpacked = 0;
+        self.decompressed_bytes = 0;
     }
 
-    /// Bytes of memory it keeps.
+    /// The size of the retained buffers in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.plain.capacity() + self.out.capacity()
     }
 
-    /// The records of a batch, decompressed; `rewrite` can use them again.
+    /// Decompresses a batch's records. `rewrite` can reuse the result.
     ///
     /// # Errors
-    /// As `RecordBatch::records`, and `Unpacked` once those of a request are too many bytes: a few packed ones can
-    /// stand for very many.
-    pub async fn unpack(
+    /// As for `RecordBatch::records`, and `Unpacked` once the request's total exceeds the limit,
+    /// because a small input can expand enormously.
+    pub async fn decompress(
         &mut self,
         batch: RecordBatch<'_>,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Result<&[u8], BatchError> {
         self.plain.clear();
-        if self.unpacked > DECOMPRESSED_BYTES_MAX {
+        if self.decompressed_bytes > DECOMPRESSED_BYTES_MAX {
             return Err(BatchError::Unpacked);
         }
         let codec = batch.compression().ok_or(BatchError::Codec)?;
-        codec.decompress_resting(batch.body(), &mut self.plain, rest).await?;
-        self.unpacked += self.plain.len();
-        if self.unpacked > DECOMPRESSED_BYTES_MAX {
+        codec.decompress_yielding(batch.body(), &mut self.plain, yield_now).await?;
+        self.decompressed_bytes += self.plain.len();
+        if self.decompressed_bytes > DECOMPRESSED_BYTES_MAX {
             Err(BatchError::Unpacked)
         } else {
             Ok(&self.plain)
         }
     }
 
-    /// `batch` with these changes.
+    /// Returns `batch` with the changes applied.
     ///
     /// # Errors
-    /// As `unpack`.
+    /// As for `decompress`.
     pub async fn rewrite(
         &mut self,
         batch: RecordBatch<'_>,
         changes: BatchChanges,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Result<RecordBatch<'_>, BatchError> {
         let from = batch.compression().ok_or(BatchError::Codec)?;
         let to = changes.codec.unwrap_or(from);
-        if to != from && from != Compression::None && !changes.is_unpacked {
-            self.unpack(batch, rest).await?;
+        if to != from && from != Compression::None && !changes.is_decompressed {
+            self.decompress(batch, yield_now).await?;
         }
         self.out.clear();
         self.out.extend_from_slice(&batch.bytes()[..BATCH_HEADER_BYTES]);
@@ -94,7 +95,7 @@ impl BatchRewriter {
         } else if to == Compression::None {
             self.out.extend_from_slice(plain);
         } else {
-            to.compress_resting(plain, &mut self.out, rest).await;
+            to.compress_yielding(plain, &mut self.out, yield_now).await;
         }
         let length = (self.out.len() - crate::limits::BATCH_LENGTH_PREFIX_BYTES) as i32;
         let mut attributes = batch.attributes() & !7 | to as u16;

@@ -1,4 +1,4 @@
-//! The four codecs of Kafka's batches, in the framing its clients use.
+//! The four compression codecs of Kafka's record batches, in the framing that its clients use.
 
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::rest::at_once;
@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 /// How the records of a batch are compressed: bits 0 to 2 of its attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Compression {
-    /// Records as they are.
+    /// No compression.
     #[default]
     None = 0,
     /// RFC 1952.
@@ -16,16 +16,16 @@ pub enum Compression {
     Snappy = 2,
     /// The LZ4 frame format.
     Lz4 = 3,
-    /// RFC 8878 (KIP-110; Produce 7 and Fetch 10 on).
+    /// RFC 8878 (KIP-110). It requires Produce v7 and Fetch v10 or later.
     Zstd = 4,
 }
 
-/// Why bytes could not be compressed or decompressed.
+/// The reason why decompression failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompressionError {
-    /// The bytes are not what the codec writes.
+    /// The input is not valid for the codec.
     Malformed,
-    /// They would grow beyond `limits::DECOMPRESSED_BYTES_MAX`.
+    /// The output would exceed `limits::DECOMPRESSED_BYTES_MAX`.
     TooLarge,
 }
 
@@ -34,7 +34,7 @@ const XERIAL_HEADER_BYTES: usize = 16;
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 
 impl Compression {
-    /// All codecs, by number.
+    /// All codecs, in the order of their numbers.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     /// The codec with this number in a batch's attributes.
@@ -57,22 +57,22 @@ impl Compression {
 
     /// Appends the compressed form of `input` to `out`.
     pub fn compress(self, input: &[u8], out: &mut Vec<u8>) {
-        at_once(self.compress_resting(input, out, &mut async || ()));
+        at_once(self.compress_yielding(input, out, &mut async || ()));
     }
 
-    /// The same, with rests between parts of the work.
-    pub async fn compress_resting(
+    /// Like `compress`, but calls `yield_now` between chunks.
+    pub async fn compress_yielding(
         self,
         input: &[u8],
         out: &mut Vec<u8>,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) {
         const INFALLIBLE: &str = "writing to memory does not fail";
         match self {
             Self::None => out.extend_from_slice(input),
             Self::Gzip => {
                 let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::new(6));
-                write_resting(&mut encoder, input, rest).await;
+                write_yielding(&mut encoder, input, yield_now).await;
                 encoder.finish().expect(INFALLIBLE);
             }
             Self::Snappy => {
@@ -85,17 +85,17 @@ impl Compression {
                     let bytes = encoder.compress(block, &mut out[start + 4..]).expect(INFALLIBLE);
                     out[start..start + 4].copy_from_slice(&(bytes as u32).to_be_bytes());
                     out.truncate(start + 4 + bytes);
-                    rest().await;
+                    yield_now().await;
                 }
             }
             Self::Lz4 => {
                 let mut encoder = lz4_flex::frame::FrameEncoder::new(out);
-                write_resting(&mut encoder, input, rest).await;
+                write_yielding(&mut encoder, input, yield_now).await;
                 encoder.finish().expect(INFALLIBLE);
             }
             Self::Zstd => {
                 let mut encoder = zstd::stream::write::Encoder::new(out, 3).expect(INFALLIBLE);
-                write_resting(&mut encoder, input, rest).await;
+                write_yielding(&mut encoder, input, yield_now).await;
                 encoder.finish().expect(INFALLIBLE);
             }
         }
@@ -105,91 +105,96 @@ impl Compression {
     /// `DECOMPRESSED_BYTES_MAX`.
     ///
     /// # Errors
-    /// Bytes the codec did not write, or more output than the limit.
+    /// The input is malformed, or the output exceeds the limit.
     pub fn decompress(self, input: &[u8], out: &mut Vec<u8>) -> Result<(), CompressionError> {
-        at_once(self.decompress_resting(input, out, &mut async || ()))
+        at_once(self.decompress_yielding(input, out, &mut async || ()))
     }
 
-    /// The same, with rests between parts of the work.
+    /// Like `decompress`, but calls `yield_now` between chunks.
     ///
     /// # Errors
-    /// As `decompress`.
-    pub async fn decompress_resting(
+    /// As for `decompress`.
+    pub async fn decompress_yielding(
         self,
         input: &[u8],
         out: &mut Vec<u8>,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Result<(), CompressionError> {
         match self {
             Self::None => {
                 out.extend_from_slice(input);
                 Ok(())
             }
-            Self::Gzip => read_resting(flate2::read::MultiGzDecoder::new(input), out, rest).await,
-            Self::Snappy => decompress_snappy(input, out, rest).await,
-            Self::Lz4 => read_resting(lz4_flex::frame::FrameDecoder::new(input), out, rest).await,
+            Self::Gzip => {
+                read_yielding(flate2::read::MultiGzDecoder::new(input), out, yield_now).await
+            }
+            Self::Snappy => decompress_snappy(input, out, yield_now).await,
+            Self::Lz4 => {
+                read_yielding(lz4_flex::frame::FrameDecoder::new(input), out, yield_now).await
+            }
             Self::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(input)
                     .map_err(|_| CompressionError::Malformed)?;
                 decoder
                     .window_log_max(ZSTD_WINDOW_LOG_MAX)
                     .map_err(|_| CompressionError::Malformed)?;
-                read_resting(decoder, out, rest).await
+                read_yielding(decoder, out, yield_now).await
             }
         }
     }
 }
 
-/// So much is packed between two rests: gzip takes half a millisecond for it.
-const PACK_PART_BYTES: usize = 16 * 1024;
-/// So much comes out between two rests.
-const UNPACK_PART_BYTES: usize = 128 * 1024;
+/// The input size that is compressed between yields. Gzip takes half a millisecond for it.
+const COMPRESS_CHUNK_BYTES: usize = 16 * 1024;
+/// The output size that is decompressed between yields.
+const DECOMPRESS_CHUNK_BYTES: usize = 128 * 1024;
 
-async fn write_resting(out: &mut impl Write, input: &[u8], rest: &mut impl AsyncFnMut()) {
-    for part in input.chunks(PACK_PART_BYTES) {
+async fn write_yielding(out: &mut impl Write, input: &[u8], yield_now: &mut impl AsyncFnMut()) {
+    for part in input.chunks(COMPRESS_CHUNK_BYTES) {
         out.write_all(part).expect("writing to memory does not fail");
-        rest().await;
+        yield_now().await;
     }
 }
 
-/// Windows of up to 128 MiB, as Kafka reads them: levels 20 to 22 make windows above 8 MiB.
+/// Accepts windows of up to 128 MiB, as Kafka does. Levels 20 to 22 use windows above 8 MiB.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
-async fn read_resting(
+async fn read_yielding(
     mut reader: impl Read,
     out: &mut Vec<u8>,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Result<(), CompressionError> {
     let before = out.len();
     loop {
-        let part = (&mut reader).take(UNPACK_PART_BYTES as u64).read_to_end(out);
+        let part = (&mut reader).take(DECOMPRESS_CHUNK_BYTES as u64).read_to_end(out);
         let bytes = part.map_err(|_| CompressionError::Malformed)?;
         if out.len() - before > DECOMPRESSED_BYTES_MAX {
             return Err(CompressionError::TooLarge);
         }
-        if bytes < UNPACK_PART_BYTES {
+        if bytes < DECOMPRESS_CHUNK_BYTES {
             return Ok(());
         }
-        rest().await;
+        yield_now().await;
     }
 }
 
-/// Java and kafka-python write xerial frames; some clients write one raw block: both are read.
+/// Accepts both xerial frames, which Java and kafka-python write, and the single raw block that
+/// some clients write.
 async fn decompress_snappy(
     input: &[u8],
     out: &mut Vec<u8>,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Result<(), CompressionError> {
     let before = out.len();
     let Some(mut left) = input.strip_prefix(&XERIAL_MAGIC) else {
-        return decompress_snappy_block(input, before, out, rest).await;
+        return decompress_snappy_block(input, before, out, yield_now).await;
     };
     left = left.get(XERIAL_HEADER_BYTES - 8..).ok_or(CompressionError::Malformed)?;
     while let Some((length, tail)) = left.split_first_chunk::<4>() {
         let bytes = u32::from_be_bytes(*length) as usize;
         let block = tail.get(..bytes).ok_or(CompressionError::Malformed)?;
-        decompress_snappy_block(block, before, out, rest).await?;
-        rest().await;
+        decompress_snappy_block(block, before, out, yield_now).await?;
+        yield_now().await;
         left = &tail[bytes..];
     }
     if left.is_empty() { Ok(()) } else { Err(CompressionError::Malformed) }
@@ -199,21 +204,21 @@ async fn decompress_snappy_block(
     block: &[u8],
     before: usize,
     out: &mut Vec<u8>,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Result<(), CompressionError> {
     let bytes = snap::raw::decompress_len(block).map_err(|_| CompressionError::Malformed)?;
     let start = out.len();
     if start - before + bytes > DECOMPRESSED_BYTES_MAX {
         return Err(CompressionError::TooLarge);
     }
-    // A snappy block expands at most 64-fold a copy tag of 3 bytes: a larger claim is a lie, and
-    // no memory is taken for it.
+    // A snappy block expands less than 64-fold, because a 3-byte copy tag yields at most 64 bytes.
+    // Reject a larger declared size before allocating for it.
     if bytes > block.len().saturating_mul(64) {
         return Err(CompressionError::Malformed);
     }
     if bytes > SNAPPY_AT_ONCE_BYTES {
         out.reserve(bytes);
-        return decompress_large_snappy_block(block, bytes, out, rest)
+        return decompress_large_snappy_block(block, bytes, out, yield_now)
             .await
             .ok_or(CompressionError::Malformed);
     }
@@ -224,20 +229,22 @@ async fn decompress_snappy_block(
     Ok(())
 }
 
-/// The library unpacks a block in one go: larger ones, which no known client writes by default, are unpacked here.
+/// The library cannot yield within a block, so blocks above this size are decompressed here. No
+/// known client writes them by default.
 const SNAPPY_AT_ONCE_BYTES: usize = 1024 * 1024;
 
-/// A raw block after snappy's `format_description.txt`: literals and copies, told apart by the two low bits of a tag.
+/// Decompresses a raw block according to snappy's `format_description.txt`. The two low bits of
+/// each tag select a literal or a back-reference.
 async fn decompress_large_snappy_block(
     block: &[u8],
     bytes: usize,
     out: &mut Vec<u8>,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Option<()> {
     let start = out.len();
-    // Behind the length, a varint.
+    // Skip the varint that holds the length.
     let mut left = &block[block.iter().position(|byte| byte & 0x80 == 0)? + 1..];
-    let mut rest_at = start + UNPACK_PART_BYTES;
+    let mut yield_at = start + DECOMPRESS_CHUNK_BYTES;
     while let Some((&tag, tail)) = left.split_first() {
         let number = |bytes: usize| -> Option<(usize, &[u8])> {
             let (little, tail) = tail.split_at_checked(bytes)?;
@@ -263,7 +270,7 @@ async fn decompress_large_snappy_block(
             if back >= length {
                 out.extend_from_within(from..from + length);
             } else {
-                // What is copied is made on the way.
+                // The source overlaps the output, so append byte by byte.
                 (from..from + length).for_each(|at| out.push(out[at]));
             }
             left = tail;
@@ -271,9 +278,9 @@ async fn decompress_large_snappy_block(
         if out.len() - start > bytes {
             return None;
         }
-        if out.len() >= rest_at {
-            rest_at = out.len() + UNPACK_PART_BYTES;
-            rest().await;
+        if out.len() >= yield_at {
+            yield_at = out.len() + DECOMPRESS_CHUNK_BYTES;
+            yield_now().await;
         }
     }
     (out.len() - start == bytes).then_some(())
@@ -297,27 +304,27 @@ mod tests {
         }
     }
 
-    /// Rests come so often that no part of the work is long.
+    /// The yields are frequent enough to keep every chunk of work short.
     #[test]
-    fn work_with_rests_does_the_same() {
+    fn yielding_codecs_produce_the_same_output() {
         let text: Vec<u8> = (0..800_000u32).flat_map(|i| (i / 7).to_le_bytes()).collect();
         for codec in &Compression::ALL[1..] {
             let (mut packed, mut sliced, mut out) = (Vec::new(), Vec::new(), b"kept".to_vec());
             let mut rests = 0;
             codec.compress(&text, &mut packed);
-            at_once(codec.compress_resting(&text, &mut sliced, &mut async || rests += 1));
+            at_once(codec.compress_yielding(&text, &mut sliced, &mut async || rests += 1));
             assert_eq!(packed, sliced, "{}", codec.name());
             assert!(rests >= text.len() / XERIAL_BLOCK_BYTES, "{}: {rests}", codec.name());
             rests = 0;
             let mut rest = async || rests += 1;
-            at_once(codec.decompress_resting(&packed, &mut out, &mut rest)).unwrap();
+            at_once(codec.decompress_yielding(&packed, &mut out, &mut rest)).unwrap();
             assert_eq!(&out[4..], text);
-            assert!(rests >= text.len() / UNPACK_PART_BYTES, "{}: {rests}", codec.name());
+            assert!(rests >= text.len() / DECOMPRESS_CHUNK_BYTES, "{}: {rests}", codec.name());
         }
     }
 
     #[test]
-    fn large_raw_snappy_blocks_are_unpacked_as_the_library_does() {
+    fn large_raw_snappy_blocks_decompress_as_in_the_library() {
         let mut state = 1u64;
         let mut random = || {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -341,7 +348,7 @@ mod tests {
             let mut out = Vec::new();
             Compression::Snappy.decompress(&packed, &mut out).unwrap();
             assert!(out == text, "round {round}");
-            // Of what is broken both think the same.
+            // Both decoders agree on corrupt input.
             for _ in 0..20 {
                 let at = random() % packed.len();
                 packed[at] ^= 1 << (random() % 8);
@@ -370,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_and_cut_input_are_errors() {
+    fn garbage_and_truncated_input_are_errors() {
         let mut packed = Vec::new();
         for codec in &Compression::ALL[1..] {
             assert!(codec.decompress(b"\x99\x99\x99 not packed", &mut Vec::new()).is_err());
@@ -382,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_refused() {
+    fn decompression_bomb_is_rejected() {
         let mut packed = Vec::new();
         Compression::Zstd.compress(&vec![0; DECOMPRESSED_BYTES_MAX + 1], &mut packed);
         let result = Compression::Zstd.decompress(&packed, &mut Vec::new());

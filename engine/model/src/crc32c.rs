@@ -8,7 +8,7 @@ pub fn checksum(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// A CRC-32C taken over several pieces, in order. Its state alone: every segment has one.
+/// An incremental CRC-32C. It stores only the 32-bit state, because every segment has one.
 #[derive(Clone)]
 pub struct Digest(u32);
 
@@ -39,12 +39,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn check_value_of_the_catalogue() {
+    fn checksum_matches_the_standard_check_value() {
         assert_eq!(checksum(b"123456789"), 0xe306_9283);
     }
 
     #[test]
-    fn pieces_equal_the_whole() {
+    fn incremental_digest_equals_the_one_shot_checksum() {
         let mut digest = Digest::default();
         digest.update(b"1234");
         digest.update(b"56789");

@@ -1,4 +1,4 @@
-//! Kafka's error codes: name, number, whether a client may retry, meaning. One table.
+//! The table of Kafka's error codes, with the name, number, retriability and description of each.
 
 macro_rules! error_codes {
     ($($name:ident = $code:literal, $retriable:literal, $meaning:literal;)*) => {
@@ -11,13 +11,13 @@ macro_rules! error_codes {
             /// Every code, in the table's order.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Whether a client may send the same request again and hope.
+            /// Whether a retry of the same request may succeed.
             #[must_use]
             pub fn is_retriable(self) -> bool {
                 match self { $(Self::$name => $retriable,)* }
             }
 
-            /// What it means, in one sentence.
+            /// A one-sentence description of the error.
             #[must_use]
             pub fn meaning(self) -> &'static str {
                 match self { $(Self::$name => $meaning,)* }
@@ -189,7 +189,7 @@ impl ErrorCode {
         )
     }
 
-    /// Kafka's spelling, as `OFFSET_OUT_OF_RANGE`.
+    /// Kafka's name for the error, such as `OFFSET_OUT_OF_RANGE`.
     #[must_use]
     pub fn name(self) -> String {
         let mut name = String::new();
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_dense_and_come_back() {
+    fn error_codes_are_contiguous_and_round_trip() {
         for (index, code) in ErrorCode::ALL.iter().enumerate() {
             assert_eq!(usize::try_from(code.code() + 1), Ok(index));
             assert_eq!(ErrorCode::from_code(code.code()), *code);

@@ -1,4 +1,4 @@
-//! Names and numbers of topics, partitions and brokers.
+//! The identifiers of topics, partitions, brokers, producers and groups.
 
 use crate::limits::TOPIC_NAME_BYTES_MAX;
 use std::fmt;
@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// Identifies one incarnation of a topic for ever (KIP-516); 16 bytes, never reused.
+/// The 16-byte id of one incarnation of a topic (KIP-516). It is never reused.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub [u8; 16]);
 
 impl TopicId {
-    /// "No id": what old versions and unknown topics carry.
+    /// The absent id, used by old protocol versions and for unknown topics.
     pub const ZERO: Self = Self([0; 16]);
 
-    /// A version-4 UUID made of 16 random bytes. Its text begins with no dash: command lines would take it for an option.
+    /// Builds a version 4 UUID from 16 random bytes. Its text never starts with a dash, which a
+    /// command line would parse as an option.
     #[must_use]
     pub fn from_random(mut bytes: [u8; 16]) -> Self {
         if BASE64_URL[usize::from(bytes[0] >> 2)] == b'-' {
@@ -25,7 +26,7 @@ impl TopicId {
         Self(bytes)
     }
 
-    /// Reads what `Display` wrote; `None` for anything else.
+    /// Parses the `Display` form. Returns `None` for any other text.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text.len() != 22 {
@@ -58,7 +59,7 @@ impl fmt::Debug for TopicId {
     }
 }
 
-/// Which partition of its topic, from 0.
+/// The zero-based index of a partition within its topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionIndex(pub i32);
 
@@ -78,7 +79,7 @@ impl fmt::Display for BrokerId {
     }
 }
 
-/// Names a producer for its partitions (KIP-98): given out once, never reused.
+/// The id of an idempotent producer (KIP-98). It is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProducerId(pub i64);
 
@@ -88,16 +89,16 @@ impl fmt::Display for ProducerId {
     }
 }
 
-/// A producer id and its epoch: whoever has an older epoch of the same id is a zombie.
+/// A producer id and its epoch. A producer with an older epoch of the same id is a fenced zombie.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Producer {
-    /// The id.
+    /// The producer id.
     pub id: ProducerId,
-    /// The epoch, from 0.
+    /// The producer epoch, which starts at 0.
     pub epoch: i16,
 }
 
-/// The sequence number so many records after another: after the largest number comes 0 (KIP-98).
+/// Advances a sequence number by `records`, wrapping to 0 after `i32::MAX` (KIP-98).
 #[must_use]
 pub fn sequence_after(sequence: i32, records: i32) -> i32 {
     let sum = i64::from(sequence) + i64::from(records);
@@ -109,7 +110,7 @@ pub fn sequence_after(sequence: i32, records: i32) -> i32 {
 pub struct TopicPartition {
     /// The topic's id.
     pub topic_id: TopicId,
-    /// The partition in it.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 
@@ -120,7 +121,7 @@ impl fmt::Display for TopicPartition {
 }
 
 impl TopicPartition {
-    /// Reads what `Display` wrote; `None` for anything else.
+    /// Parses the `Display` form. Returns `None` for any other text.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (id, index) = text.rsplit_once('-')?;
@@ -130,24 +131,24 @@ impl TopicPartition {
     }
 }
 
-/// A topic's name, which obeys Kafka's rules; copies share it.
+/// A topic name that is valid by Kafka's rules. Clones share the string.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// `None` if Kafka would have no topic of this name.
+    /// Returns `None` if the name is invalid.
     #[must_use]
     pub fn new(name: &str) -> Option<Self> {
         topic_name_is_valid(name).then(|| Self(name.into()))
     }
 }
 
-/// The id of a consumer group, as its members say it: any text.
+/// The id of a group, which may be any string.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId(Arc<str>);
 
 impl GroupId {
-    /// The group of this id.
+    /// Wraps a group id.
     #[must_use]
     pub fn new(id: &str) -> Self {
         Self(id.into())
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn no_fresh_id_looks_like_an_option() {
+    fn random_id_never_starts_with_a_dash() {
         for byte in 0..=u8::MAX {
             let text = TopicId::from_random([byte; 16]).to_string();
             assert!(!text.starts_with('-'), "{text}");

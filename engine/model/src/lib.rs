@@ -36,6 +36,6 @@ pub use marker::Marker;
 pub use offset::{LeaderEpoch, Offset};
 pub use record::Record;
 pub use record_batch::{BatchBuilder, RecordBatch};
-pub use record_walk::{RecordsFound, walk_records, walk_records_resting};
+pub use record_walk::{RecordsFound, walk_records, walk_records_yielding};
 pub use rest::{at_once, try_at_once};
 pub use topic::{LogSettings, Retention, Topic, TopicRef};

@@ -1,56 +1,56 @@
-//! Every bound of the engine, with the proof that they fit together.
+//! The engine's size limits, with compile-time checks that they are consistent.
 
-/// Bytes of a v2 batch before its first record.
+/// The size of a v2 batch header.
 pub const BATCH_HEADER_BYTES: usize = 61;
 /// Bytes of a v2 batch that `batchLength` does not count (baseOffset and batchLength itself).
 pub const BATCH_LENGTH_PREFIX_BYTES: usize = 12;
-/// Fewest bytes a record can take: length, attributes, two deltas, two lengths, header count.
+/// The minimum size of a record: length, attributes, two deltas, two lengths and the header count.
 pub const RECORD_BYTES_MIN: usize = 7;
 /// Default of `message.max.bytes`: the whole batch, header included (Kafka's default).
 pub const MESSAGE_MAX_BYTES_DEFAULT: u32 = 1_048_588;
 /// Default of `socket.request.max.bytes` (Kafka's default, 100 MiB).
 pub const REQUEST_BYTES_MAX_DEFAULT: u32 = 100 * 1024 * 1024;
-/// Fewest bytes a request frame can hold: api key, version, correlation id.
+/// The minimum size of a request frame: API key, version and correlation id.
 pub const REQUEST_BYTES_MIN: usize = 8;
-/// Most bytes of a request frame of an API other than Produce. Names and small numbers: what clients and tools send is
-/// far below.
+/// The maximum frame size of a request other than Produce. Such requests hold names and small
+/// numbers, and are far smaller in practice.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Memory that a control request may take when it is decoded, beyond four times its bytes.
+/// The memory that decoding a control request may allocate, in addition to four times its size.
 pub const DECODE_BYTES_FREE: usize = 1024 * 1024;
-/// Most bytes of an answer that is not a fetch's: below what librdkafka takes at most (`receive.message.max.bytes`,
-/// 100,000,000 unless set).
+/// The maximum size of a response other than Fetch. It is below librdkafka's default
+/// `receive.message.max.bytes` of 100,000,000.
 pub const ANSWER_BYTES_MAX: usize = 95 * 1024 * 1024;
-/// Longest topic name, in bytes (Kafka's).
+/// The maximum length of a topic name in bytes, as in Kafka.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
-/// Longest string of the protocol, in bytes: older versions give its length in 16 bits (Kafka refuses longer ones in
-/// all versions).
+/// The maximum length of a protocol string in bytes. Older versions encode the length in 16 bits,
+/// and Kafka applies that limit to all versions.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
-/// Longest value of a setting, in bytes. A list of throttled replicas may have [`STRING_BYTES_MAX`].
+/// The maximum length of a setting's value in bytes. A list of throttled replicas may have
+/// [`STRING_BYTES_MAX`].
 pub const SETTING_BYTES_MAX: usize = 4096;
-/// Most partitions one topic may be created with here.
+/// The maximum number of partitions in one topic.
 pub const PARTITIONS_PER_TOPIC_MAX: i32 = 100_000;
-/// Most partitions one request may make (Kafka's).
+/// The maximum number of partitions that one request may create, as in Kafka.
 pub const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
-/// Most partitions of all topics together: about 8 KB each are held.
+/// The maximum number of partitions across all topics. Each takes about 8 KB of memory.
 pub const PARTITIONS_MAX: usize = 250_000;
-/// Unit of direct I/O and of every position handed to the disk.
+/// The alignment of direct I/O, and of every file position passed to the disk.
 pub const DISK_BLOCK_BYTES: usize = 4096;
-/// One slab of a partition's tail cache, and one read from a segment.
+/// The size of a tail cache slab, and of one read from a segment.
 pub const SLAB_BYTES: usize = 128 * 1024;
-/// A segment's index has at most one entry for this many bytes.
+/// A segment's index has at most one entry per this number of bytes.
 pub const INDEX_INTERVAL_BYTES: u32 = 32 * 1024;
 /// The largest segment, and so the largest batch: positions are 32 bits and stay below 2^31.
 pub const SEGMENT_BYTES_MAX: u32 = 1024 * 1024 * 1024;
-/// Smallest `log.segment.bytes`.
+/// The minimum `log.segment.bytes`.
 pub const SEGMENT_BYTES_MIN: u32 = 1024;
-/// Most a decompressed batch may grow to, as a guard against decompression bombs.
+/// The maximum decompressed size of a batch, which guards against decompression bombs.
 pub const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Most producers a partition remembers the last batches of; about 250 bytes each.
+/// The maximum number of producers in a partition's producer state. Each takes about 250 bytes.
 pub const PRODUCERS_PER_PARTITION_MAX: usize = 100_000;
 
 const _: () = assert!(CONTROL_FRAME_BYTES_MAX <= REQUEST_BYTES_MAX_DEFAULT as usize);
-const _: () =
-    assert!(SETTING_BYTES_MAX <= STRING_BYTES_MAX, "a setting can be told in every version");
+const _: () = assert!(SETTING_BYTES_MAX <= STRING_BYTES_MAX, "every version can encode a setting");
 const _: () = assert!(SLAB_BYTES.is_multiple_of(DISK_BLOCK_BYTES), "slabs are whole blocks");
 const _: () = assert!(BATCH_LENGTH_PREFIX_BYTES < BATCH_HEADER_BYTES);
 const _: () = assert!(

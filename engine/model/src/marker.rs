@@ -6,19 +6,20 @@ const VERSION: i16 = 0;
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 
-/// What a marker says.
+/// A transaction marker, which commits or aborts a producer's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction ends. Its epoch may be newer than that of the records.
+    /// The producer whose transaction ends. The epoch may be newer than that of its records.
     pub producer: Producer,
-    /// Committed, else aborted.
+    /// True for a commit and false for an abort.
     pub commit: bool,
-    /// The epoch of the coordinator that decided it.
+    /// The epoch of the transaction coordinator that wrote the marker.
     pub coordinator_epoch: i32,
 }
 
 impl Marker {
-    /// Writes it as a batch of one record, stamped with this time (ms since the Unix epoch).
+    /// Encodes the marker as a batch of one record with this timestamp (milliseconds since the Unix
+    /// epoch).
     pub fn put<'b>(&self, builder: &'b mut BatchBuilder, unix_ms: i64) -> RecordBatch<'b> {
         let kind = if self.commit { COMMIT } else { ABORT };
         let mut key = [0; 4];
@@ -36,7 +37,8 @@ impl Marker {
         batch
     }
 
-    /// What a control batch says; `None` if it is no marker, or one of a kind this does not know.
+    /// Decodes a transaction marker. Returns `None` for any other batch, including unknown control
+    /// types.
     #[must_use]
     pub fn read(batch: RecordBatch<'_>) -> Option<Self> {
         let producer = batch.producer().filter(|_| batch.is_control())?;

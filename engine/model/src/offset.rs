@@ -1,8 +1,8 @@
-//! Positions in a partition's history.
+//! Offsets and leader epochs.
 
 use std::fmt;
 
-/// Counts records of one partition; the first record has offset 0.
+/// The position of a record in its partition, starting at 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Offset(pub i64);
 
@@ -10,13 +10,13 @@ impl Offset {
     /// The first offset of every partition.
     pub const ZERO: Self = Self(0);
 
-    /// The offset `records` later.
+    /// This offset advanced by `records`.
     #[must_use]
     pub fn plus(self, records: i64) -> Self {
         Self(self.0.checked_add(records).expect("offsets stay far below 2^63"))
     }
 
-    /// Records from `earlier` up to here (negative when `earlier` is later).
+    /// The number of offsets from `earlier` to this one. It is negative if `earlier` is higher.
     #[must_use]
     pub fn since(self, earlier: Self) -> i64 {
         self.0 - earlier.0

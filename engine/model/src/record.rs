@@ -1,4 +1,4 @@
-//! Records inside a batch: varint fields over borrowed bytes.
+//! Encodes and decodes the records inside a batch. Decoded records borrow their bytes.
 
 use crate::BatchError;
 use crate::varint::{put_signed, signed_bytes, take_signed};
@@ -6,9 +6,9 @@ use crate::varint::{put_signed, signed_bytes, take_signed};
 /// One record of a batch; keys and values are borrowed.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// Milliseconds after the batch's base timestamp.
+    /// The timestamp relative to the batch's base timestamp, in milliseconds.
     pub timestamp_delta: i64,
-    /// Offset after the batch's base offset.
+    /// The offset relative to the batch's base offset.
     pub offset_delta: i32,
     /// The key, or null.
     pub key: Option<&'a [u8]>,
@@ -16,12 +16,12 @@ pub struct Record<'a> {
     pub value: Option<&'a [u8]>,
     header_count: usize,
     header_bytes: &'a [u8],
-    /// All of it, from the length on.
+    /// The whole encoded record, including its length prefix.
     bytes: &'a [u8],
 }
 
 impl<'a> Record<'a> {
-    /// The record as it is stored in an uncompressed batch, its length in front.
+    /// The record's uncompressed encoding, including its length prefix.
     #[must_use]
     pub fn bytes(self) -> &'a [u8] {
         self.bytes
@@ -46,7 +46,7 @@ impl<'a> Record<'a> {
         out.extend_from_slice(self.header_bytes);
     }
 
-    /// Its headers: (key, value) pairs.
+    /// The record's headers as (key, value) pairs.
     #[must_use]
     pub fn headers(self) -> Headers<'a> {
         Headers { left: self.header_count, bytes: self.header_bytes }
@@ -84,7 +84,7 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// The first `count` records of a body that is not compressed.
+    /// Iterates the first `count` records of an uncompressed body.
     #[must_use]
     pub fn new(bytes: &'a [u8], count: usize) -> Self {
         Self { bytes, left: count }
@@ -158,13 +158,13 @@ fn bytes_bytes(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |b| signed_bytes(b.len() as i64) + b.len())
 }
 
-/// The short numbers at a record's front and between its fields, put together before they are appended.
-struct Numbers {
+/// A stack buffer that collects a record's varints, so that they are appended together.
+struct VarintBuffer {
     bytes: [u8; 32],
     len: usize,
 }
 
-impl Numbers {
+impl VarintBuffer {
     #[inline]
     fn new() -> Self {
         Self { bytes: [0; 32], len: 0 }
@@ -184,7 +184,7 @@ impl Numbers {
 
     #[inline]
     fn append_to(&self, out: &mut Vec<u8>) {
-        // Of a fixed length, which is a few moves where any length is a call.
+        // A fixed-length append compiles to a few moves, whereas a variable length needs a call.
         let end = out.len() + self.len;
         out.extend_from_slice(&self.bytes);
         out.truncate(end);
@@ -203,7 +203,8 @@ pub(crate) fn put_record(
     let header_bytes: usize =
         headers.iter().map(|(k, v)| bytes_bytes(Some(k.as_bytes())) + bytes_bytes(*v)).sum();
     let of = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i64);
-    let (mut front, mut middle, mut length) = (Numbers::new(), Numbers::new(), Numbers::new());
+    let (mut front, mut middle, mut length) =
+        (VarintBuffer::new(), VarintBuffer::new(), VarintBuffer::new());
     // Attributes: none are defined.
     front.put(0);
     front.put(timestamp_delta);

@@ -1,4 +1,5 @@
-//! A v2 record batch: header view, the checks of a produced batch, and the 12 bytes a broker sets.
+//! The v2 record batch: a header view, the validation of produced batches, the 12 bytes that a
+//! broker sets, and a builder.
 
 use crate::limits::{
     BATCH_HEADER_BYTES, BATCH_LENGTH_PREFIX_BYTES, DECOMPRESSED_BYTES_MAX, RECORD_BYTES_MIN,
@@ -7,24 +8,27 @@ use crate::record::Records;
 use crate::rest::at_once;
 use crate::{BatchError, Compression, LeaderEpoch, Offset, Producer, ProducerId, crc32c};
 
-/// Where the bytes that the CRC covers begin (attributes).
+/// The position of the first byte that the CRC covers, which is the attributes field.
 pub const CRC_COVERS_FROM: usize = 21;
 pub(crate) const TIMESTAMP_TYPE_BIT: u16 = 1 << 3;
 pub(crate) const TRANSACTIONAL_BIT: u16 = 1 << 4;
 const CONTROL_BIT: u16 = 1 << 5;
 pub(crate) const DELETE_HORIZON_BIT: u16 = 1 << 6;
 
-/// A whole batch: at least a header, and exactly as long as it says.
+/// A view of one complete batch. Invariant: it has a full header, and its size matches its length
+/// field.
 #[derive(Clone, Copy)]
 pub struct RecordBatch<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> RecordBatch<'a> {
-    /// The batch at the front of `bytes`, and what follows it. Checks lengths and magic only.
+    /// Splits `bytes` into the first batch and the remainder. It checks only the length and the
+    /// magic.
     ///
     /// # Errors
-    /// `Length` also when the batch is cut short, as the last one of a fetch may be.
+    /// The length or the magic is invalid. `Length` also covers an incomplete batch, which may end
+    /// a fetch response.
     pub fn split_first(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), BatchError> {
         let total = Self::total_bytes(bytes).ok_or(BatchError::Length)?;
         if bytes.len() < total || total < BATCH_HEADER_BYTES {
@@ -37,26 +41,26 @@ impl<'a> RecordBatch<'a> {
         Ok((Self { bytes: batch }, rest))
     }
 
-    /// Whether these bytes begin with messages of before Kafka 0.11. Those have their magic at the same place, and can be
-    /// shorter than a batch's header.
+    /// Whether the bytes start with a message set from before Kafka 0.11. Its magic is at the same
+    /// position, but it can be shorter than a batch header.
     #[must_use]
     pub fn is_of_old_format(bytes: &[u8]) -> bool {
         bytes.get(16).is_some_and(|&magic| magic < 2)
     }
 
-    /// Bytes of the batch whose first 12 bytes are at the front of `prefix`, as it says itself;
-    /// `None` when there are fewer than 12 or the length is negative.
+    /// The total size of a batch according to the length field in its first 12 bytes. Returns
+    /// `None` if `prefix` is shorter or the length is negative.
     #[must_use]
     pub fn total_bytes(prefix: &[u8]) -> Option<usize> {
         let length = i32::from_be_bytes(prefix.get(8..12)?.try_into().expect("4 bytes"));
         usize::try_from(length).ok()?.checked_add(BATCH_LENGTH_PREFIX_BYTES)
     }
 
-    /// The one batch of a produce request, checked in full from its header and CRC, but without
-    /// looking at single records: the broker's hot path.
+    /// Validates a partition's single batch in a produce request, using only its header and CRC. It
+    /// does not decode records, because this is the broker's hot path.
     ///
     /// # Errors
-    /// The first rule it breaks.
+    /// The first check that fails.
     pub fn validate_produced(bytes: &'a [u8], bytes_max: usize) -> Result<Self, BatchError> {
         if bytes.is_empty() {
             return Err(BatchError::NotOne);
@@ -69,7 +73,7 @@ impl<'a> RecordBatch<'a> {
             return Err(BatchError::OldMagic);
         }
         if Self::total_bytes(bytes).is_some_and(|total| total > bytes.len()) {
-            // There is not one whole batch.
+            // The batch is incomplete.
             return Err(BatchError::NotOne);
         }
         let (batch, rest) = Self::split_first(bytes)?;
@@ -105,14 +109,14 @@ impl<'a> RecordBatch<'a> {
             return Err(BatchError::Count);
         }
         let body = self.bytes.len() - BATCH_HEADER_BYTES;
-        // What is compressed may be unpacked up to a bound: it holds no more records than fit there.
+        // For a compressed batch, the decompression limit bounds the record count.
         let room = if codec == Compression::None { body } else { DECOMPRESSED_BYTES_MAX };
         if (count as usize).saturating_mul(RECORD_BYTES_MIN) > room {
             return Err(BatchError::Count);
         }
         let idempotent = self.producer_id() >= 0;
         let sequenced = self.producer_epoch() >= 0 && self.base_sequence() >= 0;
-        // Without a producer id the other two mean nothing: kafkajs sends zeroes.
+        // Without a producer id, the epoch and sequence are ignored, because kafkajs sends zeroes.
         if idempotent && !sequenced || attributes & TRANSACTIONAL_BIT != 0 && !idempotent {
             return Err(BatchError::Producer);
         }
@@ -137,13 +141,13 @@ impl<'a> RecordBatch<'a> {
         Offset(self.i64_at(0))
     }
 
-    /// Offset of the last record; its own if the batch was compacted.
+    /// The last offset of the batch. Compaction preserves it even if it removes the last record.
     #[must_use]
     pub fn last_offset(self) -> Offset {
         Offset(self.base_offset().0.saturating_add(i64::from(self.last_offset_delta())))
     }
 
-    /// The epoch of the leader that appended it (KIP-101).
+    /// The epoch of the leader that appended the batch (KIP-101).
     #[must_use]
     pub fn leader_epoch(self) -> LeaderEpoch {
         LeaderEpoch(self.i32_at(12))
@@ -161,7 +165,7 @@ impl<'a> RecordBatch<'a> {
         Compression::from_bits(self.attributes() & 7)
     }
 
-    /// Whether timestamps are the broker's (attribute bit 3).
+    /// Whether the timestamp type is `LogAppendTime` (attribute bit 3).
     #[must_use]
     pub fn is_log_append_time(self) -> bool {
         self.attributes() & TIMESTAMP_TYPE_BIT != 0
@@ -173,39 +177,39 @@ impl<'a> RecordBatch<'a> {
         self.attributes() & TRANSACTIONAL_BIT != 0
     }
 
-    /// Whether it holds the broker's own marker instead of records (attribute bit 5).
+    /// Whether this is a control batch (attribute bit 5).
     #[must_use]
     pub fn is_control(self) -> bool {
         self.attributes() & CONTROL_BIT != 0
     }
 
-    /// Until when compaction keeps its tombstones or its marker, in ms since the Unix epoch, once
-    /// it has decided (attribute bit 6).
+    /// The time until which compaction retains the batch's tombstones or marker, in milliseconds
+    /// since the Unix epoch, if it has been set (attribute bit 6).
     #[must_use]
     pub fn delete_horizon(self) -> Option<i64> {
         (self.attributes() & DELETE_HORIZON_BIT != 0).then(|| self.base_timestamp())
     }
 
-    /// The idempotent producer that wrote it, if one did.
+    /// The batch's producer id and epoch, if the producer is idempotent.
     #[must_use]
     pub fn producer(self) -> Option<Producer> {
         let id = ProducerId(self.producer_id());
         (id.0 >= 0).then(|| Producer { id, epoch: self.producer_epoch() })
     }
 
-    /// Sequence number of the last record: after the largest number comes 0.
+    /// The sequence number of the last record, which wraps to 0 after `i32::MAX`.
     #[must_use]
     pub fn last_sequence(self) -> i32 {
         crate::ids::sequence_after(self.base_sequence(), self.last_offset_delta())
     }
 
-    /// Records from the first to the last offset, minus one.
+    /// The last offset minus the base offset.
     #[must_use]
     pub fn last_offset_delta(self) -> i32 {
         self.i32_at(23)
     }
 
-    /// Milliseconds since the Unix epoch that record deltas add to.
+    /// The timestamp to which record deltas are added, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn base_timestamp(self) -> i64 {
         self.i64_at(27)
@@ -217,13 +221,13 @@ impl<'a> RecordBatch<'a> {
         self.i64_at(35)
     }
 
-    /// The idempotent producer (KIP-98), -1 for none.
+    /// The producer id (KIP-98), or -1 for none.
     #[must_use]
     pub fn producer_id(self) -> i64 {
         self.i64_at(43)
     }
 
-    /// That producer's epoch, -1 for none.
+    /// The producer epoch, or -1 for none.
     #[must_use]
     pub fn producer_epoch(self) -> i16 {
         i16::from_be_bytes([self.bytes[51], self.bytes[52]])
@@ -235,37 +239,38 @@ impl<'a> RecordBatch<'a> {
         self.i32_at(53)
     }
 
-    /// How many records are inside.
+    /// The number of records in the batch.
     #[must_use]
     pub fn record_count(self) -> i32 {
         self.i32_at(57)
     }
 
-    /// The records as they are stored, perhaps compressed.
+    /// The encoded records, which may be compressed.
     #[must_use]
     pub fn body(self) -> &'a [u8] {
         &self.bytes[BATCH_HEADER_BYTES..]
     }
 
-    /// The records, decompressed into `scratch` when they must be.
+    /// Iterates the records, decompressing them into `scratch` if necessary.
     ///
     /// # Errors
-    /// `Codec` for an unknown codec, `Records` for bytes that do not decompress, `TooLarge` if they become too many.
+    /// `Count` for a negative record count, `Codec` for an unknown codec, `Records` for malformed
+    /// compressed data, and `Unpacked` if the output exceeds the limit.
     pub fn records<'s>(self, scratch: &'s mut Vec<u8>) -> Result<Records<'s>, BatchError>
     where
         'a: 's,
     {
-        at_once(self.records_resting(scratch, &mut async || ()))
+        at_once(self.records_yielding(scratch, &mut async || ()))
     }
 
-    /// The same, with rests while they are decompressed.
+    /// Like `records`, but calls `yield_now` during decompression.
     ///
     /// # Errors
-    /// As `records`.
-    pub async fn records_resting<'s>(
+    /// As for `records`.
+    pub async fn records_yielding<'s>(
         self,
         scratch: &'s mut Vec<u8>,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Result<Records<'s>, BatchError>
     where
         'a: 's,
@@ -275,7 +280,7 @@ impl<'a> RecordBatch<'a> {
             Compression::None => Ok(Records::new(self.body(), count)),
             codec => {
                 scratch.clear();
-                codec.decompress_resting(self.body(), scratch, rest).await?;
+                codec.decompress_yielding(self.body(), scratch, yield_now).await?;
                 Ok(Records::new(scratch, count))
             }
         }
@@ -283,26 +288,26 @@ impl<'a> RecordBatch<'a> {
 
     /// Whether all its records can be read; `scratch` is used to decompress.
     pub fn is_readable(self, scratch: &mut Vec<u8>) -> bool {
-        at_once(self.readable_resting(scratch, &mut async || ())).is_some()
+        at_once(self.readable_yielding(scratch, &mut async || ())).is_some()
     }
 
-    /// Its records, if all of them can be read.
-    pub async fn readable_resting<'s>(
+    /// Returns the records if all of them decode and lie within the batch's offsets.
+    pub async fn readable_yielding<'s>(
         self,
         scratch: &'s mut Vec<u8>,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Option<Records<'s>>
     where
         'a: 's,
     {
         let last = self.last_offset_delta();
-        let records = self.records_resting(scratch, rest).await.ok()?;
+        let records = self.records_yielding(scratch, yield_now).await.ok()?;
         for (number, record) in records.clone().enumerate() {
             if !(0..=last).contains(&record.ok()?.offset_delta) {
                 return None;
             }
-            if number % PART_RECORDS == 0 {
-                rest().await;
+            if number % RECORDS_PER_YIELD == 0 {
+                yield_now().await;
             }
         }
         Some(records)
@@ -321,8 +326,8 @@ impl<'a> RecordBatch<'a> {
     }
 }
 
-/// The first 16 bytes a broker stores for a batch: its own base offset and leader epoch around the
-/// producer's length. Nothing here is under the CRC.
+/// The first 16 bytes of a stored batch: the assigned base offset, the original length and the
+/// leader epoch. The CRC covers none of them.
 #[must_use]
 pub fn stored_prefix(batch: RecordBatch<'_>, base: Offset, epoch: LeaderEpoch) -> [u8; 16] {
     let mut prefix = [0; 16];
@@ -332,9 +337,9 @@ pub fn stored_prefix(batch: RecordBatch<'_>, base: Offset, epoch: LeaderEpoch) -
     prefix
 }
 
-/// Records between two rests.
-pub(crate) const PART_RECORDS: usize = 1024;
-/// A larger batch's memory is given back when the next one begins.
+/// The number of records processed between yields.
+pub(crate) const RECORDS_PER_YIELD: usize = 1024;
+/// The buffer capacity that the builder retains between batches.
 const BYTES_KEPT: usize = 2 * 1024 * 1024;
 
 /// Writes batches, one after another, into a buffer that is reused: no allocation per record.
@@ -347,21 +352,21 @@ pub struct BatchBuilder {
     base_timestamp: i64,
     max_timestamp: i64,
     count: i32,
-    stamp: Stamp,
+    stamp: ProducerFields,
 }
 
-/// Who writes a batch, as its header says it.
+/// The producer fields and attribute bits of the batch being built.
 #[derive(Clone, Copy, Debug)]
-struct Stamp {
+struct ProducerFields {
     producer: Producer,
     base_sequence: i32,
     bits: u16,
 }
 
-impl Default for Stamp {
+impl Default for ProducerFields {
     fn default() -> Self {
-        let nobody = Producer { id: ProducerId(-1), epoch: -1 };
-        Self { producer: nobody, base_sequence: -1, bits: 0 }
+        let no_producer = Producer { id: ProducerId(-1), epoch: -1 };
+        Self { producer: no_producer, base_sequence: -1, bits: 0 }
     }
 }
 
@@ -369,24 +374,24 @@ impl BatchBuilder {
     /// Starts an empty batch whose first timestamp is `base_timestamp` (ms since the Unix epoch).
     pub fn begin(&mut self, base_timestamp: i64) {
         self.bytes.clear();
-        // Of one large batch not for ever.
+        // Release the memory of an unusually large batch.
         self.bytes.shrink_to(BYTES_KEPT);
         self.packed.shrink_to(BYTES_KEPT);
         self.bytes.resize(BATCH_HEADER_BYTES, 0);
         self.base_timestamp = base_timestamp;
         self.max_timestamp = base_timestamp;
         self.count = 0;
-        self.stamp = Stamp::default();
+        self.stamp = ProducerFields::default();
     }
 
-    /// The batch begun is of an idempotent producer; `base_sequence` is -1 for the broker's own
+    /// Sets the producer of the current batch. `base_sequence` is -1 for the broker's own
     /// transactional records.
     pub fn set_producer(&mut self, producer: Producer, base_sequence: i32, transactional: bool) {
         let bits = if transactional { TRANSACTIONAL_BIT } else { 0 };
-        self.stamp = Stamp { producer, base_sequence, bits };
+        self.stamp = ProducerFields { producer, base_sequence, bits };
     }
 
-    /// The batch begun holds no records but what brokers or controllers say of themselves.
+    /// Marks the current batch as a control batch.
     pub fn set_control(&mut self) {
         self.stamp.bits |= CONTROL_BIT;
     }
@@ -405,13 +410,13 @@ impl BatchBuilder {
         self.count += 1;
     }
 
-    /// Records so far.
+    /// The number of records added so far.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         self.count
     }
 
-    /// Bytes so far, header included, before compression.
+    /// The current uncompressed size, including the header.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
@@ -423,7 +428,8 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// A batch without records, for so many offsets of which nothing is left: compaction took it.
+    /// Builds an empty batch that covers this number of offsets, to fill a gap that compaction
+    /// left.
     pub fn gap(&mut self, offsets: i32) -> &[u8] {
         assert!(offsets > 0, "a gap has offsets");
         const NO_TIMESTAMP: i64 = -1;
@@ -449,7 +455,7 @@ impl BatchBuilder {
         header[8..12].copy_from_slice(&length.to_be_bytes());
         header[12..16].copy_from_slice(&(-1i32).to_be_bytes());
         header[16] = 2;
-        let Stamp { producer, base_sequence, bits } = self.stamp;
+        let ProducerFields { producer, base_sequence, bits } = self.stamp;
         header[21..23].copy_from_slice(&(codec as u16 | bits).to_be_bytes());
         header[23..27].copy_from_slice(&last_offset_delta.to_be_bytes());
         header[27..35].copy_from_slice(&self.base_timestamp.to_be_bytes());
@@ -518,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_rule_has_its_error() {
+    fn each_invalid_batch_field_has_its_error() {
         let good = batch(Compression::None, 3);
         let verdict = |bytes: Vec<u8>| RecordBatch::validate_produced(&bytes, 4096).err();
         assert_eq!(verdict(good.clone()), None);
@@ -543,7 +549,7 @@ mod tests {
             let edited = sealed(good.clone(), |b| b[at] = byte);
             assert_eq!(verdict(edited), Some(expected), "{what}");
         }
-        // Both counts lie alike: more records than the bytes could hold.
+        // Both counts agree, but claim more records than the bytes could hold.
         let lie = sealed(good.clone(), |b| {
             b[23..27].copy_from_slice(&999_999i32.to_be_bytes());
             b[57..61].copy_from_slice(&1_000_000i32.to_be_bytes());
@@ -556,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_prefix_leaves_the_crc_true() {
+    fn stored_prefix_keeps_the_crc_valid() {
         let mut bytes = batch(Compression::Lz4, 5);
         let prefix =
             stored_prefix(RecordBatch::split_first(&bytes).unwrap().0, Offset(77), LeaderEpoch(4));
@@ -568,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_refused_without_panic() {
+    fn mutated_batches_never_cause_a_panic() {
         let mut state = 0x9e37_79b9_7f4a_7c15u64;
         let good = batch(Compression::None, 3);
         for _ in 0..20_000 {

@@ -1,31 +1,31 @@
-//! Whether the records of a batch are what its header says: each one looked at, none copied.
+//! Validates that the records of a batch match its header, without copying them.
 //!
-//! A client's records are walked where they enter, so that whatever is stored can be read again: by consumers, by time
-//! lookups, by compaction.
+//! Produced records are validated on arrival, so that consumers, timestamp lookups and compaction
+//! can decode what is stored.
 
 use crate::BatchError;
 use crate::rest::at_once;
 use crate::varint::take_signed;
 
-/// What a batch's records say that its header also does.
+/// A summary of a batch's records, collected during validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordsFound {
-    /// Smallest timestamp, ms since the Unix epoch.
+    /// The lowest timestamp, in milliseconds since the Unix epoch.
     pub min_timestamp: i64,
-    /// Largest timestamp.
+    /// The highest timestamp.
     pub max_timestamp: i64,
-    /// Records without a key.
+    /// The number of records without a key.
     pub without_key: usize,
 }
 
-/// Undoes the zigzag of a varint, which gives small numbers below zero a short form.
+/// Decodes the zigzag encoding, which gives small negative numbers a short varint.
 #[inline]
 fn signed(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
-/// The numbers of a word of eight bytes, each of one byte or two, not yet signed: taken from a register, where from
-/// memory every byte would be looked at for the end of the batch.
+/// Reads unsigned varints of one or two bytes from an 8-byte word. Working in a register avoids a
+/// bounds check for every byte.
 struct Word {
     left: u64,
     taken: usize,
@@ -56,14 +56,15 @@ impl Word {
     }
 }
 
-/// The number at `position` and what lies behind it.
+/// Decodes the signed varint at `position`, and returns it with the position after it.
 fn number(bytes: &[u8], position: usize) -> Option<(i64, usize)> {
     let mut rest = bytes.get(position..)?;
     let value = take_signed(&mut rest)?;
     Some((value, bytes.len() - rest.len()))
 }
 
-/// Skips bytes with their length in front; -1 is null. Returns whether there are any, and what lies behind.
+/// Skips a length-prefixed field, where -1 means null. Returns whether it is non-null, and the
+/// position after it.
 fn skip(bytes: &[u8], position: usize) -> Option<(bool, usize)> {
     let (length, start) = number(bytes, position)?;
     if length == -1 {
@@ -73,54 +74,56 @@ fn skip(bytes: &[u8], position: usize) -> Option<(bool, usize)> {
     (end <= bytes.len()).then_some((true, end))
 }
 
-/// Walks the records of an uncompressed body: `count` of them, one after another up to its end, with the deltas 0, 1,
-/// 2 and so on, every field within its record, header keys not null.
+/// Validates an uncompressed body. It must consist of exactly `count` records with the offset
+/// deltas 0, 1, 2 and so on. Every field must lie within its record, and header keys must not be
+/// null.
 ///
 /// # Errors
-/// `Records`: they are not that.
+/// `Records` if any of this does not hold.
 pub fn walk_records(
     body: &[u8],
     count: i32,
     base_timestamp: i64,
 ) -> Result<RecordsFound, BatchError> {
-    at_once(walk_records_resting(body, count, base_timestamp, &mut async || ()))
+    at_once(walk_records_yielding(body, count, base_timestamp, &mut async || ()))
 }
 
-/// Records, or headers of one, between two rests: at most a few tenths of a millisecond.
-const PART: i64 = 2048;
+/// The number of records, or headers of one record, between yields. They take at most a few tenths
+/// of a millisecond.
+const ITEMS_PER_YIELD: i64 = 2048;
 
-/// The same, with rests in between.
+/// Like `walk_records`, but calls `yield_now` periodically.
 ///
 /// # Errors
-/// As `walk_records`.
-pub async fn walk_records_resting(
+/// As for `walk_records`.
+pub async fn walk_records_yielding(
     body: &[u8],
     count: i32,
     base_timestamp: i64,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Result<RecordsFound, BatchError> {
     let mut walk = RecordWalk::default();
-    let (count, mut rest_at) = (i64::from(count), PART);
+    let (count, mut yield_at) = (i64::from(count), ITEMS_PER_YIELD);
     while walk.index < count {
-        walk.walk_plain_ones(body, count.min(rest_at));
-        if walk.index >= rest_at {
-            rest_at = walk.index + PART;
-            rest().await;
+        walk.walk_plain_ones(body, count.min(yield_at));
+        if walk.index >= yield_at {
+            yield_at = walk.index + ITEMS_PER_YIELD;
+            yield_now().await;
         } else if walk.index < count {
-            let found = walk_any(body, walk.position, walk.index, rest).await;
+            let found = walk_any(body, walk.position, walk.index, yield_now).await;
             walk.on_record(found.ok_or(BatchError::Records)?);
         }
     }
     walk.found(body, base_timestamp)
 }
 
-/// How far a walk came.
+/// The progress of a validation.
 struct RecordWalk {
-    /// The next record's delta.
+    /// The expected offset delta of the next record.
     index: i64,
-    /// Where it begins.
+    /// The byte position of the next record.
     position: usize,
-    /// Of the timestamps' deltas.
+    /// The lowest timestamp delta so far. `most` is the highest.
     least: i64,
     most: i64,
     without_key: usize,
@@ -133,7 +136,8 @@ impl Default for RecordWalk {
 }
 
 impl RecordWalk {
-    /// Walks up to the record with delta `until`, or to one that is not like almost all are.
+    /// Advances on the fast path until offset delta `until`, or until a record needs the general
+    /// path.
     fn walk_plain_ones(&mut self, body: &[u8], until: i64) {
         let mut walk = Self { ..*self };
         while walk.index < until
@@ -167,11 +171,12 @@ impl RecordWalk {
 struct Walked {
     timestamp_delta: i64,
     has_key: bool,
-    /// Where the next record begins.
+    /// The position of the next record.
     end: usize,
 }
 
-/// Walks a record as almost all are: short numbers, a value, no headers. `None`: it is not like that, or is wrong.
+/// The fast path for a typical record with short varints, a value and no headers. Returns `None` if
+/// the record is different or invalid.
 #[inline]
 fn walk_plain(bytes: &[u8], position: usize, index: i64) -> Option<Walked> {
     let mut word = Word::at(bytes, position)?;
@@ -183,12 +188,12 @@ fn walk_plain(bytes: &[u8], position: usize, index: i64) -> Option<Walked> {
     let timestamp_delta = signed(word.next()?);
     let offset_delta = word.next()?;
     let key_length = word.next()?;
-    // Beyond the word there were only zeros of the shifts.
+    // Reading beyond the word yields only the zeros that were shifted in.
     if word.taken > 8 || offset_delta != (index as u64) << 1 {
         return None;
     }
     let has_key = key_length != 1;
-    // An odd one is below zero: of a key only -1 has a meaning.
+    // An odd zigzag value is negative. The only valid negative key length is -1.
     if length & 1 != 0 || has_key && key_length & 1 != 0 {
         return None;
     }
@@ -211,17 +216,17 @@ fn walk_plain(bytes: &[u8], position: usize, index: i64) -> Option<Walked> {
     Some(Walked { timestamp_delta, has_key, end })
 }
 
-/// Walks a record of any shape.
+/// The general path, which validates a record of any shape.
 async fn walk_any(
     bytes: &[u8],
     position: usize,
     index: i64,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Option<Walked> {
     let (length, start) = number(bytes, position)?;
     let end = start.checked_add(usize::try_from(length).ok()?)?;
     let record = bytes.get(..end)?;
-    // Behind the attributes, of which none are defined.
+    // Skip the attributes byte, which has no defined bits.
     let (timestamp_delta, position) = number(record, start + 1)?;
     let (offset_delta, position) = number(record, position)?;
     if offset_delta != index {
@@ -231,8 +236,8 @@ async fn walk_any(
     let (_, position) = skip(record, position)?;
     let (headers, mut position) = number(record, position)?;
     for header in 1..=usize::try_from(headers).ok()? {
-        if header as i64 % PART == 0 {
-            rest().await;
+        if header as i64 % ITEMS_PER_YIELD == 0 {
+            yield_now().await;
         }
         let (has_name, value_at) = skip(record, position)?;
         if !has_name {
@@ -249,7 +254,7 @@ mod tests {
     use crate::varint::put_signed;
     use crate::{BatchBuilder, Compression, RecordBatch};
 
-    /// A record with every field as given, for making wrong ones.
+    /// Encodes a record from raw fields, so that tests can build invalid ones.
     fn record(out: &mut Vec<u8>, time: i64, offset: i64, key: Option<&[u8]>, tail: &[u8]) {
         let mut body = vec![0];
         put_signed(&mut body, time);
@@ -270,7 +275,7 @@ mod tests {
     const PLAIN: &[u8] = &[2, b'v', 0];
 
     #[test]
-    fn what_clients_write_is_what_its_header_says() {
+    fn valid_records_match_their_batch_header() {
         for count in [1, 2, 63, 64, 65, 300] {
             let mut builder = BatchBuilder::default();
             builder.begin(1_000);
@@ -291,7 +296,7 @@ mod tests {
             assert_eq!(found.max_timestamp, batch.max_timestamp());
             assert_eq!(found.min_timestamp, 1_000);
             assert_eq!(found.without_key, (0..count).filter(|n| n % 3 == 0).count());
-            // Nothing that is cut, longer or counted otherwise passes.
+            // A truncated body, trailing bytes and a wrong count are all rejected.
             for len in 0..batch.body().len() {
                 assert!(walk_records(&batch.body()[..len], batch.record_count(), 0).is_err());
             }
@@ -305,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_reader_gets_past_is_refused() {
+    fn malformed_records_are_rejected() {
         let of = |records: &[(i64, i64, Option<&[u8]>, &[u8])]| {
             let mut body = Vec::new();
             records.iter().for_each(|(t, o, k, tail)| record(&mut body, *t, *o, *k, tail));
@@ -317,19 +322,20 @@ mod tests {
             let records = deltas.map(|delta| (0, delta, None, PLAIN));
             assert!(of(&records).is_err(), "{deltas:?}");
         }
-        // A null header key, a negative header count, bytes behind the fields, a value beyond the record.
+        // A null header key, a negative header count, trailing bytes, a value beyond the record,
+        // and a missing header count.
         let tails: [&[u8]; 5] =
             [&[2, b'v', 2, 1, 1], &[2, b'v', 1], &[2, b'v', 0, 0], &[40, b'v', 0], &[2, b'v']];
         for tail in tails {
             assert!(of(&[(0, 0, None, tail)]).is_err(), "{tail:?}");
         }
-        assert!(of(&[(i64::MAX, 0, None, PLAIN)]).is_err(), "no such time");
+        assert!(of(&[(i64::MAX, 0, None, PLAIN)]).is_err(), "the timestamp overflows");
         assert!(walk_records(&[0xff], 1, 0).is_err());
         assert!(walk_records(b"", 1, 0).is_err());
     }
 
     #[test]
-    fn a_long_walk_rests_and_finds_the_same() {
+    fn long_validation_yields_and_gives_the_same_result() {
         let (mut body, mut headers) = (Vec::new(), vec![2, b'v']);
         put_signed(&mut headers, 50_000);
         headers.extend(std::iter::repeat_n([2, b'h', 1], 50_000).flatten());
@@ -338,18 +344,18 @@ mod tests {
             record(&mut body, n % 7, n, (n % 2 > 0).then_some(b"k"), tail);
         }
         let mut rests = 0;
-        let found = at_once(walk_records_resting(&body, 100_000, 5, &mut async || rests += 1));
+        let found = at_once(walk_records_yielding(&body, 100_000, 5, &mut async || rests += 1));
         assert_eq!(found, walk_records(&body, 100_000, 5));
         let expected = RecordsFound { min_timestamp: 5, max_timestamp: 11, without_key: 50_000 };
         assert_eq!(found, Ok(expected));
-        assert!(rests >= 150_000 / PART - 2, "{rests}");
+        assert!(rests >= 150_000 / ITEMS_PER_YIELD - 2, "{rests}");
         for count in [0, -1, i32::MIN] {
             assert!(walk_records(&body, count, 5).is_err());
         }
     }
 
     #[test]
-    fn any_bytes_are_walked_without_panic_and_both_ways_alike() {
+    fn mutated_records_never_panic_and_both_paths_agree() {
         let (mut state, mut alike) = (1u64, 0);
         for _ in 0..20_000 {
             let mut body = Vec::new();
@@ -361,7 +367,7 @@ mod tests {
                 body[at] = (state >> 20) as u8;
             }
             let _ = walk_records(&body, 2, 0);
-            // Both ways of walking a record say the same.
+            // The fast path and the general path agree.
             if let Some(plain) = walk_plain(&body, 0, 0) {
                 assert_eq!(
                     Some(plain),

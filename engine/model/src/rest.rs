@@ -1,24 +1,25 @@
-//! Long work that is written once, and run at once or with rests in between, in which others have their turn.
+//! Runs cooperative work synchronously, so that one implementation serves both blocking and
+//! yielding callers.
 //!
-//! Such work takes a `rest: &mut impl AsyncFnMut()`, which it awaits wherever it can be interrupted: `async || ()` never
-//! rests.
+//! Such work takes a `yield_now: &mut impl AsyncFnMut()` and awaits it wherever other tasks may
+//! run. Passing `async || ()` means that it never yields.
 
 use std::future::Future;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-/// Runs work that never rests.
+/// Runs a future that never yields.
 ///
 /// # Panics
-/// When it rests after all.
+/// The future yields.
 pub fn at_once<T>(work: impl Future<Output = T>) -> T {
     match try_at_once(work) {
         Poll::Ready(done) => done,
-        Poll::Pending => unreachable!("it was given nothing to wait for"),
+        Poll::Pending => unreachable!("the future has nothing to wait for"),
     }
 }
 
-/// Runs work up to its first rest; `Pending` if there was one, and what was begun is dropped.
+/// Polls a future once. If it yields, it is dropped and the result is `Pending`.
 pub fn try_at_once<T>(work: impl Future<Output = T>) -> Poll<T> {
     pin!(work).poll(&mut Context::from_waker(Waker::noop()))
 }

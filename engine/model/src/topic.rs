@@ -1,34 +1,34 @@
-//! A topic as it is written down, and how its logs are kept.
+//! A topic's stored definition, and its segment and retention settings.
 
 use crate::limits::SEGMENT_BYTES_MAX;
 use crate::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 
-/// One topic.
+/// The stored definition of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its id, never reused.
+    /// The topic id, which is never reused.
     pub id: TopicId,
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: i32,
-    /// Settings that differ from the broker's, by Kafka's names.
+    /// The configuration overrides, by Kafka's setting names.
     pub settings: BTreeMap<String, String>,
 }
 
 impl Topic {
-    /// The name it gets when another topic has taken its own.
+    /// The replacement name for this topic when another topic has taken its name.
     #[must_use]
     pub fn name_aside(&self) -> TopicName {
         let name = format!("{:.200}.{}", self.name, &self.id.to_string()[..8]);
         let Some(name) = TopicName::new(&name) else {
-            unreachable!("a valid name stays one: {name}")
+            unreachable!("a suffixed name is valid: {name}")
         };
         name
     }
 
-    /// Its partitions.
+    /// The ids of the topic's partitions.
     pub fn ids(&self) -> impl Iterator<Item = TopicPartition> + use<> {
         let topic_id = self.id;
         let of = move |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
@@ -45,7 +45,7 @@ pub enum TopicRef<'a> {
     Id(TopicId),
 }
 
-/// How a log is cut into files.
+/// The settings that determine when segments roll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogSettings {
     /// A segment is closed before it grows beyond this (`segment.bytes`).
@@ -60,13 +60,13 @@ impl Default for LogSettings {
     }
 }
 
-/// How much of a log is kept.
+/// The retention limits of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// A segment is deleted once its newest record is older (`retention.ms`). `None` is no limit.
     pub age_ms: Option<i64>,
-    /// While the log without its oldest segment has as many bytes, that one goes
-    /// (`retention.bytes`); `None`: no limit.
+    /// The oldest segment is deleted while the log would still have this size without it
+    /// (`retention.bytes`). `None` is no limit.
     pub bytes: Option<u64>,
 }
 

@@ -16,19 +16,20 @@ pub fn put_signed(out: &mut Vec<u8>, value: i64) {
     put_unsigned(out, ((value << 1) ^ (value >> 63)) as u64);
 }
 
-/// Bytes `put_unsigned` takes for `value`.
+/// The encoded size of `value` under `put_unsigned`.
 #[must_use]
 pub fn unsigned_bytes(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// Bytes `put_signed` takes for `value`.
+/// The encoded size of `value` under `put_signed`.
 #[must_use]
 pub fn signed_bytes(value: i64) -> usize {
     unsigned_bytes(((value << 1) ^ (value >> 63)) as u64)
 }
 
-/// Takes an unsigned integer from the front of `bytes`; `None` if cut short or over 64 bits.
+/// Consumes an unsigned varint from the front of `bytes`. Returns `None` if it is truncated or
+/// exceeds 64 bits.
 pub fn take_unsigned(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for index in 0..10 {
@@ -68,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_cut_and_overlong() {
+    fn truncated_and_overlong_varints_are_rejected() {
         assert_eq!(take_unsigned(&mut &[0x80u8][..]), None);
         assert_eq!(take_unsigned(&mut &[0xffu8; 11][..]), None);
     }

@@ -37,6 +37,6 @@ pub(crate) async fn in_slices(body: &[SharedBytes], mut update: impl FnMut(&[u8]
     let mut slice = Slice::begin();
     for bytes in body.iter().flat_map(|piece| piece.chunks(SLICE_BYTES)) {
         update(bytes);
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
 }

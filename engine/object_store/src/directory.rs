@@ -222,7 +222,7 @@ impl Directory {
             let mut ranges = vec![writer.disk_range(0..bytes.len())];
             temporary.file.write_at(&mut ranges, position, false).await?;
             position += bytes.len() as u64;
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         temporary.file.sync(false).await?;
         Ok(temporary)
@@ -277,7 +277,7 @@ impl Directory {
             } else if let Some(file) = open(&self.root.join(&key))? {
                 objects.push(Listed { bytes: file.len()?, key });
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         self.check_root()?;
         Ok(objects)
@@ -290,7 +290,7 @@ impl Directory {
             if !self.list(&format!("{key}/"), 1).await?.is_empty() {
                 names.push(key[directory.len()..].to_owned());
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         self.check_root()?;
         Ok(names)
@@ -355,7 +355,7 @@ async fn read_exactly(file: &File, from: u64, length: usize) -> io::Result<Share
         if read? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     Ok(writer.share(0..length))
 }

@@ -6,16 +6,16 @@ use model::ErrorCode;
 /// The `acks` value of a produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// 0: none.
+    /// `acks=0`: the producer expects no response.
     None,
-    /// 1: the leader has it.
+    /// `acks=1`: the leader has the batch.
     Leader,
-    /// -1: every replica in sync has it.
+    /// `acks=-1`: every replica in the ISR has the batch.
     All,
 }
 
 impl Acks {
-    /// What a request's number means; `None` for numbers that mean nothing.
+    /// Parses the `acks` field of a request. Returns `None` for an invalid value.
     #[must_use]
     pub fn from_code(code: i16) -> Option<Self> {
         match code {
@@ -30,47 +30,50 @@ impl Acks {
 /// The durability that a topic requires before a batch is acknowledged (`weir.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// As their producers' acks ask.
+    /// The producer's `acks` decides: `acks=all` requires an fsync, and other values a write.
     Acks,
-    /// In memory: written soon.
+    /// The leader does not wait for its own write, which follows shortly.
     Memory,
-    /// Written: survives kill -9.
+    /// The batch is written and survives a process crash.
     Os,
-    /// Synced: survives a power cut.
+    /// The batch is fsynced and survives a power failure.
     Disk,
 }
 
 /// The replication state of a partition, as far as it affects acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
-    /// All that are to have it.
+    /// The replication factor.
     pub replicas: usize,
-    /// Those that have what is committed.
+    /// The size of the ISR.
     pub in_sync: usize,
     /// `min.insync.replicas`.
     pub in_sync_min: usize,
 }
 
 impl Replication {
-    /// Whether the leader may take records, if `is_cut_off` says whether its session with the controllers has run out.
+    /// Checks that the leader may accept records. `is_session_expired` returns whether the broker's
+    /// session with the controller has expired.
     ///
     /// # Errors
-    /// `NotLeaderOrFollower`: another replica may have been elected uncleanly, and no follower in sync would tell this
-    /// leader by staying away.
-    pub fn check_leads(self, is_cut_off: impl FnOnce() -> bool) -> Result<Self, ErrorCode> {
-        assert!(self.in_sync <= self.replicas, "who is in sync is a replica");
-        if self.replicas > 1 && self.in_sync <= 1 && is_cut_off() {
+    /// `NotLeaderOrFollower` if the session has expired and the leader is the only ISR member of a
+    /// replicated partition. Another replica may have been elected uncleanly, and there is no ISR
+    /// follower whose missing fetches would stop this leader from committing.
+    pub fn check_leads(self, is_session_expired: impl FnOnce() -> bool) -> Result<Self, ErrorCode> {
+        assert!(self.in_sync <= self.replicas, "the ISR is a subset of the replicas");
+        if self.replicas > 1 && self.in_sync <= 1 && is_session_expired() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         Ok(self)
     }
 
-    /// Whether enough are in sync to commit anything. As in Kafka never more are needed than the partition has.
+    /// Checks that the ISR is large enough to commit records. As in Kafka, the minimum is capped at
+    /// the replication factor.
     ///
     /// # Errors
-    /// `NotEnoughReplicas`.
+    /// `NotEnoughReplicas` if the ISR is too small.
     pub fn check_in_sync(self) -> Result<(), ErrorCode> {
-        assert!(self.in_sync <= self.replicas, "who is in sync is a replica");
+        assert!(self.in_sync <= self.replicas, "the ISR is a subset of the replicas");
         if self.in_sync < self.in_sync_min.min(self.replicas) {
             return Err(ErrorCode::NotEnoughReplicas);
         }
@@ -80,35 +83,35 @@ impl Replication {
 
 /// The point at which the producer receives its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum AckPoint {
     /// As soon as the batch is in memory.
     AtOnce,
-    /// Once the batch has reached its level.
+    /// When the batch has reached its durability level on the leader.
     WhenReached,
-    /// Once all that are in sync have it, too.
+    /// When the high watermark has passed the batch.
     WhenCommitted,
 }
 
 /// The durability level that a batch must reach, and when it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Demand {
-    /// Consumers see it, and all before it, once it is so safe.
+pub struct AckRequirement {
+    /// The level that the batch must reach before consumers can see it.
     pub level: Level,
-    /// And its producer is answered then.
-    pub answer: Answer,
+    /// When the producer receives its response.
+    pub ack_point: AckPoint,
 }
 
-impl Demand {
-    /// What these acks ask of a topic of this durability.
+impl AckRequirement {
+    /// Derives the requirement from the request's `acks` and the topic's durability.
     ///
     /// # Errors
-    /// `NotEnoughReplicas`: all of them are asked for, and too few are in sync.
+    /// `NotEnoughReplicas` for `acks=all` if the ISR is too small.
     pub fn of(
         acks: Acks,
         durability: Durability,
         replication: Replication,
     ) -> Result<Self, ErrorCode> {
-        assert!(replication.in_sync <= replication.replicas, "who is in sync is a replica");
+        assert!(replication.in_sync <= replication.replicas, "the ISR is a subset of the replicas");
         if acks == Acks::All {
             replication.check_in_sync()?;
         }
@@ -118,13 +121,14 @@ impl Demand {
             Durability::Acks | Durability::Memory | Durability::Os => Level::Written,
         };
         let answer = match acks {
-            Acks::None => Answer::AtOnce,
-            // What others have is not only in this one's memory.
-            Acks::All if replication.replicas > 1 => Answer::WhenCommitted,
-            _ if durability == Durability::Memory => Answer::AtOnce,
-            _ => Answer::WhenReached,
+            Acks::None => AckPoint::AtOnce,
+            // With followers, `acks=all` waits for the ISR even if the topic's durability is
+            // `Memory`.
+            Acks::All if replication.replicas > 1 => AckPoint::WhenCommitted,
+            _ if durability == Durability::Memory => AckPoint::AtOnce,
+            _ => AckPoint::WhenReached,
         };
-        Ok(Self { level, answer })
+        Ok(Self { level, ack_point: answer })
     }
 }
 
@@ -133,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_cut_off_and_alone_in_sync_takes_nothing() {
+    fn sole_isr_member_with_expired_session_rejects_records() {
         let leads = |replicas, in_sync, is_cut_off| {
             Replication { replicas, in_sync, in_sync_min: 1 }.check_leads(|| is_cut_off).is_ok()
         };
@@ -143,15 +147,16 @@ mod tests {
 
     const ALONE: Replication = Replication { replicas: 1, in_sync: 1, in_sync_min: 1 };
 
-    fn of(code: i16, durability: Durability) -> (Level, Answer) {
-        let acks = Acks::from_code(code).expect("a number that means something");
-        let demand = Demand::of(acks, durability, ALONE).expect("one of one is in sync");
-        (demand.level, demand.answer)
+    fn of(code: i16, durability: Durability) -> (Level, AckPoint) {
+        let acks = Acks::from_code(code).expect("the acks value is valid");
+        let demand =
+            AckRequirement::of(acks, durability, ALONE).expect("the only replica is in the ISR");
+        (demand.level, demand.ack_point)
     }
 
     #[test]
-    fn acks_decide_unless_the_topic_does() {
-        use Answer::{AtOnce, WhenReached};
+    fn acks_set_the_level_unless_topic_durability_overrides_it() {
+        use AckPoint::{AtOnce, WhenReached};
         use Level::{Durable, Written};
         let cases = [
             (0, Durability::Acks, Written, AtOnce),
@@ -174,16 +179,16 @@ mod tests {
     }
 
     #[test]
-    fn all_in_sync_means_no_more_than_there_are() {
+    fn min_isr_is_capped_at_the_replication_factor() {
         let refused = Err(ErrorCode::NotEnoughReplicas);
         for (replicas, in_sync, in_sync_min, fits) in
             [(1, 1, 2, true), (3, 1, 2, false), (3, 2, 2, true), (3, 2, 5, false), (3, 3, 5, true)]
         {
             let replication = Replication { replicas, in_sync, in_sync_min };
-            let all = Demand::of(Acks::All, Durability::Acks, replication);
+            let all = AckRequirement::of(Acks::All, Durability::Acks, replication);
             assert_eq!(all.is_ok(), fits, "{replication:?}");
             assert!(fits || all == refused);
-            assert!(Demand::of(Acks::Leader, Durability::Acks, replication).is_ok());
+            assert!(AckRequirement::of(Acks::Leader, Durability::Acks, replication).is_ok());
         }
     }
 }

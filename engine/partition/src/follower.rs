@@ -7,26 +7,27 @@
 use model::{LeaderEpoch, Offset, RecordBatch, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Offsets that one batch without records stands for, at most.
+/// The maximum number of offsets that one empty gap batch covers.
 pub const GAP_MAX: i64 = 1 << 30;
-/// A copy of another cluster does not give up more records than that because its source does not have them.
-const GIVEN_UP_MAX: i64 = 100_000;
-/// Such a copy is let be for so long.
-const KEPT_RESTS_MS: u64 = 60_000;
+/// A shadow does not truncate more than this many offsets to match its source cluster.
+const SHADOW_TRUNCATION_MAX: i64 = 100_000;
+/// The backoff for a shadow partition that refused such a truncation.
+const KEEP_BACKOFF_MS: u64 = 60_000;
 
 /// Whether the follower fetches as a replica of its cluster or as a client of another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
-    /// A client of another cluster: it sees what is committed there.
+pub enum FetchMode {
+    /// A shadow, which fetches from another cluster as a consumer and sees only committed records.
     Client,
-    /// A replica of the same cluster, which its leader counts on.
+    /// A replica in the leader's cluster, whose fetches count towards the high watermark.
     Replica,
 }
 
-impl Manner {
-    /// What could not be copied is tried again so much later. Others wait for a replica.
+impl FetchMode {
+    /// The delay before a failed partition is fetched again. It is shorter for a replica, because
+    /// producers may be waiting for it.
     #[must_use]
-    pub fn rests_ms(self) -> u64 {
+    pub fn backoff_ms(self) -> u64 {
         match self {
             Self::Client => 1_000,
             Self::Replica => 100,
@@ -37,56 +38,62 @@ impl Manner {
 /// The current position of a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Of its partition.
+    /// The partition.
     pub id: TopicPartition,
-    /// Of the leadership that it follows, if its source tells that.
+    /// The epoch of the leader being followed, if the source reports one.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Where its log begins.
+    /// The log start offset.
     pub start: Offset,
-    /// Where it ends.
+    /// The log end offset.
     pub end: Offset,
-    /// Of its last batch.
+    /// The leader epoch of the last batch.
     pub latest_epoch: Option<LeaderEpoch>,
 }
 
 /// The corrective action for a replica that cannot continue at its log end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mend {
-    /// All from this offset on goes.
+pub enum Correction {
+    /// Truncate the log to this offset.
     Cut(Offset),
-    /// The source has nothing from this offset on, and the copy may be all that is left of it: it stays.
+    /// Keep the log, although the source lacks the records from this offset on. The shadow may hold
+    /// the only remaining data.
     Keep(Offset),
-    /// All goes, also what is known of its producers.
+    /// Delete the log and its producer state, and replicate from scratch.
     BeginAnew,
-    /// Nothing: it is asked for again later.
+    /// Change nothing, and fetch again after a backoff.
     Rest,
 }
 
 /// How a fetched batch relates to the follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Take {
-    /// It has it.
+pub enum BatchAction {
+    /// The log already contains the batch.
     Known,
-    /// It is not as its leader wrote it.
+    /// The batch is corrupt: its checksum or its offsets are invalid.
     Damaged,
-    /// It is of a later leadership than the one that was asked: that is asked again.
+    /// The batch has a higher leader epoch than the fetch request. The follower fetches it again
+    /// (KAFKA-18723).
     Later,
-    /// A gap of which the beginning is deleted here: the copy is filled up to this offset.
+    /// The batch is an empty gap that starts below the local log start offset. The follower fills
+    /// its log up to this offset.
     Fill(Offset),
-    /// It was written anew there, over where the copy ends: it is taken as a whole, afterwards.
-    After(Mend),
-    /// It comes next, behind a gap if compaction left one.
+    /// The source rewrote the batch, which now spans the local log end offset. The follower applies
+    /// the correction before it can append the whole batch.
+    After(Correction),
+    /// The batch is next in the log, possibly after a gap that compaction left.
     Append,
 }
 
 /// What a follower does when its log end offset is below the source's log start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Jump {
-    /// It has nothing, and goes on where the source begins.
+pub enum SkipAhead {
+    /// The log is empty, so the follower continues at the source's log start offset.
     AtOnce,
-    /// The same, once it has deleted its records and what it knows of their producers.
+    /// The shadow deletes its records and producer state, and then continues at the source's log
+    /// start offset.
     AfterDeleting,
-    /// What became of its producers and their transactions is in what it has missed.
+    /// The replica starts from scratch, because the missed records may have changed its producers
+    /// and transactions.
     BeginAnew,
 }
 
@@ -94,264 +101,301 @@ pub enum Jump {
 /// entry for an idle partition that is in sync.
 #[derive(Debug)]
 pub struct Follower {
-    manner: Manner,
-    /// Partitions of which both sides agree up to the copy's end, and under which leadership.
-    agreed: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
-    /// Until when a partition is let be.
-    rests_ms: BTreeMap<TopicPartition, u64>,
-    /// Partitions that lack committed records, as of their last answer.
+    mode: FetchMode,
+    /// The partitions whose log a shadow has validated against the source, with the leader epoch of
+    /// the validation. A backoff removes the entry.
+    validated: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
+    /// The end of the backoff of each delayed partition.
+    backoff_until_ms: BTreeMap<TopicPartition, u64>,
+    /// The partitions whose log ended below the high watermark in their last fetch response, with
+    /// the leader epoch of that fetch.
     behind: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
-    /// Partitions of which the source keeps nothing at the copy's end, and where it begins.
-    begins: BTreeMap<TopicPartition, Offset>,
-    /// Leaderships that have sent a batch of a later one.
-    doubted: BTreeSet<(TopicPartition, LeaderEpoch)>,
+    /// The source's log start offset for each partition that is skipping ahead to it. The next
+    /// response removes the entry.
+    skip_offsets: BTreeMap<TopicPartition, Offset>,
+    /// The leader epochs under which a batch with a higher epoch has already been rejected once.
+    retried_epochs: BTreeSet<(TopicPartition, LeaderEpoch)>,
 }
 
 impl Follower {
-    /// With a new connection: nothing is known of the leader.
+    /// Creates the state for a new connection, with no knowledge of the leader.
     #[must_use]
-    pub fn new(manner: Manner) -> Self {
+    pub fn new(mode: FetchMode) -> Self {
         Self {
-            manner,
-            agreed: BTreeMap::new(),
-            rests_ms: BTreeMap::new(),
+            mode,
+            validated: BTreeMap::new(),
+            backoff_until_ms: BTreeMap::new(),
             behind: BTreeMap::new(),
-            begins: BTreeMap::new(),
-            doubted: BTreeSet::new(),
+            skip_offsets: BTreeMap::new(),
+            retried_epochs: BTreeSet::new(),
         }
     }
 
-    /// Lets a partition be for a while. What was agreed of it holds no more.
-    pub fn rest(&mut self, id: TopicPartition, now_ms: u64) {
-        self.agreed.remove(&id);
-        self.rests_ms.insert(id, now_ms + self.manner.rests_ms());
+    /// Delays fetches of a partition. A shadow must validate the partition again afterwards.
+    pub fn back_off(&mut self, id: TopicPartition, now_ms: u64) {
+        self.validated.remove(&id);
+        self.backoff_until_ms.insert(id, now_ms + self.mode.backoff_ms());
     }
 
-    /// Ends the rests that are over. Returns the partitions that may have to be asked for otherwise than before.
+    /// Ends the expired backoffs. Returns the partitions whose fetch state may have changed: those
+    /// that were delayed or are behind.
     pub fn on_time(&mut self, now_ms: u64) -> Vec<TopicPartition> {
-        let unsettled = self.rests_ms.keys().chain(self.behind.keys()).copied().collect();
-        self.rests_ms.retain(|_, until_ms| *until_ms > now_ms);
+        let unsettled = self.backoff_until_ms.keys().chain(self.behind.keys()).copied().collect();
+        self.backoff_until_ms.retain(|_, until_ms| *until_ms > now_ms);
         unsettled
     }
 
-    /// Whether a partition is let be.
+    /// Whether fetches of the partition are delayed.
     #[must_use]
-    pub fn rests(&self, id: TopicPartition) -> bool {
-        self.rests_ms.contains_key(&id)
+    pub fn is_backing_off(&self, id: TopicPartition) -> bool {
+        self.backoff_until_ms.contains_key(&id)
     }
 
-    /// Whether any is.
+    /// Whether fetches of any partition are delayed.
     #[must_use]
-    pub fn has_rests(&self) -> bool {
-        !self.rests_ms.is_empty()
+    pub fn has_backoffs(&self) -> bool {
+        !self.backoff_until_ms.is_empty()
     }
 
-    /// Whether a replica lacks committed records.
+    /// Whether the replica was below the leader's high watermark in its last fetch response.
     #[must_use]
     pub fn is_behind(&self, id: TopicPartition) -> bool {
         assert!(
-            self.manner == Manner::Replica || self.behind.is_empty(),
-            "nobody counts on a client"
+            self.mode == FetchMode::Replica || self.behind.is_empty(),
+            "only replicas are tracked as behind"
         );
         self.behind.contains_key(&id)
     }
 
-    /// Whether a copy must be synced before more is asked for: a fetch tells the leader that the replica has all before, for
-    /// good. Who lacks committed records is not counted on, and asks while it syncs.
+    /// Whether the log must be fsynced before the next fetch. A replica's fetch offset tells the
+    /// leader that all earlier records are durable. The leader does not rely on a replica that
+    /// lacks committed records, so that replica may fetch during its fsync.
     #[must_use]
     pub fn syncs_first(&self, id: TopicPartition) -> bool {
-        self.manner == Manner::Replica && !self.is_behind(id)
+        self.mode == FetchMode::Replica && !self.is_behind(id)
     }
 
-    /// Forgets that replicas are behind, but for those that `stay`, by their partition and the leadership that said so.
-    pub fn doubt_behind(&mut self, stay: impl Fn(TopicPartition, Option<LeaderEpoch>) -> bool) {
+    /// Clears the behind state of every partition, except those for which `stay` returns true given
+    /// the partition and the leader epoch of the entry.
+    pub fn retain_behind(&mut self, stay: impl Fn(TopicPartition, Option<LeaderEpoch>) -> bool) {
         self.behind.retain(|id, epoch| stay(*id, *epoch));
     }
 
-    /// From where on more is asked for.
+    /// The offset of the partition's next fetch.
     #[must_use]
-    pub fn from(&self, at: Position) -> Offset {
-        self.begins.get(&at.id).copied().unwrap_or(at.end)
+    pub fn fetch_offset(&self, at: Position) -> Offset {
+        self.skip_offsets.get(&at.id).copied().unwrap_or(at.end)
     }
 
-    /// Whether a client may take what comes. A leader tells its replicas with each fetch where they part from it.
+    /// Whether fetched records may be appended. A shadow must validate its log first. A replica
+    /// need not, because the leader checks every fetch for divergence.
     #[must_use]
-    pub fn agrees(&self, id: TopicPartition) -> bool {
+    pub fn is_validated(&self, id: TopicPartition) -> bool {
         assert!(
-            self.manner == Manner::Client || self.agreed.is_empty(),
-            "replicas compare nothing"
+            self.mode == FetchMode::Client || self.validated.is_empty(),
+            "only shadows validate epochs"
         );
-        self.manner == Manner::Replica || self.agreed.contains_key(&id)
+        self.mode == FetchMode::Replica || self.validated.contains_key(&id)
     }
 
-    /// The epoch of which a client must know the end at its source before it goes on, if there is one.
-    pub fn epoch_to_compare(&mut self, at: Position) -> Option<LeaderEpoch> {
-        assert_eq!(self.manner, Manner::Client, "a replica is told unasked");
-        if self.agreed.get(&at.id) == Some(&at.leader_epoch) {
+    /// Returns the epoch whose end offset a shadow must request from the source before it fetches,
+    /// or `None` if no validation is needed.
+    pub fn epoch_to_validate(&mut self, at: Position) -> Option<LeaderEpoch> {
+        assert_eq!(self.mode, FetchMode::Client, "only shadows validate epochs");
+        if self.validated.get(&at.id) == Some(&at.leader_epoch) {
             return None;
         }
         if at.latest_epoch.is_none() {
-            self.agreed.insert(at.id, at.leader_epoch);
+            self.validated.insert(at.id, at.leader_epoch);
         }
         at.latest_epoch
     }
 
-    /// What the source says of that: its latest epoch that is no later, and where it ends. `end_of` says where the records of
-    /// an epoch, and of all before it, end in the copy. `None`: they agree.
+    /// Handles the OffsetForLeaderEpoch response: the source's highest epoch up to the requested
+    /// one, and its end offset. `end_of` returns the local end offset of an epoch and all earlier
+    /// ones. Returns `None` if the logs do not diverge.
     pub fn on_epoch_end(
         &mut self,
         at: Position,
         (epoch, end): (Option<LeaderEpoch>, Offset),
         end_of: impl Fn(LeaderEpoch) -> Offset,
-    ) -> Option<Mend> {
-        assert_eq!(self.manner, Manner::Client, "only a client has asked");
+    ) -> Option<Correction> {
+        assert_eq!(self.mode, FetchMode::Client, "only shadows request epoch end offsets");
         let latest = at.latest_epoch?;
         let common = match epoch.filter(|epoch| epoch.0 >= 0) {
             Some(epoch) if epoch >= latest => end,
             Some(epoch) => end_of(epoch).min(end),
-            // It knows nothing of that epoch, nor of any before it.
+            // The source knows neither that epoch nor an earlier one, so the epoch's local records
+            // diverge.
             None => end_of(LeaderEpoch(latest.0 - 1)),
         };
         if common >= at.end {
-            self.agreed.insert(at.id, at.leader_epoch);
+            self.validated.insert(at.id, at.leader_epoch);
             return None;
         }
-        Some(self.give_up(at, common))
+        Some(self.truncate_or_keep(at, common))
     }
 
-    /// Whether an answer to what was `asked` counts for the copy as it is `now`. A disk that was full may have taken its end
-    /// back; another leader may count on what this one would have it cut off.
+    /// Whether the response to a fetch at position `requested` still applies at position `now`. A
+    /// full disk may have moved the log end back. After a leader change, the new leader may rely on
+    /// records that the old leader's response would truncate.
     #[must_use]
-    pub fn is_answer_for(&self, asked: Position, now: Position, is_still_led: bool) -> bool {
-        assert_eq!(asked.id, now.id, "both are of one partition");
-        let is_same_leader = is_still_led || self.manner == Manner::Client;
-        asked.end == now.end && is_same_leader && self.agrees(now.id)
+    pub fn is_response_current(
+        &self,
+        requested: Position,
+        now: Position,
+        is_still_led: bool,
+    ) -> bool {
+        assert_eq!(requested.id, now.id, "both positions belong to one partition");
+        let is_same_leader = is_still_led || self.mode == FetchMode::Client;
+        requested.end == now.end && is_same_leader && self.is_validated(now.id)
     }
 
-    /// The leader's log has another end than the replica's (KIP-595): its latest epoch that both may have ends there. What both
-    /// may have stays. `end_of` as above.
+    /// Handles a diverging epoch in a fetch response (KIP-595): the leader's highest epoch that
+    /// both logs may share, and its end offset. The common prefix is kept. `end_of` is as for
+    /// `on_epoch_end`.
     #[must_use]
     pub fn on_diverging(
         &self,
         at: Position,
         (epoch, end): (LeaderEpoch, Offset),
         end_of: impl Fn(LeaderEpoch) -> Offset,
-    ) -> Mend {
-        assert_eq!(self.manner, Manner::Replica, "only replicas name their epoch");
+    ) -> Correction {
+        assert_eq!(self.mode, FetchMode::Replica, "only replicas send their last fetched epoch");
         let common = end_of(epoch).min(end).max(at.start);
         if common < at.end {
-            self.give_up(at, common)
+            self.truncate_or_keep(at, common)
         } else if end < at.start || at.start == at.end && at.latest_epoch > Some(epoch) {
-            // After an unclean election the leader ends before this copy begins, or never had the epoch that is all it has left.
-            Mend::BeginAnew
+            // After an unclean election, the leader's log ends before this log starts, or the
+            // leader never had the epoch that this empty log retains.
+            Correction::BeginAnew
         } else {
-            Mend::Rest
+            Correction::Rest
         }
     }
 
-    fn give_up(&self, at: Position, common: Offset) -> Mend {
-        assert!(common < at.end, "there is something to give up");
-        let is_much = common < at.start || at.end.since(common) > GIVEN_UP_MAX;
-        if is_much && self.manner == Manner::Client {
-            Mend::Keep(common)
+    fn truncate_or_keep(&self, at: Position, common: Offset) -> Correction {
+        assert!(common < at.end, "the truncation point is below the log end offset");
+        let is_much = common < at.start || at.end.since(common) > SHADOW_TRUNCATION_MAX;
+        if is_much && self.mode == FetchMode::Client {
+            Correction::Keep(common)
         } else {
-            Mend::Cut(common)
+            Correction::Cut(common)
         }
     }
 
-    /// That was done, or tried. A replica that was cut asks again at once: it may have more to give up.
-    pub fn on_mended(&mut self, id: TopicPartition, mend: Mend, has_failed: bool, now_ms: u64) {
-        assert!(self.manner == Manner::Client || !matches!(mend, Mend::Keep(_)), "a replica obeys");
-        self.rest(id, now_ms);
-        match mend {
-            Mend::Cut(_) if self.manner == Manner::Replica && !has_failed => {
-                self.rests_ms.remove(&id);
+    /// Records that a correction was applied or attempted, and starts a backoff. After a successful
+    /// truncation a replica fetches immediately, because it may have to truncate further.
+    pub fn on_corrected(
+        &mut self,
+        id: TopicPartition,
+        correction: Correction,
+        has_failed: bool,
+        now_ms: u64,
+    ) {
+        assert!(
+            self.mode == FetchMode::Client || !matches!(correction, Correction::Keep(_)),
+            "a replica never refuses to truncate"
+        );
+        self.back_off(id, now_ms);
+        match correction {
+            Correction::Cut(_) if self.mode == FetchMode::Replica && !has_failed => {
+                self.backoff_until_ms.remove(&id);
             }
-            Mend::Keep(_) => _ = self.rests_ms.insert(id, now_ms + KEPT_RESTS_MS),
-            Mend::Cut(_) | Mend::BeginAnew | Mend::Rest => {}
+            Correction::Keep(_) => _ = self.backoff_until_ms.insert(id, now_ms + KEEP_BACKOFF_MS),
+            Correction::Cut(_) | Correction::BeginAnew | Correction::Rest => {}
         }
     }
 
-    /// An answer came. Where the source begins, if that was asked for: its first batch may begin before its first record.
+    /// Records that a response arrived. Returns the source's log start offset if the fetch skipped
+    /// ahead to it, since the first batch may start below that offset.
     pub fn on_records(&mut self, id: TopicPartition) -> Option<Offset> {
-        self.begins.remove(&id)
+        self.skip_offsets.remove(&id)
     }
 
-    /// A batch came, of a source with this HighWatermark.
+    /// Decides what to do with a fetched batch, given the source's high watermark.
     #[must_use]
     pub fn on_batch(
         &mut self,
         at: Position,
         batch: RecordBatch<'_>,
         high_watermark: Offset,
-    ) -> Take {
-        assert!(!self.begins.contains_key(&at.id), "`on_records` comes first");
+    ) -> BatchAction {
+        assert!(!self.skip_offsets.contains_key(&at.id), "`on_records` comes first");
         let (base, last) = (batch.base_offset(), batch.last_offset());
         if last < at.end {
-            return Take::Known;
+            return BatchAction::Known;
         }
-        // No checksum covers the offset: one that no consumer may see yet is wrong.
-        let is_in_place = match self.manner {
-            // Gaps are in what is committed, of which a new leader may not know all.
-            Manner::Replica => base.0 <= at.end.max(high_watermark).0.saturating_add(GAP_MAX),
-            Manner::Client => last < high_watermark,
+        // The checksum does not cover the base offset, so check it against the high watermark.
+        let is_in_place = match self.mode {
+            // Gaps occur only in committed records, but a new leader's high watermark may lag.
+            FetchMode::Replica => base.0 <= at.end.max(high_watermark).0.saturating_add(GAP_MAX),
+            FetchMode::Client => last < high_watermark,
         };
         if batch.last_offset_delta() < 0 || !batch.crc_matches() || !is_in_place {
-            Take::Damaged
-        } else if self.doubts(at, batch.leader_epoch()) {
-            Take::Later
+            BatchAction::Damaged
+        } else if self.rejects_newer_epoch(at, batch.leader_epoch()) {
+            BatchAction::Later
         } else if base < at.start && batch.record_count() == 0 {
-            Take::Fill(last.plus(1))
+            BatchAction::Fill(last.plus(1))
         } else if base < at.end {
-            Take::After(self.give_up(at, base))
+            BatchAction::After(self.truncate_or_keep(at, base))
         } else {
-            Take::Append
+            BatchAction::Append
         }
     }
 
-    /// Apache Kafka reads its file while it sends: who is deposed meanwhile may send what it has copied from the next leader
-    /// (KAFKA-18723), and no epoch would tell afterwards where the logs part. Such a one refuses the next fetch. One that
-    /// answers has a log that is ahead of the metadata, as after `recover-quorum`, and is believed.
-    fn doubts(&mut self, at: Position, batch: LeaderEpoch) -> bool {
+    /// Whether to reject a batch whose epoch is higher than the fetch request's. This happens once
+    /// per partition and leader epoch.
+    ///
+    /// Apache Kafka reads the segment while it sends. A leader that is deposed meanwhile may send
+    /// records that it replicated from its successor (KAFKA-18723), and epochs could not reveal the
+    /// divergence later. Such a leader rejects the next fetch. A leader that responds again has a
+    /// log that is ahead of the metadata, as after `recover-quorum`, so its batch is accepted.
+    fn rejects_newer_epoch(&mut self, at: Position, batch: LeaderEpoch) -> bool {
         let asked = at.leader_epoch.filter(|asked| batch > *asked);
-        asked.is_some_and(|asked| self.doubted.insert((at.id, asked)))
+        asked.is_some_and(|asked| self.retried_epochs.insert((at.id, asked)))
     }
 
-    /// All of an answer is taken.
-    pub fn on_copied(&mut self, at: Position, high_watermark: Offset) {
-        assert!(!self.begins.contains_key(&at.id), "an answer ends a jump");
-        if self.manner == Manner::Replica && at.end < high_watermark {
+    /// Records whether the replica is still below the high watermark after it appended a whole
+    /// response.
+    pub fn on_response_appended(&mut self, at: Position, high_watermark: Offset) {
+        assert!(!self.skip_offsets.contains_key(&at.id), "a response clears the skip offset");
+        if self.mode == FetchMode::Replica && at.end < high_watermark {
             self.behind.insert(at.id, at.leader_epoch);
         } else {
             self.behind.remove(&at.id);
         }
     }
 
-    /// The copy's end is not in the source's log, which has this start. `None`: it was not deleted there.
-    pub fn on_source_start(&mut self, at: Position, start: Option<Offset>) -> Option<Jump> {
-        self.begins.remove(&at.id);
-        start.filter(|start| at.end < *start).map(|_| match self.manner {
-            _ if at.end == Offset::ZERO => Jump::AtOnce,
-            Manner::Client => Jump::AfterDeleting,
-            Manner::Replica => Jump::BeginAnew,
+    /// Handles an out-of-range fetch, given the source's log start offset. Returns `None` unless
+    /// the local log ends below that offset.
+    pub fn on_source_start(&mut self, at: Position, start: Option<Offset>) -> Option<SkipAhead> {
+        self.skip_offsets.remove(&at.id);
+        start.filter(|start| at.end < *start).map(|_| match self.mode {
+            _ if at.end == Offset::ZERO => SkipAhead::AtOnce,
+            FetchMode::Client => SkipAhead::AfterDeleting,
+            FetchMode::Replica => SkipAhead::BeginAnew,
         })
     }
 
-    /// A copy that has nothing goes on where its source begins.
-    pub fn jump_to(&mut self, id: TopicPartition, start: Offset) {
-        assert!(start > Offset::ZERO, "something was deleted");
-        self.begins.insert(id, start);
+    /// Makes the next fetch of an empty log start at the source's log start offset.
+    pub fn skip_to(&mut self, id: TopicPartition, start: Offset) {
+        assert!(start > Offset::ZERO, "the source's log start offset is positive");
+        self.skip_offsets.insert(id, start);
     }
 
-    /// The copy's end was never in the source's log, of which so much is committed.
+    /// Handles an out-of-range fetch that is not below the source's log start offset. `end` is the
+    /// end of the source's committed records.
     #[must_use]
-    pub fn on_source_end(&self, at: Position, end: Option<Offset>) -> Mend {
-        assert!(!self.begins.contains_key(&at.id), "its start is looked at first");
-        match (end.filter(|end| *end < at.end), self.manner) {
-            (Some(end), Manner::Client) => self.give_up(at, end),
-            // Of what a replica has its leader tells with each fetch, by its epoch. Without records there is none.
-            (Some(_), Manner::Replica) if at.latest_epoch.is_none() => Mend::BeginAnew,
-            _ => Mend::Rest,
+    pub fn on_source_end(&self, at: Position, end: Option<Offset>) -> Correction {
+        assert!(!self.skip_offsets.contains_key(&at.id), "`on_source_start` comes first");
+        match (end.filter(|end| *end < at.end), self.mode) {
+            (Some(end), FetchMode::Client) => self.truncate_or_keep(at, end),
+            // The leader detects a replica's divergence by its last epoch, but a replica without
+            // records has none.
+            (Some(_), FetchMode::Replica) if at.latest_epoch.is_none() => Correction::BeginAnew,
+            _ => Correction::Rest,
         }
     }
 }

@@ -9,84 +9,91 @@ use model::{BrokerId, Offset};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A follower is slow once it has lacked, for so many looks, what enough others have. Looks are counted, not time: a leader
-/// that stood still itself blames nobody.
-pub const LOOKS_UNTIL_SLOW: u8 = 4;
-/// So many looks it is kept out, unless it is needed: each return would hold up producers again.
-const LOOKS_KEPT_OUT: u8 = 5 * LOOKS_UNTIL_SLOW;
+/// A follower is slow once it has lacked, for this many checks, an offset that enough other
+/// followers have. Counting checks instead of time keeps a leader that was itself paused from
+/// blaming its followers.
+pub const CHECKS_UNTIL_SLOW: u8 = 4;
+/// A slow follower stays out of the ISR for this many checks unless it is needed, because each
+/// return would delay producers again.
+const CHECKS_KEPT_OUT: u8 = 5 * CHECKS_UNTIL_SLOW;
 
 /// A partition's replicas and ISR according to the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement<'a> {
-    /// Grows with each change.
+    /// The partition epoch, which increases with every change.
     pub partition_epoch: i32,
-    /// All that are to have it.
+    /// The assigned replicas.
     pub replicas: &'a [BrokerId],
-    /// Those that have what is committed.
+    /// The ISR.
     pub in_sync: &'a [BrokerId],
     /// `min.insync.replicas`.
     pub in_sync_min: usize,
-    /// Its leader was elected though it was not in sync, and has not been confirmed.
+    /// Whether the leader was elected uncleanly and has not yet reported that it has recovered.
     pub is_recovering: bool,
 }
 
 /// An ISR change that the leader sends to the controller in AlterPartition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// The state that it changes.
+    /// The partition epoch on which the change is based.
     pub partition_epoch: i32,
-    /// Who is to be in sync, each in the epoch in which the leader saw it.
+    /// The proposed ISR, with the broker epoch that the leader knows for each member.
     pub in_sync: Vec<(BrokerId, i64)>,
 }
 
 /// The outcome of a proposed ISR change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The partition is so now.
+    /// The controller returned the partition's current state.
     Now {
-        /// Its epoch.
+        /// The current partition epoch.
         partition_epoch: i32,
-        /// Who is in sync.
+        /// The current ISR.
         in_sync: Vec<BrokerId>,
     },
-    /// It was surely not carried out.
+    /// The controller definitely did not apply the change.
     Refused,
-    /// It may have been, or may be yet: metadata will tell.
+    /// The change may have been applied, or may still be. The proposal stays pending until newer
+    /// metadata arrives.
     Unknown,
 }
 
 /// The reason why a follower's fetch does not count as replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotCounted {
-    /// The partition is not to be there, as far as this leader knows.
+    /// The broker is not a follower of the partition, according to the leader's metadata.
     NoReplica,
-    /// A broker that has begun anew since, or a client that poses as one.
+    /// The broker epoch is stale or missing: the broker has registered again, or the sender is a
+    /// client.
     OldEpoch,
 }
 
 /// A follower's progress, as observed from its fetches.
 #[derive(Clone, Debug, Default)]
 struct Replica {
-    /// Where its log ends; `None` before its first fetch of this leader.
+    /// The follower's log end offset. It is `None` before the first fetch from this leader, and
+    /// from a removal from the ISR until the next fetch.
     end: Option<Offset>,
-    /// Where it begins.
+    /// The follower's log start offset.
     start: Offset,
-    /// Which fetch said so last: one that waits is looked at more than once.
+    /// The id of the last counted fetch. A delayed fetch is evaluated repeatedly but counts once.
     fetch: u64,
     fetched_ms: u64,
-    /// Where the leader's log ended at its last fetch.
+    /// The leader's log end offset at the follower's last fetch.
     leader_end: Offset,
-    /// The HighWatermark that it was told last.
-    told: Offset,
-    /// The log start that it is being told, and for how many more fetches.
-    told_start: (Offset, u8),
-    /// When it had last all that the leader had; `None`: never, as far as this leader knows.
+    /// The high watermark that was last sent to the follower.
+    sent_high_watermark: Offset,
+    /// The log start offset being sent to the follower, and the number of fetches for which it
+    /// still counts as new.
+    sent_log_start: (Offset, u8),
+    /// When the follower last had the leader's whole log. It is `None` if that is unknown, and is
+    /// reset when the follower leaves the ISR or is found slow outside it.
     caught_up_ms: Option<u64>,
-    /// For so many more looks it counts as slow.
+    /// The number of remaining checks for which the follower counts as slow.
     slow_for: u8,
-    /// In which it fetched.
+    /// The broker epoch in the follower's last fetch, or -1 before the first.
     epoch: i64,
-    /// In which it is registered, unless it is fenced or about to stop.
+    /// The broker epoch in the metadata, or `None` if the broker is fenced or shutting down.
     registered: Option<i64>,
 }
 
@@ -94,33 +101,38 @@ struct Replica {
 #[derive(Debug)]
 pub struct InSyncReplicas {
     me: BrokerId,
-    /// The epoch in which this broker is registered.
+    /// This broker's broker epoch.
     my_epoch: i64,
-    /// Where the log ended when this leadership began.
-    began_at: Offset,
+    /// The log end offset at the start of this leader epoch.
+    epoch_start_offset: Offset,
     partition_epoch: i32,
     in_sync: Vec<BrokerId>,
     in_sync_min: usize,
     is_recovering: bool,
     proposed: Option<Proposal>,
-    /// What enough replicas had, and how many looks ago.
-    mark: (Offset, u8),
-    /// Where the log ended, and for how many looks the disk here has not got there.
-    owed: (Offset, u8),
-    /// What followers could have at the last look, and whether that was more than at the one before.
-    given: (Offset, bool),
-    /// So many more times they must take something new within a look, before they count as quick.
-    doubts: u8,
-    /// The controller has heard that another is to lead.
-    has_given_way: bool,
-    /// All replicas but the leader.
-    /// Boxed, for a node of the tree has room for eleven.
+    /// An offset that enough ISR followers had, and the number of checks since then. It is renewed
+    /// once no awaited follower lacks it, or the laggards have been marked slow.
+    follower_target: (Offset, u8),
+    /// An earlier log end offset, and the number of checks at which the local disk had not reached
+    /// it. It is renewed once the disk reaches it.
+    disk_target: (Offset, u8),
+    /// The offset that followers could fetch at the last check, and whether it had advanced since
+    /// the check before.
+    fetchable: (Offset, bool),
+    /// The number of checks at which the ISR must still keep up with new records before it counts
+    /// as fast. It is reset whenever an ISR follower falls behind.
+    probation_checks: u8,
+    /// Whether the controller has received this leader's request to be replaced. It is cleared by a
+    /// new partition epoch, or when the local disk catches up.
+    has_resigned: bool,
+    /// All replicas except the leader. The values are boxed because a B-tree node reserves space
+    /// for eleven.
     others: BTreeMap<BrokerId, Box<Replica>>,
 }
 
 impl Replica {
-    /// Whether it had all not long ago.
-    fn is_near(&self, now_ms: u64, lag_ms_max: u64) -> bool {
+    /// Whether the follower was caught up within the last `lag_ms_max`.
+    fn is_recently_caught_up(&self, now_ms: u64, lag_ms_max: u64) -> bool {
         self.caught_up_ms.is_some_and(|at| now_ms.saturating_sub(at) <= lag_ms_max)
     }
 }
@@ -132,7 +144,8 @@ impl InSyncReplicas {
         self.proposed.is_some()
     }
 
-    /// A leadership that begins where the log ends now. `registered` says in which epoch a broker may be in sync.
+    /// Creates the state for a leader epoch that starts at `log_end`. `registered` returns a
+    /// broker's epoch if the broker is eligible for the ISR.
     #[must_use]
     pub fn new(
         (me, my_epoch): (BrokerId, i64),
@@ -144,25 +157,31 @@ impl InSyncReplicas {
         let mut replicas = Self {
             me,
             my_epoch,
-            began_at: log_end,
+            epoch_start_offset: log_end,
             partition_epoch: placement.partition_epoch - 1,
             in_sync: Vec::new(),
             in_sync_min: 1,
             is_recovering: false,
             proposed: None,
-            mark: (Offset::ZERO, 0),
-            owed: (log_end, 0),
-            given: (log_end, false),
-            // Who leads in another's place hands on only to who is known to be quick: all disks may be slow.
-            doubts: if placement.replicas.first() == Some(&me) { 0 } else { LOOKS_UNTIL_SLOW },
-            has_given_way: false,
+            follower_target: (Offset::ZERO, 0),
+            disk_target: (log_end, 0),
+            fetchable: (log_end, false),
+            // A leader other than the preferred one resigns only to followers that have proved
+            // fast, because all disks may be slow.
+            probation_checks: if placement.replicas.first() == Some(&me) {
+                0
+            } else {
+                CHECKS_UNTIL_SLOW
+            },
+            has_resigned: false,
             others: BTreeMap::new(),
         };
         replicas.on_metadata(placement, registered, now_ms);
         replicas
     }
 
-    /// What the metadata says now. Of an older state, or the same, only who may be in sync is taken.
+    /// Applies the partition's metadata. Unless the partition epoch is newer, only
+    /// `min.insync.replicas` and the broker registrations are updated.
     pub fn on_metadata(
         &mut self,
         placement: &Placement<'_>,
@@ -175,13 +194,14 @@ impl InSyncReplicas {
             self.set_in_sync(placement.in_sync.to_vec());
             self.is_recovering = placement.is_recovering;
             self.proposed = None;
-            self.has_given_way = false;
+            self.has_resigned = false;
             self.others.retain(|id, _| placement.replicas.contains(id));
             for id in placement.replicas.iter().filter(|id| **id != self.me) {
                 let new = Replica { epoch: -1, ..Replica::default() };
                 let follower = self.others.entry(*id).or_insert_with(|| Box::new(new));
                 if self.in_sync.contains(id) {
-                    // It had all under the leader before, and has time to say so again.
+                    // An ISR member was caught up under the previous leader, so it gets a full lag
+                    // interval to fetch.
                     follower.caught_up_ms.get_or_insert(now_ms);
                 }
             }
@@ -189,7 +209,7 @@ impl InSyncReplicas {
         for (id, follower) in &mut self.others {
             follower.registered = registered(*id);
         }
-        assert!(!self.others.contains_key(&self.me), "nobody follows itself");
+        assert!(!self.others.contains_key(&self.me), "the leader is not its own follower");
     }
 
     /// Replaces the ISR. The position of a removed follower is unknown until it fetches again, because its disk or its
@@ -204,11 +224,11 @@ impl InSyncReplicas {
         assert!(!self.others.contains_key(&self.me), "the leader is not its own follower");
     }
 
-    /// A follower asks for what comes behind that which it `has`. `fetch` is another number for each request. Whether that
-    /// is new.
+    /// Records a fetch from a follower whose log covers the range `has`. `fetch` is unique for each
+    /// request. Returns false if this fetch was already counted.
     ///
     /// # Errors
-    /// It counts for nothing.
+    /// The reason why the fetch does not count as progress.
     pub fn on_fetch(
         &mut self,
         (from, epoch): (BrokerId, i64),
@@ -219,7 +239,8 @@ impl InSyncReplicas {
     ) -> Result<bool, NotCounted> {
         let end = has.end;
         let follower = self.others.get_mut(&from).ok_or(NotCounted::NoReplica)?;
-        // Every broker of a cluster that this one can join names its epoch (KIP-903): who names none is no follower.
+        // Every broker of a supported cluster sends its broker epoch (KIP-903), so a fetch without
+        // one is not from a follower.
         if epoch < follower.registered.unwrap_or(0) {
             return Err(NotCounted::OldEpoch);
         }
@@ -229,63 +250,75 @@ impl InSyncReplicas {
         if end >= leader_end {
             follower.caught_up_ms = Some(now_ms);
         } else if end >= follower.leader_end && follower.end.is_some() {
-            // It has all that there was when it asked last: a steady producer does not put it out of sync.
+            // The follower has everything that existed at its previous fetch. This keeps it in the
+            // ISR under continuous writes.
             follower.caught_up_ms = follower.caught_up_ms.max(Some(follower.fetched_ms));
         }
         (follower.end, follower.fetch, follower.epoch) = (Some(end), fetch, epoch);
         follower.start = has.start;
-        follower.told_start.1 = follower.told_start.1.saturating_sub(1);
+        follower.sent_log_start.1 = follower.sent_log_start.1.saturating_sub(1);
         (follower.fetched_ms, follower.leader_end) = (now_ms, leader_end);
         Ok(true)
     }
 
-    /// A follower is told the HighWatermark. Whether that is news to it.
-    pub fn tell(&mut self, to: BrokerId, high_watermark: Offset) -> bool {
-        assert!(high_watermark.0 >= 0, "a HighWatermark is an offset");
+    /// Records the high watermark that is sent to a follower. Returns whether it is higher than the
+    /// last one sent.
+    pub fn advertise_high_watermark(&mut self, to: BrokerId, high_watermark: Offset) -> bool {
+        assert!(high_watermark.0 >= 0, "the high watermark is not negative");
         let follower = self.others.get_mut(&to);
-        follower.is_some_and(|to| std::mem::replace(&mut to.told, high_watermark) < high_watermark)
+        follower.is_some_and(|to| {
+            std::mem::replace(&mut to.sent_high_watermark, high_watermark) < high_watermark
+        })
     }
 
-    /// The same of the log's start. That is news until the follower says that it begins there, for not all that is read is
-    /// sent; but for a few fetches only, for its disk may refuse.
-    pub fn tell_start(&mut self, to: BrokerId, start: Offset) -> bool {
-        assert!(start.0 >= 0, "a log begins at an offset");
+    /// Returns whether the log start offset is new to a follower. It stays new until the follower
+    /// reports it, because a response that was read is not always sent. This lasts at most three
+    /// fetches, because the follower's disk may reject the change.
+    pub fn advertise_log_start(&mut self, to: BrokerId, start: Offset) -> bool {
+        assert!(start.0 >= 0, "the log start offset is not negative");
         let Some(follower) = self.others.get_mut(&to) else { return false };
-        if follower.told_start.0 < start {
-            follower.told_start = (start, 3);
+        if follower.sent_log_start.0 < start {
+            follower.sent_log_start = (start, 3);
         }
-        follower.start < start && follower.told_start.1 > 0
+        follower.start < start && follower.sent_log_start.1 > 0
     }
 
-    /// Whether all that are in sync have said that they have nothing below this.
+    /// Whether every ISR follower has reported a log start offset of at least `start`.
     #[must_use]
     pub fn all_begin_at(&self, start: Offset) -> bool {
         self.in_sync.iter().filter_map(|id| self.others.get(id)).all(|one| one.start >= start)
     }
 
-    /// First offset that somebody lacks for whom the HighWatermark waits.
+    /// The followers' bound on the high watermark: the lowest log end offset in the maximal ISR and
+    /// among other eligible followers that recently caught up. It is zero while the ISR is below
+    /// its minimum size.
     #[must_use]
-    pub fn all_have(&self, now_ms: u64, lag_ms_max: u64) -> Offset {
+    pub fn replicated_offset(&self, now_ms: u64, lag_ms_max: u64) -> Offset {
         let needed = self.in_sync_min.min(self.others.len() + 1);
         if self.in_sync.len() < needed {
-            // Who leads next may be somebody else who has no more than what was committed before (KIP-966).
+            // Below the minimum ISR the high watermark must not advance: the next leader may be an
+            // eligible replica that has only the records committed so far (KIP-966).
             return Offset::ZERO;
         }
         let counts = |(id, follower): &(&BrokerId, &Replica)| {
             let is_near = follower.registered.is_some()
                 && follower.end.is_some()
                 && (follower.slow_for == 0 || self.in_sync.len() <= self.followers_needed())
-                && follower.is_near(now_ms, lag_ms_max);
+                && follower.is_recently_caught_up(now_ms, lag_ms_max);
             self.in_sync.contains(id) || self.is_proposed(**id) || is_near
         };
-        assert!(needed <= self.others.len() + 1, "no more are needed than there are");
+        assert!(
+            needed <= self.others.len() + 1,
+            "the minimum ISR is capped at the replication factor"
+        );
         let ends = self.followers().filter(counts);
         ends.map(|(_, follower)| follower.end.unwrap_or(Offset::ZERO))
             .min()
             .unwrap_or(Offset(i64::MAX))
     }
 
-    /// Followers in sync that have what comes from an offset on, or will have it next, and how far each is.
+    /// The live ISR followers that can serve a consumer at offset `from`, each with its log end
+    /// offset.
     pub fn readable(&self, from: Offset) -> impl Iterator<Item = (BrokerId, Offset)> {
         let lives = |id: &BrokerId, follower: &Replica| {
             self.in_sync.contains(id) && follower.registered.is_some()
@@ -296,24 +329,26 @@ impl InSyncReplicas {
         })
     }
 
-    /// Followers that must stay in sync however slow they are: the leader alone is never enough for that.
+    /// The number of followers that stay in the ISR however slow they are. Slowness never shrinks
+    /// the ISR to the leader alone.
     fn followers_needed(&self) -> usize {
         self.in_sync_min.max(2) - 1
     }
 
-    /// Looks for followers that hold up the others; to be called at even intervals. Whether any counts as slow.
-    pub fn look_for_slow(&mut self) -> bool {
-        let (mark, looks) = self.mark;
-        assert!(looks < LOOKS_UNTIL_SLOW, "a mark is set anew once it has found somebody");
+    /// Detects followers that delay the high watermark. Call it at regular intervals. Returns
+    /// whether any follower counts as slow.
+    pub fn check_slow_followers(&mut self) -> bool {
+        let (mark, looks) = self.follower_target;
+        assert!(looks < CHECKS_UNTIL_SLOW, "the target is renewed once a follower is marked slow");
         let (mut is_waiting, mut has_slow) = (false, false);
         for (id, follower) in &mut self.others {
             let is_in_sync = self.in_sync.contains(id);
             // The high watermark also waits for a follower outside the ISR that has recently caught up.
             let is_awaited = is_in_sync || follower.caught_up_ms.is_some();
-            if follower.end.unwrap_or(self.began_at) < mark && is_awaited {
-                match looks + 1 < LOOKS_UNTIL_SLOW {
+            if follower.end.unwrap_or(self.epoch_start_offset) < mark && is_awaited {
+                match looks + 1 < CHECKS_UNTIL_SLOW {
                     true => is_waiting = true,
-                    false if is_in_sync => follower.slow_for = LOOKS_KEPT_OUT,
+                    false if is_in_sync => follower.slow_for = CHECKS_KEPT_OUT,
                     false => follower.caught_up_ms = None,
                 }
             }
@@ -323,65 +358,75 @@ impl InSyncReplicas {
         let ends = || self.in_sync.iter().filter_map(|id| self.others.get(id)?.end);
         let enough_have =
             |end: &Offset| ends().filter(|other| other >= end).count() >= self.followers_needed();
-        self.mark = match is_waiting {
+        self.follower_target = match is_waiting {
             true => (mark, looks + 1),
             false => (ends().filter(enough_have).max().unwrap_or(Offset::ZERO), 0),
         };
         has_slow
     }
 
-    /// Looks whether the disk here holds up the others; to be called with `look_for_slow`.
-    pub fn look_at_own_disk(&mut self, own: &Leader) {
-        let (owed, looks) = self.owed;
-        // What a full disk has dropped is not owed.
-        self.owed = match own.reached() < owed.min(own.log_end()) {
+    /// Tracks whether the local disk lags and whether the followers keep up. Call it together with
+    /// `check_slow_followers`.
+    pub fn check_local_disk(&mut self, own: &Leader) {
+        let (owed, looks) = self.disk_target;
+        // Cap the target at the log end offset, because a full disk may have dropped appends.
+        self.disk_target = match own.reached() < owed.min(own.log_end()) {
             true => (owed, looks.saturating_add(1)),
             false => (own.log_end(), 0),
         };
-        // With the disk the metadata goes on, and tells who leads.
-        self.has_given_way &= self.owed.1 > 0;
-        let (given, is_new) = self.given;
-        self.doubts = match self.least_in_sync().unwrap_or(self.began_at) >= given {
-            true => self.doubts.saturating_sub(u8::from(is_new)),
-            false => LOOKS_UNTIL_SLOW,
-        };
-        self.given = (given.max(own.written()), own.written() > given);
-        assert!(self.began_at <= self.given.0, "what was there before is nothing new");
+        // Once the disk catches up, metadata is applied again and identifies the leader.
+        self.has_resigned &= self.disk_target.1 > 0;
+        let (given, is_new) = self.fetchable;
+        self.probation_checks =
+            match self.least_in_sync().unwrap_or(self.epoch_start_offset) >= given {
+                true => self.probation_checks.saturating_sub(u8::from(is_new)),
+                false => CHECKS_UNTIL_SLOW,
+            };
+        self.fetchable = (given.max(own.written()), own.written() > given);
+        assert!(
+            self.epoch_start_offset <= self.fetchable.0,
+            "the fetchable offset is not below the epoch start offset"
+        );
     }
 
-    /// Whether another is to lead: the disk here holds up followers that are quick, and enough without it.
+    /// Whether the leader should resign: its disk is slow, and the ISR followers are fast and
+    /// numerous enough without it.
     #[must_use]
-    pub fn gives_way(&self, own: &Leader) -> bool {
+    pub fn should_resign(&self, own: &Leader) -> bool {
         let Some(others_have) = self.least_in_sync() else { return false };
-        let (owed, looks) = self.owed;
-        // A disk that writes nothing leaves them nothing to be quicker with: it is given longer.
-        let patience = if others_have > own.reached() { LOOKS_UNTIL_SLOW } else { LOOKS_KEPT_OUT };
+        let (owed, looks) = self.disk_target;
+        // If the disk writes nothing, the followers cannot get ahead of it, so wait longer before
+        // resigning.
+        let patience =
+            if others_have > own.reached() { CHECKS_UNTIL_SLOW } else { CHECKS_KEPT_OUT };
         let is_slow = own.reached() < owed.min(own.log_end()) && looks >= patience;
         let are_enough = self.in_sync.len() > self.followers_needed() + 1;
-        // Each of them: the controller chooses.
+        // Every ISR follower must be fit to lead, because the controller chooses the successor.
         let mut others = self.in_sync.iter().filter_map(|id| self.others.get(id));
         let may_lead = others.all(|one| one.registered.is_some() && one.slow_for == 0);
-        let is_settled = self.proposed.is_none() && !self.has_given_way;
-        is_slow && self.doubts == 0 && are_enough && may_lead && is_settled
+        let is_settled = self.proposed.is_none() && !self.has_resigned;
+        is_slow && self.probation_checks == 0 && are_enough && may_lead && is_settled
     }
 
-    /// The controller has heard of it.
-    pub fn on_given_way(&mut self) {
-        assert!(self.has_others(), "somebody else can lead");
-        self.has_given_way = true;
+    /// Records that the controller has received the request to replace this leader.
+    pub fn on_resigned(&mut self) {
+        assert!(self.has_others(), "a resigning leader has followers");
+        self.has_resigned = true;
     }
 
-    /// Whether another leads by now, though the metadata here may not say so: that, too, can wait for the disk.
+    /// Whether this leader has resigned. The local metadata may not show that yet, because applying
+    /// it can also wait for the slow disk.
     #[must_use]
-    pub fn has_given_way(&self) -> bool {
-        self.has_given_way
+    pub fn has_resigned(&self) -> bool {
+        self.has_resigned
     }
 
-    /// What all followers in sync have; `None`: there are none, or one has not asked yet.
+    /// The lowest log end offset of the ISR followers, or `None` if there are none or one has not
+    /// fetched yet.
     fn least_in_sync(&self) -> Option<Offset> {
         let ends = self.in_sync.iter().filter_map(|id| self.others.get(id)).map(|one| one.end);
         let least = ends.min().flatten();
-        assert!(least.is_none() || self.has_others(), "only followers have asked");
+        assert!(least.is_none() || self.has_others(), "only followers have fetch offsets");
         least
     }
 
@@ -394,26 +439,28 @@ impl InSyncReplicas {
         self.others.iter().map(|(id, follower)| (id, &**follower))
     }
 
-    /// Whether there are replicas beside the leader.
+    /// Whether the partition has replicas other than the leader.
     #[must_use]
     pub fn has_others(&self) -> bool {
         assert!(!self.others.contains_key(&self.me), "a leader does not follow itself");
         !self.others.is_empty()
     }
 
-    /// Where the log ended when this leadership began: all that was committed before is below.
+    /// The log end offset at the start of this leader epoch. All records committed in earlier
+    /// epochs are below it.
     #[must_use]
-    pub fn began_at(&self) -> Offset {
-        self.began_at
+    pub fn epoch_start_offset(&self) -> Offset {
+        self.epoch_start_offset
     }
 
-    /// Who is in sync, as far as is known.
+    /// The last known ISR, without any pending proposal.
     #[must_use]
     pub fn in_sync(&self) -> &[BrokerId] {
         &self.in_sync
     }
 
-    /// What is to be proposed now, if anything; then it is on its way until `on_decision`.
+    /// Returns the ISR change to send to the controller, if one is due. It stays pending until
+    /// `on_decision` or newer metadata resolves it.
     pub fn propose(
         &mut self,
         high_watermark: Offset,
@@ -421,7 +468,10 @@ impl InSyncReplicas {
         now_ms: u64,
         lag_ms_max: u64,
     ) -> Option<Proposal> {
-        assert!(high_watermark <= leader_end, "what is committed is there");
+        assert!(
+            high_watermark <= leader_end,
+            "the high watermark does not exceed the log end offset"
+        );
         if self.proposed.is_some() {
             return None;
         }
@@ -430,7 +480,8 @@ impl InSyncReplicas {
             vec![me]
         } else {
             let is_late = |follower: &Replica| {
-                !follower.is_near(now_ms, lag_ms_max) && follower.end != Some(leader_end)
+                !follower.is_recently_caught_up(now_ms, lag_ms_max)
+                    && follower.end != Some(leader_end)
             };
             let is_spared = |follower: &Replica| {
                 let others = self.in_sync.iter().filter_map(|id| self.others.get(id));
@@ -438,8 +489,9 @@ impl InSyncReplicas {
                 follower.slow_for > 0 && quick.count() >= self.followers_needed()
             };
             let joins = |id: &BrokerId, follower: &Replica| {
-                let is_there = follower.end.is_some_and(|end| end >= high_watermark.max(self.began_at))
-                    // One that was there once, and is silent since, would join and leave for ever.
+                let is_there = follower.end.is_some_and(|end| end >= high_watermark.max(self.epoch_start_offset))
+                    // Require a recent fetch. Otherwise a follower that caught up and then stopped
+                    // would join and leave repeatedly.
                     && now_ms.saturating_sub(follower.fetched_ms) <= lag_ms_max;
                 let is_same = follower.registered == Some(follower.epoch);
                 let may = follower.registered.is_some() && is_same && !is_spared(follower);
@@ -458,7 +510,7 @@ impl InSyncReplicas {
             }
             in_sync
         };
-        assert!(in_sync.contains(&me), "who leads is in sync");
+        assert!(in_sync.contains(&me), "the leader is in the ISR");
         let proposal = Proposal { partition_epoch: self.partition_epoch, in_sync };
         self.proposed = Some(proposal.clone());
         Some(proposal)
@@ -470,14 +522,17 @@ impl InSyncReplicas {
         self.others.values().filter_map(|follower| follower.end).min()
     }
 
-    /// What became of the proposal that was made of this state.
+    /// Applies the outcome of the proposal that was based on `of_partition_epoch`.
     pub fn on_decision(&mut self, of_partition_epoch: i32, decision: Decision) {
         let is_it = |proposal: &Proposal| proposal.partition_epoch == of_partition_epoch;
         if !self.proposed.as_ref().is_some_and(is_it) {
-            // The metadata was faster.
+            // Newer metadata has already resolved the proposal.
             return;
         }
-        assert!(of_partition_epoch <= self.partition_epoch, "it was proposed here");
+        assert!(
+            of_partition_epoch <= self.partition_epoch,
+            "a proposal is based on a known partition epoch"
+        );
         match decision {
             Decision::Now { partition_epoch, in_sync }
                 if partition_epoch >= self.partition_epoch =>
@@ -511,7 +566,7 @@ mod tests {
         InSyncReplicas::new((BrokerId(1), 10), &placement(5, in_sync), registered, Offset(100), 0)
     }
 
-    /// Broker 2 or 3 fetches from an offset.
+    /// Simulates a fetch by broker 2 or 3 at offset `end`.
     fn fetches(replicas: &mut InSyncReplicas, id: i32, end: i64, leader_end: i64, now_ms: u64) {
         let from = (BrokerId(id), i64::from(id) * 10);
         let fetch = now_ms * 10 + id as u64;
@@ -519,84 +574,109 @@ mod tests {
     }
 
     #[test]
-    fn who_was_taken_out_joins_once_it_asks_again() {
+    fn removed_follower_rejoins_the_isr_only_after_a_new_fetch() {
         let mut replicas = leader(&ALL);
         fetches(&mut replicas, 2, 100, 100, 1);
         fetches(&mut replicas, 3, 100, 100, 1);
         replicas.on_metadata(&placement(6, &ALL[..2]), registered, 2);
-        assert_eq!(replicas.propose(Offset(100), Offset(100), 3, LAG_MS), None, "it may be gone");
-        assert_eq!(replicas.all_have(3, LAG_MS), Offset(100), "nobody waits for it");
+        assert_eq!(replicas.propose(Offset(100), Offset(100), 3, LAG_MS), None, "no new fetch");
+        assert_eq!(
+            replicas.replicated_offset(3, LAG_MS),
+            Offset(100),
+            "the removed follower is not awaited"
+        );
         fetches(&mut replicas, 3, 100, 100, 4);
         let proposal = replicas.propose(Offset(100), Offset(100), 4, LAG_MS);
         assert_eq!(proposal.map(|proposal| proposal.in_sync.len()), Some(3));
     }
 
     #[test]
-    fn the_high_watermark_waits_for_who_is_in_sync_and_for_who_may_be_soon() {
+    fn high_watermark_waits_for_the_isr_and_for_followers_about_to_join() {
         let mut replicas = leader(&ALL[..2]);
-        assert_eq!(replicas.all_have(0, LAG_MS), Offset::ZERO, "nothing is known of broker 2");
+        assert_eq!(
+            replicas.replicated_offset(0, LAG_MS),
+            Offset::ZERO,
+            "nothing is known of broker 2"
+        );
         fetches(&mut replicas, 2, 100, 120, 1);
-        assert_eq!(replicas.all_have(1, LAG_MS), Offset(100));
+        assert_eq!(replicas.replicated_offset(1, LAG_MS), Offset(100));
         fetches(&mut replicas, 2, 120, 120, 2);
-        assert_eq!(replicas.all_have(2, LAG_MS), Offset(120));
+        assert_eq!(replicas.replicated_offset(2, LAG_MS), Offset(120));
         fetches(&mut replicas, 3, 110, 120, 3);
-        assert_eq!(replicas.all_have(3, LAG_MS), Offset(120), "broker 3 never had all");
+        assert_eq!(replicas.replicated_offset(3, LAG_MS), Offset(120), "broker 3 never caught up");
         fetches(&mut replicas, 3, 110, 110, 4);
-        assert_eq!(replicas.all_have(4, LAG_MS), Offset(110), "it comes near");
-        assert_eq!(replicas.all_have(3 + 2 * LAG_MS, LAG_MS), Offset(120), "and is not any more");
+        assert_eq!(replicas.replicated_offset(4, LAG_MS), Offset(110), "broker 3 has caught up");
+        assert_eq!(
+            replicas.replicated_offset(3 + 2 * LAG_MS, LAG_MS),
+            Offset(120),
+            "broker 3 lags again"
+        );
         let proposal = replicas.propose(Offset(110), Offset(120), 4, LAG_MS).unwrap();
         assert_eq!(proposal.in_sync, [(BrokerId(1), 10), (BrokerId(2), 20), (BrokerId(3), 30)]);
-        assert_eq!(replicas.all_have(3 + 2 * LAG_MS, LAG_MS), Offset(110), "it may be in sync now");
+        assert_eq!(
+            replicas.replicated_offset(3 + 2 * LAG_MS, LAG_MS),
+            Offset(110),
+            "broker 3 is proposed"
+        );
     }
 
     #[test]
-    fn consumers_are_sent_to_who_is_in_sync_and_has_what_they_want() {
+    fn read_replica_is_in_the_isr_and_has_the_fetch_offset() {
         let mut replicas = leader(&ALL[..2]);
         assert_eq!(replicas.readable(Offset(0)).count(), 0, "nothing is known yet");
         fetches(&mut replicas, 2, 110, 120, 1);
         fetches(&mut replicas, 3, 110, 120, 1);
         let readable = |from| replicas.readable(Offset(from)).collect::<Vec<_>>();
         assert_eq!(readable(110), [(BrokerId(2), Offset(110))], "broker 3 is not in sync");
-        assert_eq!(readable(111), [], "broker 2 is not so far");
-        let mut tell = |to, high_watermark| replicas.tell(BrokerId(to), Offset(high_watermark));
-        assert!(tell(2, 110) && !tell(2, 110) && tell(3, 110) && tell(2, 111), "each is told once");
-        assert!(!tell(9, 110), "who has no copy needs not know");
+        assert_eq!(readable(111), [], "broker 2 has not reached the offset");
+        let mut tell = |to, high_watermark| {
+            replicas.advertise_high_watermark(BrokerId(to), Offset(high_watermark))
+        };
+        assert!(
+            tell(2, 110) && !tell(2, 110) && tell(3, 110) && tell(2, 111),
+            "each value is new once"
+        );
+        assert!(!tell(9, 110), "broker 9 is not a replica");
     }
 
-    /// Who is proposed after so many more looks.
-    fn after(replicas: &mut InSyncReplicas, looks: u8) -> Option<Vec<i32>> {
-        for _ in 0..looks {
-            replicas.look_for_slow();
+    /// Runs this number of slow-follower checks, and returns the ISR that is then proposed.
+    fn after(replicas: &mut InSyncReplicas, checks: u8) -> Option<Vec<i32>> {
+        for _ in 0..checks {
+            replicas.check_slow_followers();
         }
         let proposal = replicas.propose(Offset(100), Offset(120), 9, LAG_MS)?;
         Some(proposal.in_sync.iter().map(|(id, _)| id.0).collect())
     }
 
-    /// Broker 2 has all, and broker 3 does not get on.
+    /// Creates a leader where broker 2 is caught up and broker 3 makes no progress.
     fn with_one_behind() -> InSyncReplicas {
         let mut replicas = leader(&ALL);
         fetches(&mut replicas, 2, 120, 120, 1);
         fetches(&mut replicas, 3, 100, 120, 1);
-        assert_eq!(after(&mut replicas, LOOKS_UNTIL_SLOW), None);
+        assert_eq!(after(&mut replicas, CHECKS_UNTIL_SLOW), None);
         replicas
     }
 
     #[test]
-    fn who_holds_up_the_others_leaves_and_stays_out_unless_it_is_needed() {
+    fn slow_follower_leaves_the_isr_and_stays_out_unless_needed() {
         for is_needed in [false, true] {
             let mut replicas = with_one_behind();
             assert_eq!(after(&mut replicas, 1), Some(vec![1, 2]));
-            assert_eq!(replicas.all_have(9, LAG_MS), Offset(100), "until that is decided");
+            assert_eq!(
+                replicas.replicated_offset(9, LAG_MS),
+                Offset(100),
+                "the removal is still pending"
+            );
             replicas
                 .on_decision(5, Decision::Now { partition_epoch: 6, in_sync: ALL[..2].to_vec() });
-            assert_eq!(replicas.all_have(9, LAG_MS), Offset(120));
+            assert_eq!(replicas.replicated_offset(9, LAG_MS), Offset(120));
             fetches(&mut replicas, 3, 120, 120, 8);
             assert_eq!(after(&mut replicas, 1), None);
             if is_needed {
                 replicas.on_metadata(&placement(7, &ALL[..1]), registered, 9);
                 assert_eq!(after(&mut replicas, 0), Some(vec![1, 3]));
             } else {
-                assert_eq!(after(&mut replicas, LOOKS_KEPT_OUT), Some(vec![1, 2, 3]));
+                assert_eq!(after(&mut replicas, CHECKS_KEPT_OUT), Some(vec![1, 2, 3]));
             }
         }
     }
@@ -607,29 +687,29 @@ mod tests {
             let mut replicas = leader(&ALL);
             fetches(&mut replicas, 3, 100, 100, 0);
             fetches(&mut replicas, 2, 120, 120, 1);
-            assert_eq!(after(&mut replicas, LOOKS_UNTIL_SLOW + 1), Some(vec![1, 2]));
+            assert_eq!(after(&mut replicas, CHECKS_UNTIL_SLOW + 1), Some(vec![1, 2]));
             let in_sync = ALL[..2].to_vec();
             replicas.on_decision(5, Decision::Now { partition_epoch: 6, in_sync });
             if fetches_once_more {
                 fetches(&mut replicas, 3, 120, 120, 2);
             }
             fetches(&mut replicas, 2, 150, 150, 3);
-            for look in 0..2 * LOOKS_KEPT_OUT {
-                replicas.look_for_slow();
-                assert_eq!(replicas.all_have(9, LAG_MS), Offset(150), "at look {look}");
+            for look in 0..2 * CHECKS_KEPT_OUT {
+                replicas.check_slow_followers();
+                assert_eq!(replicas.replicated_offset(9, LAG_MS), Offset(150), "at look {look}");
             }
         }
     }
 
     #[test]
-    fn who_never_asks_a_new_leader_is_slow_too() {
+    fn follower_that_never_fetches_from_a_new_leader_is_slow() {
         let mut replicas = leader(&ALL);
         fetches(&mut replicas, 2, 120, 120, 1);
-        assert_eq!(after(&mut replicas, LOOKS_UNTIL_SLOW + 1), Some(vec![1, 2]));
+        assert_eq!(after(&mut replicas, CHECKS_UNTIL_SLOW + 1), Some(vec![1, 2]));
     }
 
     #[test]
-    fn nobody_leaves_for_being_slow_if_too_few_would_be_left() {
+    fn slow_follower_stays_if_the_isr_would_become_too_small() {
         for (in_sync, in_sync_min) in [(&ALL[..], 3), (&[ALL[0], ALL[2]], 1)] {
             let mut replicas = with_one_behind();
             replicas.on_metadata(
@@ -642,20 +722,20 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_committed_by_too_few() {
+    fn high_watermark_does_not_advance_below_min_isr() {
         let mut replicas = leader(&ALL[..1]);
-        assert_eq!(replicas.all_have(0, LAG_MS), Offset::ZERO);
+        assert_eq!(replicas.replicated_offset(0, LAG_MS), Offset::ZERO);
         replicas.on_metadata(&placement(6, &ALL[..2]), registered, 0);
         fetches(&mut replicas, 2, 130, 130, 1);
-        assert_eq!(replicas.all_have(1, LAG_MS), Offset(130));
+        assert_eq!(replicas.replicated_offset(1, LAG_MS), Offset(130));
     }
 
     #[test]
-    fn who_lags_for_long_is_proposed_to_leave_and_counts_until_that_is_decided() {
+    fn lagging_follower_bounds_the_high_watermark_until_its_removal_is_confirmed() {
         let mut replicas = leader(&ALL);
         fetches(&mut replicas, 2, 100, 100, 1);
         fetches(&mut replicas, 3, 100, 100, 1);
-        // Broker 2 keeps up with a steady producer, though it never has all.
+        // Broker 2 keeps up with continuous writes, although it never reaches the log end offset.
         for now_ms in (100..=1500).step_by(100) {
             fetches(&mut replicas, 2, 100 + now_ms as i64 - 100, 100 + now_ms as i64, now_ms);
             let is_in_time = now_ms <= 1001;
@@ -666,39 +746,44 @@ mod tests {
                 assert_eq!(proposal.in_sync, [(BrokerId(1), 10), (BrokerId(2), 20)]);
             }
         }
-        assert_eq!(replicas.all_have(1500, LAG_MS), Offset(100));
+        assert_eq!(replicas.replicated_offset(1500, LAG_MS), Offset(100));
         replicas.on_decision(5, Decision::Unknown);
-        assert_eq!(replicas.all_have(1500, LAG_MS), Offset(100));
+        assert_eq!(replicas.replicated_offset(1500, LAG_MS), Offset(100));
         replicas.on_decision(5, Decision::Now { partition_epoch: 6, in_sync: ALL[..2].to_vec() });
-        assert_eq!(replicas.all_have(1500, LAG_MS), Offset(1500));
+        assert_eq!(replicas.replicated_offset(1500, LAG_MS), Offset(1500));
     }
 
     #[test]
-    fn only_a_newer_state_ends_a_proposal() {
+    fn proposal_survives_same_epoch_metadata_and_stale_rejection() {
         let mut replicas = leader(&ALL[..2]);
         fetches(&mut replicas, 2, 150, 150, 1);
         fetches(&mut replicas, 3, 150, 150, 1);
         assert!(replicas.propose(Offset(150), Offset(150), 1, LAG_MS).is_some());
-        // The same state once more: the proposal may be decided already.
+        // Metadata with the same partition epoch keeps the proposal, which the controller may
+        // already have applied.
         replicas.on_metadata(&placement(5, &ALL[..2]), registered, 1);
         fetches(&mut replicas, 2, 190, 190, 2);
         let late = 2 + 2 * LAG_MS;
-        assert_eq!(replicas.all_have(late, LAG_MS), Offset(150));
+        assert_eq!(replicas.replicated_offset(late, LAG_MS), Offset(150));
         assert!(replicas.propose(Offset(150), Offset(190), 2, LAG_MS).is_none());
         replicas.on_decision(4, Decision::Refused);
-        assert_eq!(replicas.all_have(late, LAG_MS), Offset(150), "that was another one");
+        assert_eq!(
+            replicas.replicated_offset(late, LAG_MS),
+            Offset(150),
+            "the rejection was for another proposal"
+        );
         replicas.on_decision(5, Decision::Refused);
-        assert_eq!(replicas.all_have(late, LAG_MS), Offset(190));
+        assert_eq!(replicas.replicated_offset(late, LAG_MS), Offset(190));
     }
 
     #[test]
-    fn who_may_not_lead_is_not_proposed() {
+    fn ineligible_follower_is_not_proposed_for_the_isr() {
         let mut replicas = leader(&ALL[..2]);
         fetches(&mut replicas, 2, 100, 100, 1);
         fetches(&mut replicas, 3, 99, 100, 1);
         assert!(
             replicas.propose(Offset(99), Offset(100), 1, LAG_MS).is_none(),
-            "not of this epoch"
+            "the follower is below the epoch start offset"
         );
         fetches(&mut replicas, 3, 100, 100, 2);
         let fenced = |id| registered(id).filter(|_| id != BrokerId(3));
@@ -706,10 +791,10 @@ mod tests {
         assert!(replicas.propose(Offset(100), Offset(100), 2, LAG_MS).is_none());
         let forged =
             replicas.on_fetch((BrokerId(3), -1), 9, Offset(0)..Offset(100), Offset(100), 2);
-        assert_eq!(forged, Err(NotCounted::OldEpoch), "nor while that broker is fenced");
-        let anew = |id| registered(id).map(|epoch| epoch + i64::from(id == BrokerId(3)));
-        replicas.on_metadata(&placement(5, &ALL[..2]), anew, 2);
-        assert!(replicas.propose(Offset(100), Offset(100), 2, LAG_MS).is_none(), "it was another");
+        assert_eq!(forged, Err(NotCounted::OldEpoch), "a fenced broker needs an epoch too");
+        let reregistered = |id| registered(id).map(|epoch| epoch + i64::from(id == BrokerId(3)));
+        replicas.on_metadata(&placement(5, &ALL[..2]), reregistered, 2);
+        assert!(replicas.propose(Offset(100), Offset(100), 2, LAG_MS).is_none(), "stale epoch");
         let old = replicas.on_fetch((BrokerId(3), 30), 9, Offset(0)..Offset(100), Offset(100), 3);
         assert_eq!(old, Err(NotCounted::OldEpoch));
         let none = replicas.on_fetch((BrokerId(3), -1), 9, Offset(0)..Offset(100), Offset(100), 3);
@@ -720,7 +805,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclean_leader_is_confirmed_alone_first() {
+    fn recovering_leader_first_proposes_an_isr_of_itself() {
         let placement = Placement { is_recovering: true, ..placement(5, &ALL[..1]) };
         let mut replicas =
             InSyncReplicas::new((BrokerId(1), 10), &placement, registered, Offset(100), 0);

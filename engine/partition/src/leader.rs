@@ -7,18 +7,19 @@ use std::collections::VecDeque;
 /// The durability that a batch must reach before it is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// The disk has it, or memory that outlives the process: survives kill -9 (`acks=0` and `acks=1`).
+    /// The batch is written to disk or to the shared-memory tail cache, and survives a process
+    /// crash (`acks=0` and `acks=1`).
     Written,
-    /// It is fsynced: survives a power cut (`acks=all`).
+    /// The batch is fsynced and survives a power failure (`acks=all`).
     Durable,
 }
 
 /// Signals that the high watermark advanced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Advanced {
-    /// Where it was.
+    /// The previous high watermark.
     pub from: Offset,
-    /// Where it is.
+    /// The new high watermark.
     pub to: Offset,
 }
 
@@ -27,14 +28,14 @@ pub struct Advanced {
 pub enum FetchError {
     /// Below the log start or above the log end (`OFFSET_OUT_OF_RANGE`).
     OffsetOutOfRange,
-    /// The client knows an older epoch (`FENCED_LEADER_EPOCH`, KIP-320).
+    /// The client's leader epoch is older than the leader's (`FENCED_LEADER_EPOCH`, KIP-320).
     FencedLeaderEpoch,
-    /// The client knows an epoch this leader does not (`UNKNOWN_LEADER_EPOCH`, KIP-320).
+    /// The client's leader epoch is newer than the leader's (`UNKNOWN_LEADER_EPOCH`, KIP-320).
     UnknownLeaderEpoch,
 }
 
 impl FetchError {
-    /// The code it is answered with.
+    /// The Kafka error code for the response.
     #[must_use]
     pub fn error_code(self) -> ErrorCode {
         match self {
@@ -50,7 +51,7 @@ impl FetchError {
 /// The high watermark passes a batch once that batch and all earlier ones have reached the
 /// durability that their producers requested, so a consumer never sees an `acks=all` record that a
 /// power failure could lose. In a replicated partition it never passes the followers' offset
-/// (`on_others`).
+/// (`on_replicated`).
 ///
 /// Invariant: `log_start <= high_watermark <= log_end` and `durable <= written <= log_end`.
 #[derive(Clone, Debug)]
@@ -59,19 +60,19 @@ pub struct Leader {
     log_start: Offset,
     log_end: Offset,
     high_watermark: Offset,
-    /// All below has reached its level here.
+    /// All records below this offset have reached their durability level locally.
     reached: Offset,
-    /// First offset that others may lack; beyond all offsets if there are none.
-    others: Offset,
+    /// The first offset that a follower may lack, or `i64::MAX` without followers.
+    replicated_offset: Offset,
     written: Offset,
     durable: Offset,
-    /// Ends of appended spans above what has reached its level with the level each needs; equal neighbours
-    /// are one span. Invariant: ends ascend, the last is `log_end`.
+    /// The end offset and required level of each appended range above `reached`. Adjacent ranges
+    /// with the same level are merged. Invariant: the ends ascend, and the last one is `log_end`.
     pending: VecDeque<(Offset, Level)>,
 }
 
 impl Leader {
-    /// A leader that starts on a log of which everything is durable.
+    /// Creates the state for an unreplicated log whose records are all durable and committed.
     #[must_use]
     pub fn new(epoch: LeaderEpoch, log_start: Offset, log_end: Offset) -> Self {
         assert!(log_start <= log_end);
@@ -81,15 +82,15 @@ impl Leader {
             log_end,
             high_watermark: log_end,
             reached: log_end,
-            others: Offset(i64::MAX),
+            replicated_offset: Offset(i64::MAX),
             written: log_end,
             durable: log_end,
             pending: VecDeque::new(),
         }
     }
 
-    /// The same, of a partition that others have, too: of its log only what is below `high_watermark` is known to be
-    /// committed.
+    /// Creates the state for a replicated log whose records are all durable. Only those below
+    /// `high_watermark` are known to be committed.
     #[must_use]
     pub fn replicated(
         epoch: LeaderEpoch,
@@ -98,69 +99,79 @@ impl Leader {
         high_watermark: Offset,
     ) -> Self {
         let high_watermark = high_watermark.clamp(log_start, log_end);
-        Self { high_watermark, others: high_watermark, ..Self::new(epoch, log_start, log_end) }
+        Self {
+            high_watermark,
+            replicated_offset: high_watermark,
+            ..Self::new(epoch, log_start, log_end)
+        }
     }
 
-    /// Others have all below this offset. Returns the move of the HighWatermark, if it moved.
-    pub fn on_others(&mut self, others: Offset) -> Option<Advanced> {
-        self.others = others;
+    /// Records that the followers have all records below this offset. Returns the advance of the
+    /// high watermark, if any.
+    pub fn on_replicated(&mut self, replicated_offset: Offset) -> Option<Advanced> {
+        self.replicated_offset = replicated_offset;
         self.advance()
     }
 
     fn advance(&mut self) -> Option<Advanced> {
         let from = self.high_watermark;
-        self.high_watermark = from.max(self.reached.min(self.others));
-        assert!(self.high_watermark <= self.log_end, "what is committed is there");
+        self.high_watermark = from.max(self.reached.min(self.replicated_offset));
+        assert!(
+            self.high_watermark <= self.log_end,
+            "the high watermark does not exceed the log end offset"
+        );
         (from < self.high_watermark).then_some(Advanced { from, to: self.high_watermark })
     }
 
-    /// The epoch of this leadership.
+    /// The current leader epoch.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.epoch
     }
 
-    /// What is appended from here on is copied from a leader of this epoch, or a later one that is known already.
+    /// Raises the epoch to that of the leader from which this replica now fetches. The epoch never
+    /// decreases.
     pub fn follow_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch = self.epoch.max(epoch);
     }
 
-    /// First offset kept.
+    /// The log start offset.
     #[must_use]
     pub fn log_start(&self) -> Offset {
         self.log_start
     }
 
-    /// The offset the next record gets.
+    /// The log end offset, which the next record receives.
     #[must_use]
     pub fn log_end(&self) -> Offset {
         self.log_end
     }
 
-    /// First offset consumers may not see yet.
+    /// The first offset that consumers may not see yet.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// First offset whose write has not completed.
+    /// The first offset whose write has not completed.
     #[must_use]
     pub fn written(&self) -> Offset {
         self.written
     }
 
-    /// First offset that has not reached its level here, whatever others have.
+    /// The first offset that has not reached its durability level locally, regardless of the
+    /// followers.
     #[must_use]
     pub fn reached(&self) -> Offset {
-        assert!(self.reached <= self.written, "no level is below written");
+        assert!(self.reached <= self.written, "every durability level requires a completed write");
         self.reached
     }
 
-    /// `records` were appended at the log end, to be committed at `level`.
+    /// Records an append of `records` offsets, which must reach `level` before they are committed.
     pub fn on_appended(&mut self, records: i64, level: Level) {
         assert!(records > 0, "a batch has records");
         let before = self.pending.back().map_or(self.reached, |(end, _)| *end);
-        assert_eq!(before, self.log_end, "what waits reaches to the log's end");
+        assert_eq!(before, self.log_end, "the pending ranges end at the log end offset");
         self.log_end = self.log_end.plus(records);
         match self.pending.back_mut() {
             Some((end, last)) if *last == level => *end = self.log_end,
@@ -168,13 +179,14 @@ impl Leader {
         }
     }
 
-    /// The disk got as far as this. Returns the move of the HighWatermark, if it moved.
+    /// Records the offsets up to which the log is written and fsynced. Returns the advance of the
+    /// high watermark, if any.
     pub fn on_flushed(&mut self, written: Offset, durable: Offset) -> Option<Advanced> {
         assert!(self.written <= written && written <= self.log_end, "writes go forward");
         assert!(self.durable <= durable && durable <= written, "durable follows written");
         (self.written, self.durable) = (written, durable);
         let ends = self.pending.back().is_none_or(|(end, _)| *end == self.log_end);
-        assert!(ends, "what waits reaches to the log's end");
+        assert!(ends, "the pending ranges end at the log end offset");
         while let Some(&(end, level)) = self.pending.front() {
             let reached = match level {
                 Level::Written => written,
@@ -190,45 +202,48 @@ impl Leader {
         self.advance()
     }
 
-    /// Whether the HighWatermark waits for a sync: also where nobody waits for that any more, for this broker has led,
-    /// followed and leads again.
+    /// Whether the high watermark is waiting for an fsync. This can hold with no producer waiting,
+    /// for example after this broker lost and regained leadership.
     #[must_use]
-    pub fn owes_sync(&self) -> bool {
+    pub fn needs_sync(&self) -> bool {
         self.pending.iter().any(|(_, level)| *level == Level::Durable)
     }
 
-    /// Everything above `written` was dropped because the disk refused it.
+    /// Discards the appends above `written`, after the disk rejected them.
     pub fn on_unwritten_dropped(&mut self) {
         self.log_end = self.written;
         while self.pending.back().is_some_and(|(end, _)| *end > self.written) {
-            let (_, level) = self.pending.pop_back().expect("looked at above");
+            let (_, level) = self.pending.pop_back().expect("the loop condition found an entry");
             let before = self.pending.back().map_or(self.reached, |(end, _)| *end);
             if before < self.written {
                 self.pending.push_back((self.written, level));
             }
         }
-        assert!(self.reached <= self.log_end, "what has reached its level is never dropped");
-        assert!(self.high_watermark <= self.reached, "nor is what is committed");
-        assert!(self.log_start <= self.log_end, "what is dropped was above the log's start");
+        assert!(self.reached <= self.log_end, "records that reached their level are never dropped");
+        assert!(self.high_watermark <= self.reached, "committed records are never dropped");
+        assert!(self.log_start <= self.log_end, "dropped records were above the log start offset");
     }
 
-    /// Records below `offset`, which are committed, were deleted.
+    /// Advances the log start offset after committed records below `offset` were deleted.
     pub fn on_log_start(&mut self, offset: Offset) {
         assert!(offset <= self.high_watermark, "only committed records are deleted");
         self.log_start = self.log_start.max(offset);
-        assert!(self.log_start <= self.log_end, "a log begins before it ends");
+        assert!(
+            self.log_start <= self.log_end,
+            "the log start offset does not exceed the log end offset"
+        );
     }
 
-    /// How far the disk was when it was last told.
+    /// The fsynced offset from the last call to `on_flushed`.
     #[must_use]
     pub fn durable(&self) -> Offset {
         self.durable
     }
 
-    /// Whether a client may go on that believes in `current_leader_epoch`, if it says so.
+    /// Validates the leader epoch of a request, if it has one.
     ///
     /// # Errors
-    /// It is behind or ahead of this leader.
+    /// The request's epoch is older or newer than the leader's.
     pub fn check_epoch(&self, current_leader_epoch: Option<LeaderEpoch>) -> Result<(), FetchError> {
         match current_leader_epoch {
             Some(epoch) if epoch < self.epoch => Err(FetchError::FencedLeaderEpoch),
@@ -237,10 +252,10 @@ impl Leader {
         }
     }
 
-    /// Whether a consumer may fetch from `offset`.
+    /// Validates a consumer's fetch offset and leader epoch.
     ///
     /// # Errors
-    /// Wrong epoch, or an offset outside the log.
+    /// The epoch does not match, or the offset is outside the log.
     pub fn check_fetch(
         &self,
         offset: Offset,
@@ -263,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn each_batch_is_committed_at_the_level_its_producer_asked_for() {
+    fn each_batch_commits_at_its_requested_durability_level() {
         let mut leader = leader();
         leader.on_appended(5, Level::Written);
         leader.on_appended(5, Level::Durable);
@@ -276,36 +291,36 @@ mod tests {
     }
 
     #[test]
-    fn what_was_promised_to_be_durable_is_owed_until_it_is() {
+    fn durable_batch_needs_a_sync_until_it_is_fsynced() {
         let mut leader = leader();
         leader.on_appended(5, Level::Written);
-        assert!(!leader.owes_sync());
+        assert!(!leader.needs_sync());
         leader.on_appended(5, Level::Durable);
         leader.on_flushed(Offset(30), Offset(25));
-        assert!(leader.owes_sync(), "whether or not its producer still waits");
+        assert!(leader.needs_sync(), "whether or not its producer still waits");
         leader.on_flushed(Offset(30), Offset(30));
-        assert!(!leader.owes_sync());
+        assert!(!leader.needs_sync());
     }
 
     #[test]
-    fn nothing_is_committed_that_others_lack() {
+    fn high_watermark_waits_for_followers_and_local_durability() {
         let mut leader = Leader::replicated(LeaderEpoch(3), Offset(10), Offset(20), Offset(15));
         leader.on_appended(5, Level::Durable);
         assert_eq!(leader.on_flushed(Offset(25), Offset(25)), None);
-        assert_eq!(leader.on_others(Offset(22)).unwrap().to, Offset(22));
-        assert_eq!(leader.on_others(Offset(12)), None);
+        assert_eq!(leader.on_replicated(Offset(22)).unwrap().to, Offset(22));
+        assert_eq!(leader.on_replicated(Offset(12)), None);
         assert_eq!(leader.high_watermark(), Offset(22));
         leader.on_appended(5, Level::Durable);
         assert_eq!(
-            leader.on_others(Offset(30)).unwrap().to,
+            leader.on_replicated(Offset(30)).unwrap().to,
             Offset(25),
-            "nor what is not safe here"
+            "records that are not durable locally are not committed"
         );
         assert_eq!(leader.on_flushed(Offset(30), Offset(30)).unwrap().to, Offset(30));
     }
 
     #[test]
-    fn dropping_the_unwritten_keeps_what_was_written() {
+    fn dropping_unwritten_appends_keeps_written_records() {
         let mut leader = leader();
         leader.on_appended(5, Level::Durable);
         leader.on_appended(5, Level::Written);

@@ -11,8 +11,10 @@ mod isr;
 pub mod leader;
 mod producers;
 
-pub use acks::{Acks, Answer, Demand, Durability, Replication};
-pub use follower::{Follower, GAP_MAX, Jump, Manner, Mend, Position, Take};
-pub use isr::{Decision, InSyncReplicas, LOOKS_UNTIL_SLOW, NotCounted, Placement, Proposal};
+pub use acks::{AckPoint, AckRequirement, Acks, Durability, Replication};
+pub use follower::{BatchAction, Correction, FetchMode, Follower, GAP_MAX, Position, SkipAhead};
+pub use isr::{CHECKS_UNTIL_SLOW, Decision, InSyncReplicas, NotCounted, Placement, Proposal};
 pub use leader::{Advanced, FetchError, Leader, Level};
-pub use producers::{Aborted, Admission, KnownBatch, Producers, ShownProducer, VerificationGuard};
+pub use producers::{
+    Aborted, Admission, KnownBatch, ProducerDescription, Producers, VerificationGuard,
+};

@@ -9,60 +9,61 @@ use model::{ErrorCode, Marker, Offset, Producer, ProducerId, RecordBatch};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-/// Batches remembered per producer: clients have at most five requests in flight.
+/// The number of batches remembered per producer. A client has at most five requests in flight.
 const BATCHES_KEPT: usize = 5;
 
-/// Questions to coordinators under way; more are asked again.
-const PROOFS_MAX: usize = 10_000;
-const PROOF_MS: i64 = 60_000;
+/// The maximum number of transaction verifications in progress. At the limit, those older than
+/// `VERIFICATION_TIMEOUT_MS` are discarded, or all if none is that old.
+const VERIFICATIONS_MAX: usize = 10_000;
+const VERIFICATION_TIMEOUT_MS: i64 = 60_000;
 
 /// The result of checking a produced batch against the producer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// It continues what its producer sent: append it.
+    /// The batch is new and may be appended.
     New,
-    /// It is in the log already, there: answer as the first time.
+    /// The batch is a retry of this earlier batch, and receives the same response.
     Duplicate(KnownBatch),
 }
 
 /// A recently appended batch, remembered to detect a retry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KnownBatch {
-    /// Sequence number of its first record.
+    /// The sequence number of the first record.
     pub base_sequence: i32,
-    /// Sequence number of its last record.
+    /// The sequence number of the last record.
     pub last_sequence: i32,
-    /// Offset of its first record.
+    /// The offset of the first record.
     pub base: Offset,
-    /// Offset of its last record.
+    /// The offset of the last record.
     pub last: Offset,
-    /// The broker's own stamp on it, -1 if there is none.
+    /// The log append time, or -1 if the batch uses create time.
     pub append_time: i64,
 }
 
 /// An aborted transaction, as reported to `read_committed` consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aborted {
-    /// Whose.
+    /// The producer that owned the transaction.
     pub producer: ProducerId,
-    /// Its first record.
+    /// The offset of the transaction's first record.
     pub first: Offset,
-    /// Its marker.
+    /// The offset of the abort marker.
     pub last: Offset,
 }
 
 /// A producer's state, as reported by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShownProducer {
-    /// Its id and latest epoch.
+pub struct ProducerDescription {
+    /// The producer id and its latest epoch.
     pub producer: Producer,
-    /// Sequence number of its last record, if known.
+    /// The sequence number of the producer's last record, if known.
     pub last_sequence: Option<i32>,
-    /// When it last wrote, ms since the Unix epoch.
+    /// The time of the producer's last write, in milliseconds since the Unix epoch.
     pub last_ms: i64,
-    /// The epoch of the coordinator that last ended a transaction of its, -1 if none did.
+    /// The coordinator epoch of the producer's latest transaction marker, or -1 if there is none.
     pub coordinator_epoch: i32,
-    /// Where its open transaction begins.
+    /// The first offset of the producer's open transaction.
     pub open_since: Option<Offset>,
 }
 
@@ -76,9 +77,9 @@ struct Entry {
     epoch: i16,
     coordinator_epoch: i32,
     last_ms: i64,
-    /// The oldest first; the first `kept` count.
+    /// The most recent batches, oldest first. Only the first `batch_count` are valid.
     batches: [KnownBatch; BATCHES_KEPT],
-    kept: u8,
+    batch_count: u8,
     open_since: Option<Offset>,
 }
 
@@ -89,35 +90,35 @@ impl Entry {
             coordinator_epoch: -1,
             last_ms: 0,
             batches: [KnownBatch::default(); BATCHES_KEPT],
-            kept: 0,
+            batch_count: 0,
             open_since: None,
         }
     }
 
     fn batches(&self) -> &[KnownBatch] {
-        &self.batches[..usize::from(self.kept)]
+        &self.batches[..usize::from(self.batch_count)]
     }
 
     fn move_to(&mut self, epoch: i16) {
         if epoch > self.epoch {
             self.epoch = epoch;
-            (self.batches, self.kept) = ([KnownBatch::default(); BATCHES_KEPT], 0);
+            (self.batches, self.batch_count) = ([KnownBatch::default(); BATCHES_KEPT], 0);
         }
         assert!(self.epoch >= epoch, "epochs go forward");
     }
 
     fn push(&mut self, batch: KnownBatch) {
-        if usize::from(self.kept) == BATCHES_KEPT {
+        if usize::from(self.batch_count) == BATCHES_KEPT {
             self.batches.copy_within(1.., 0);
-            self.kept -= 1;
+            self.batch_count -= 1;
         }
-        assert!(usize::from(self.kept) < BATCHES_KEPT, "there is room for one more");
-        self.batches[usize::from(self.kept)] = batch;
-        self.kept += 1;
-        assert!(self.kept > 0, "the newest is the last");
+        assert!(usize::from(self.batch_count) < BATCHES_KEPT, "the batch array has a free slot");
+        self.batches[usize::from(self.batch_count)] = batch;
+        self.batch_count += 1;
+        assert!(self.batch_count > 0, "the entry holds the new batch");
     }
 
-    /// Whether a batch that begins with `sequence` comes next.
+    /// Whether `sequence` is the next expected sequence number. A new epoch starts at 0.
     fn continues(&self, epoch: i16, sequence: i32) -> bool {
         let last = if epoch == self.epoch { self.batches().last() } else { None };
         sequence == last.map_or(0, |last| model::ids::sequence_after(last.last_sequence, 1))
@@ -139,17 +140,20 @@ struct Undo {
 #[derive(Debug, Default)]
 pub struct Producers {
     entries: BTreeMap<ProducerId, Entry>,
-    /// Open transactions by their first offset.
+    /// The open transactions, keyed by first offset.
     open: BTreeMap<Offset, ProducerId>,
-    /// Ended transactions whose marker is not committed yet: first offset to marker.
+    /// The first offset and marker offset of each transaction whose marker is not committed yet.
+    /// These transactions still hold back the last stable offset.
     ending: BTreeMap<Offset, Offset>,
-    /// By marker, ascending.
+    /// The aborted transactions, in ascending order of marker offset.
     aborted: Vec<Aborted>,
-    /// See `unsure`.
-    unsure: Option<Range<Offset>>,
-    /// Who asks its coordinator just now, and since when.
-    proofs: BTreeMap<ProducerId, (VerificationGuard, i64)>,
-    next_proof: u64,
+    /// The offsets for which `aborted` may be incomplete. `on_corrupt_range` sets it, and
+    /// `on_rescan` or the deletion of the range clears it.
+    uncertain_range: Option<Range<Offset>>,
+    /// The guard and start time of each verification in progress (KIP-890). A marker or the first
+    /// batch of the transaction removes the entry.
+    verifications: BTreeMap<ProducerId, (VerificationGuard, i64)>,
+    next_guard: u64,
     undo: VecDeque<Undo>,
     changes: u64,
     /// The most producers that it keeps. A temporary state has `PRODUCERS_PER_PARTITION_MAX`.
@@ -159,15 +163,15 @@ pub struct Producers {
 }
 
 impl Producers {
-    /// What is to be done with a produced batch; `proof` is what the coordinator's word was asked
-    /// with, if it was.
+    /// Validates a produced batch against the producer state and detects duplicates. `guard` comes
+    /// from the transaction's verification with the coordinator, if there was one.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `OutOfOrderSequenceNumber`, `InvalidTxnState`.
     pub fn admit(
         &self,
         batch: RecordBatch<'_>,
-        proof: Option<VerificationGuard>,
+        guard: Option<VerificationGuard>,
     ) -> Result<Admission, ErrorCode> {
         let Some(Producer { id, epoch }) = batch.producer() else { return Ok(Admission::New) };
         let entry = self.entries.get(&id);
@@ -188,7 +192,7 @@ impl Producers {
             }
         }
         if batch.is_transactional() {
-            self.admit_transactional(Producer { id, epoch }, proof)?;
+            self.admit_transactional(Producer { id, epoch }, guard)?;
         } else if entry.is_some_and(|entry| entry.open_since.is_some()) {
             return Err(ErrorCode::InvalidTxnState);
         }
@@ -198,9 +202,10 @@ impl Producers {
         Ok(Admission::New)
     }
 
-    /// Whether its producer has numbered something before this batch that is not known here.
+    /// Whether the batch's sequence number implies an earlier batch that this partition has not
+    /// seen.
     #[must_use]
-    pub fn lacks_forerunner(&self, batch: RecordBatch<'_>) -> bool {
+    pub fn has_sequence_gap(&self, batch: RecordBatch<'_>) -> bool {
         let Some(Producer { id, epoch }) = batch.producer() else { return false };
         let sequence = batch.base_sequence();
         let Some(entry) = self.entries.get(&id) else { return sequence > 0 };
@@ -209,15 +214,15 @@ impl Producers {
         sequence >= 0 && epoch >= entry.epoch && !is_due
     }
 
-    /// Whether this producer may write to its transaction here: it has one open, or `proof` shows
-    /// that its coordinator has taken this partition in.
+    /// Checks that the producer may write transactional records. It must have an open transaction
+    /// here, or a `guard` that is still valid after the coordinator verified this partition.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `InvalidTxnState`.
     pub fn admit_transactional(
         &self,
         producer: Producer,
-        proof: Option<VerificationGuard>,
+        guard: Option<VerificationGuard>,
     ) -> Result<(), ErrorCode> {
         let entry = self.entries.get(&producer.id);
         if entry.is_some_and(|entry| producer.epoch < entry.epoch) {
@@ -225,41 +230,42 @@ impl Producers {
         }
         match entry.and_then(|entry| entry.open_since.map(|_| entry.epoch)) {
             Some(open_as) if open_as == producer.epoch => Ok(()),
-            None if proof.is_some() && proof == self.proof_of(producer.id) => Ok(()),
+            None if guard.is_some() && guard == self.guard_of(producer.id) => Ok(()),
             _ => Err(ErrorCode::InvalidTxnState),
         }
     }
 
-    fn proof_of(&self, id: ProducerId) -> Option<VerificationGuard> {
-        self.proofs.get(&id).map(|(proof, _)| *proof)
+    fn guard_of(&self, id: ProducerId) -> Option<VerificationGuard> {
+        self.verifications.get(&id).map(|(proof, _)| *proof)
     }
 
-    /// Whether this producer has a transaction open here.
+    /// Whether the producer has an open transaction on this partition in its given epoch.
     #[must_use]
     pub fn is_open(&self, producer: Producer) -> bool {
         let entry = self.entries.get(&producer.id);
         entry.is_some_and(|entry| entry.epoch == producer.epoch && entry.open_since.is_some())
     }
 
-    /// The coordinator is about to be asked whether a transaction of this producer takes the
-    /// partition in. A marker that comes before the answer makes the answer worth nothing.
-    pub fn begin_proof(&mut self, id: ProducerId, now_ms: i64) -> VerificationGuard {
-        if self.proofs.len() >= PROOFS_MAX {
-            // Ids cost a client nothing: whoever waits for so long has gone.
-            self.proofs.retain(|_, (_, since)| now_ms.saturating_sub(*since) < PROOF_MS);
-            if self.proofs.len() >= PROOFS_MAX {
-                self.proofs.clear();
+    /// Returns a guard before the coordinator is asked whether the producer's transaction includes
+    /// this partition. A marker that arrives before the response invalidates the guard.
+    pub fn begin_verification(&mut self, id: ProducerId, now_ms: i64) -> VerificationGuard {
+        if self.verifications.len() >= VERIFICATIONS_MAX {
+            // A client can invent any number of producer ids, so discard abandoned verifications.
+            self.verifications
+                .retain(|_, (_, since)| now_ms.saturating_sub(*since) < VERIFICATION_TIMEOUT_MS);
+            if self.verifications.len() >= VERIFICATIONS_MAX {
+                self.verifications.clear();
             }
         }
-        let next = VerificationGuard(self.next_proof);
-        let (proof, _) = *self.proofs.entry(id).or_insert((next, now_ms));
-        self.next_proof += u64::from(proof == next);
-        assert!(self.proofs.len() <= PROOFS_MAX, "proofs are bounded");
-        assert!(proof.0 < self.next_proof, "a proof is never begun twice");
-        proof
+        let next = VerificationGuard(self.next_guard);
+        let (guard, _) = *self.verifications.entry(id).or_insert((next, now_ms));
+        self.next_guard += u64::from(guard == next);
+        assert!(self.verifications.len() <= VERIFICATIONS_MAX, "verifications are bounded");
+        assert!(guard.0 < self.next_guard, "a guard value is never reused");
+        guard
     }
 
-    /// Whether the coordinator of a marker may still write it.
+    /// Checks that neither the marker's producer epoch nor its coordinator epoch is fenced.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `TransactionCoordinatorFenced`.
@@ -274,11 +280,12 @@ impl Producers {
         Ok(())
     }
 
-    /// Whether a marker that begins an epoch is in the log already (KIP-1228).
+    /// Whether a marker that bumps the producer epoch is already in the log (KIP-1228).
     ///
     /// # Errors
-    /// `InvalidProducerEpoch`: it is, and would end the producer's next transaction.
-    pub fn has_had(&self, marker: &Marker) -> Result<bool, ErrorCode> {
+    /// `InvalidProducerEpoch` if a transaction is open in the marker's epoch: the marker is a late
+    /// duplicate and would end the producer's next transaction.
+    pub fn is_duplicate_marker(&self, marker: &Marker) -> Result<bool, ErrorCode> {
         if self.is_open(marker.producer) {
             return Err(ErrorCode::InvalidProducerEpoch);
         }
@@ -286,21 +293,22 @@ impl Producers {
         Ok(entry.is_some_and(|entry| entry.epoch == marker.producer.epoch))
     }
 
-    /// A marker that an operator writes: it is no coordinator's, and must not keep the real one out.
+    /// Caps the coordinator epoch of an operator's marker at the known epoch, so that the marker
+    /// cannot fence the real coordinator.
     #[must_use]
     pub fn by_operator(&self, marker: Marker) -> Marker {
         let known = self.entries.get(&marker.producer.id).map_or(-1, |e| e.coordinator_epoch);
         Marker { coordinator_epoch: marker.coordinator_epoch.min(known), ..marker }
     }
 
-    /// A batch is in the log at `base`. Batches come in the log's order.
+    /// Applies a batch that was appended at offset `base`. Batches must arrive in log order.
     pub fn on_batch(&mut self, batch: RecordBatch<'_>, base: Offset, now_ms: i64) {
         let Some(Producer { id, epoch }) = batch.producer() else { return };
         let marker = Marker::read(batch);
         if batch.is_control() && marker.is_none() {
             return;
         }
-        self.make_room();
+        self.evict_if_full();
         self.changes += 1;
         let before = self.entries.get(&id).copied();
         let follows = self.undo.back().is_none_or(|undo| undo.at < base);
@@ -312,7 +320,7 @@ impl Producers {
         let last = base.plus(i64::from(batch.last_offset_delta()));
         if let Some(marker) = marker {
             entry.coordinator_epoch = entry.coordinator_epoch.max(marker.coordinator_epoch);
-            self.proofs.remove(&id);
+            self.verifications.remove(&id);
             if let Some(first) = entry.open_since.take() {
                 let opened = self.open.remove(&first);
                 assert_eq!(opened, Some(id), "a transaction that ends is known as open");
@@ -337,26 +345,28 @@ impl Producers {
             entry.open_since = Some(base);
             let before = self.open.insert(base, id);
             assert!(before.is_none(), "one transaction begins at an offset");
-            self.proofs.remove(&id);
+            self.verifications.remove(&id);
         }
     }
 
-    /// Everything below is in the log to stay.
+    /// Discards the undo entries below `written`, because those appends can no longer be dropped.
     pub fn on_written(&mut self, written: Offset) {
         while self.undo.front().is_some_and(|undo| undo.at < written) {
             self.undo.pop_front();
         }
     }
 
-    /// The HighWatermark moved: transactions that ended below it have ended for readers too.
+    /// Completes the transactions whose marker is now below the high watermark, so that the last
+    /// stable offset can pass them.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.ending.retain(|_, marker| *marker >= high_watermark);
     }
 
-    /// What was appended from `end` on was dropped because the disk refused it.
+    /// Reverts the appends from offset `end` on, which were dropped because the disk rejected them.
     pub fn on_dropped(&mut self, end: Offset) {
         while self.undo.back().is_some_and(|undo| undo.at >= end) {
-            let Undo { producer, before, .. } = self.undo.pop_back().expect("looked at above");
+            let Undo { producer, before, .. } =
+                self.undo.pop_back().expect("the loop condition found an entry");
             self.changes += 1;
             let after = match before {
                 Some(before) => self.entries.insert(producer, before),
@@ -371,15 +381,21 @@ impl Producers {
         self.aborted.truncate(kept);
         assert!(
             self.undo.back().is_none_or(|undo| undo.at < end),
-            "nothing behind the end is known"
+            "no undo entry remains beyond the log end offset"
         );
-        assert!(self.open.keys().next_back().is_none_or(|first| *first < end), "nor open");
+        assert!(
+            self.open.keys().next_back().is_none_or(|first| *first < end),
+            "open transactions start below the log end"
+        );
     }
 
-    /// First offset that readers of committed records may not see yet (KIP-98).
+    /// The first offset that `read_committed` consumers may not see yet (KIP-98).
     #[must_use]
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
-        assert!(self.open.len() <= self.entries.len(), "what is open is a producer's");
+        assert!(
+            self.open.len() <= self.entries.len(),
+            "every open transaction has a producer entry"
+        );
         let open = self.open.keys().next().copied();
         let ending = self.ending.keys().next().copied();
         open.into_iter().chain(ending).fold(high_watermark, Offset::min)
@@ -391,91 +407,98 @@ impl Producers {
         self.aborted[at..].iter().filter(move |aborted| aborted.first < to).copied()
     }
 
-    /// Whether no transaction was ever aborted, as far as is known here.
+    /// Whether the list of known aborted transactions is empty.
     #[must_use]
     pub fn none_aborted(&self) -> bool {
         self.aborted.is_empty()
     }
 
-    /// Forgets aborted transactions of which no record is left: those with these markers.
+    /// Removes the aborted transactions with these marker offsets, once none of their records
+    /// remain.
     pub fn forget_aborted(&mut self, markers: &[Offset]) {
         let before = self.aborted.len();
         self.aborted.retain(|aborted| !markers.contains(&aborted.last));
         self.changes += u64::from(self.aborted.len() != before);
     }
 
-    /// As `on_log_start`, when what came between a snapshot and there is not known: it says nothing of
-    /// producers any more.
+    /// Like `on_log_start`, but the records between the snapshot and `log_start` were deleted
+    /// without being replayed. The producer entries and open transactions are therefore stale and
+    /// are discarded.
     pub fn on_log_start_unread(&mut self, log_start: Offset) {
         self.entries.clear();
         self.open.clear();
         self.on_log_start(log_start);
     }
 
-    /// Batches could not be read: what is known of producers may be older than what they wrote since.
+    /// Discards the producer entries and open transactions after batches could not be read, because
+    /// the missed batches may have changed them.
     pub fn on_unread(&mut self) {
         self.entries.clear();
         self.open.clear();
         self.changes += 1;
     }
 
-    /// These batches could not be read, and markers may be among them: as `on_unread`, and nobody knows which of their
-    /// records are aborted, nor of the transactions that were open before them.
-    pub fn on_damaged(&mut self, unread: Range<Offset>) {
-        assert!(unread.start < unread.end, "some batch is damaged");
-        let known = self.unsure.iter().map(|known| known.start);
+    /// Like `on_unread`, for a corrupt range that may contain markers. The outcome of transactions
+    /// in the range, or open before it, is unknown, so their offsets become the uncertain range.
+    pub fn on_corrupt_range(&mut self, unread: Range<Offset>) {
+        assert!(unread.start < unread.end, "the corrupt range is not empty");
+        let known = self.uncertain_range.iter().map(|known| known.start);
         let start = self.open.keys().copied().take(1).chain(known).fold(unread.start, Offset::min);
-        self.unsure = Some(start..unread.end);
+        self.uncertain_range = Some(start..unread.end);
         self.on_unread();
     }
 
-    /// Where records may be aborted although `aborted` does not tell.
+    /// The offsets that may contain aborted records which `aborted` does not report.
     #[must_use]
-    pub fn unsure(&self) -> Option<Range<Offset>> {
-        self.unsure.clone()
+    pub fn uncertain_range(&self) -> Option<Range<Offset>> {
+        self.uncertain_range.clone()
     }
 
-    /// Up to where a reader of committed records may go from an offset, at most `stable`.
+    /// The offset up to which a `read_committed` consumer may read, starting at `from`. It is at
+    /// most `stable`, and stops before the uncertain range.
     ///
     /// # Errors
-    /// `KafkaStorageError`: nobody knows whether the record there is aborted.
-    pub fn sure_end(&self, from: Offset, stable: Offset) -> Result<Offset, ErrorCode> {
-        match &self.unsure {
+    /// `KafkaStorageError` if `from` is in the uncertain range, where records may be aborted.
+    pub fn read_committed_end(&self, from: Offset, stable: Offset) -> Result<Offset, ErrorCode> {
+        match &self.uncertain_range {
             Some(unsure) if unsure.contains(&from) => Err(ErrorCode::KafkaStorageError),
             Some(unsure) if from < unsure.start => Ok(stable.min(unsure.start)),
             _ => Ok(stable),
         }
     }
 
-    /// `again` has seen all batches from where it was unsure up to `end`, which are committed. It is sure from now on
-    /// if every transaction that began there has ended by then.
-    pub fn on_read_again(&mut self, again: &Self, end: Offset) {
-        assert!(again.unsure.is_none(), "who has read again has passed over nothing");
-        let Some(unsure) = self.unsure.clone() else { return };
-        if again.open.keys().copied().take(1).fold(end, Offset::min) < unsure.end {
+    /// Merges the aborted transactions of `rescanned`, which replayed the committed batches from
+    /// the start of the uncertain range up to `end`, and clears that range. Does nothing unless the
+    /// replay covered the range and every transaction that started in it has ended.
+    pub fn on_rescan(&mut self, rescanned: &Self, end: Offset) {
+        assert!(rescanned.uncertain_range.is_none(), "the rescan skipped no batches");
+        let Some(unsure) = self.uncertain_range.clone() else { return };
+        if rescanned.open.keys().copied().take(1).fold(end, Offset::min) < unsure.end {
             return;
         }
-        for aborted in again.aborted.iter().filter(|aborted| aborted.first < unsure.end) {
+        for aborted in rescanned.aborted.iter().filter(|aborted| aborted.first < unsure.end) {
             match self.aborted.binary_search_by_key(&aborted.last, |known| known.last) {
                 Ok(at) => self.aborted[at].first = self.aborted[at].first.min(aborted.first),
                 Err(at) => self.aborted.insert(at, *aborted),
             }
         }
-        self.unsure = None;
+        self.uncertain_range = None;
         self.changes += 1;
     }
 
-    /// Records below were deleted.
+    /// Discards the aborted transactions and the uncertain range that lie entirely below the new
+    /// log start offset.
     pub fn on_log_start(&mut self, log_start: Offset) {
         let gone = self.aborted.partition_point(|aborted| aborted.last < log_start);
         self.changes += u64::from(gone > 0);
         self.aborted.drain(..gone);
-        self.unsure.take_if(|unsure| unsure.end <= log_start);
+        self.uncertain_range.take_if(|unsure| unsure.end <= log_start);
     }
 
-    /// Forgets producers that have not written since `before_ms` and have no transaction open.
+    /// Expires producers that have not written since `before_ms` and have no open transaction.
+    /// Producers do not expire while an append can still be dropped.
     pub fn expire(&mut self, before_ms: i64) {
-        self.proofs.retain(|_, (_, since)| *since >= before_ms);
+        self.verifications.retain(|_, (_, since)| *since >= before_ms);
         if self.undo.is_empty() {
             let known = self.entries.len();
             self.entries.retain(|_, e| e.open_since.is_some() || e.last_ms >= before_ms);
@@ -483,8 +506,9 @@ impl Producers {
         }
     }
 
-    /// Ids cost a client nothing: of too many those go that have been idle longest.
-    fn make_room(&mut self) {
+    /// At the limit, evicts up to a quarter of the producers, longest idle first, because a client
+    /// can invent any number of ids. Producers with an open transaction or an undo entry stay.
+    fn evict_if_full(&mut self) {
         if self.entries.len() < self.limit.unwrap_or(PRODUCERS_PER_PARTITION_MAX) {
             return;
         }
@@ -502,7 +526,10 @@ impl Producers {
             !goes
         });
         self.evicted += quarter - left;
-        assert!(self.open.len() <= self.entries.len(), "what is open is a producer's");
+        assert!(
+            self.open.len() <= self.entries.len(),
+            "every open transaction has a producer entry"
+        );
     }
 
     /// Sets the number of producers at which a quarter of them are evicted.
@@ -516,15 +543,15 @@ impl Producers {
         std::mem::take(&mut self.evicted)
     }
 
-    /// How often anything changed: whether a snapshot would say something new.
+    /// A counter of state changes, which shows whether a new snapshot is needed.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Every producer known.
-    pub fn iter(&self) -> impl Iterator<Item = ShownProducer> + '_ {
-        self.entries.iter().map(|(id, entry)| ShownProducer {
+    /// Describes every known producer.
+    pub fn iter(&self) -> impl Iterator<Item = ProducerDescription> + '_ {
+        self.entries.iter().map(|(id, entry)| ProducerDescription {
             producer: Producer { id: *id, epoch: entry.epoch },
             last_sequence: entry.batches().last().map(|last| last.last_sequence),
             last_ms: entry.last_ms,
@@ -533,7 +560,7 @@ impl Producers {
         })
     }
 
-    /// The last batch of each producer: compaction must not take it.
+    /// The last offset of each producer's latest batch, which compaction must retain.
     pub fn last_batches(&self) -> impl Iterator<Item = (ProducerId, Offset)> + '_ {
         let last = |entry: &Entry| entry.batches().last().map(|last| last.last);
         self.entries.iter().filter_map(move |(id, entry)| Some((*id, last(entry)?)))
@@ -548,7 +575,7 @@ mod snapshot {
     const MAGIC: &[u8; 8] = b"WEIRPROD";
 
     impl Producers {
-        /// What is known after all batches below `end`.
+        /// Encodes a snapshot of the state after all batches below `end`.
         #[must_use]
         pub fn encode(&self, end: Offset) -> Vec<u8> {
             let mut out = MAGIC.to_vec();
@@ -560,7 +587,7 @@ mod snapshot {
                 out.extend_from_slice(&entry.coordinator_epoch.to_be_bytes());
                 out.extend_from_slice(&entry.last_ms.to_be_bytes());
                 out.extend_from_slice(&entry.open_since.map_or(-1, |at| at.0).to_be_bytes());
-                out.push(entry.kept);
+                out.push(entry.batch_count);
                 for batch in entry.batches() {
                     out.extend_from_slice(&batch.base_sequence.to_be_bytes());
                     out.extend_from_slice(&batch.last_sequence.to_be_bytes());
@@ -575,7 +602,8 @@ mod snapshot {
                     out.extend_from_slice(&number.to_be_bytes());
                 }
             }
-            for offset in self.unsure.iter().flat_map(|unsure| [unsure.start, unsure.end]) {
+            for offset in self.uncertain_range.iter().flat_map(|unsure| [unsure.start, unsure.end])
+            {
                 out.extend_from_slice(&offset.0.to_be_bytes());
             }
             let crc = crc32c::checksum(&out);
@@ -583,7 +611,7 @@ mod snapshot {
             out
         }
 
-        /// Reads what `encode` wrote, and the offset it goes up to; `None` if it is damaged.
+        /// Decodes a snapshot and its end offset. Returns `None` if the snapshot is corrupt.
         #[must_use]
         pub fn decode(bytes: &[u8]) -> Option<(Self, Offset)> {
             let (body, crc) = bytes.split_last_chunk::<4>()?;
@@ -610,7 +638,7 @@ mod snapshot {
                         append_time: take(&mut rest).map(i64::from_be_bytes)?,
                     });
                 }
-                // One transaction begins at an offset, and no record of it lies behind what this tells of.
+                // Each open transaction must start at a distinct offset below the snapshot's end.
                 if let Some(at) = entry.open_since
                     && (at >= end || producers.open.insert(at, id).is_some())
                 {
@@ -629,7 +657,7 @@ mod snapshot {
             }
             if !rest.is_empty() {
                 let mut offset = || take(&mut rest).map(i64::from_be_bytes).map(Offset);
-                producers.unsure = Some(offset()?..offset()?);
+                producers.uncertain_range = Some(offset()?..offset()?);
             }
             rest.is_empty().then_some((producers, end))
         }
@@ -649,9 +677,9 @@ mod tests {
 
     const NOW: i64 = 1_000;
 
-    /// A log of batches, and what follows from it.
+    /// A producer state and the end offset of its simulated log.
     #[derive(Default)]
-    struct Rig {
+    struct Fixture {
         producers: Producers,
         end: Offset,
     }
@@ -664,14 +692,14 @@ mod tests {
         builder.finish(Compression::None).to_vec()
     }
 
-    impl Rig {
+    impl Fixture {
         fn append(
             &mut self,
             bytes: &[u8],
-            proof: Option<VerificationGuard>,
+            guard: Option<VerificationGuard>,
         ) -> Result<Admission, ErrorCode> {
             let (batch, _) = RecordBatch::split_first(bytes).unwrap();
-            let admission = self.producers.admit(batch, proof)?;
+            let admission = self.producers.admit(batch, guard)?;
             if admission == Admission::New {
                 self.force(batch);
             }
@@ -688,8 +716,8 @@ mod tests {
         }
 
         fn begin(&mut self, id: i64, epoch: i16, sequence: i32) -> Result<Admission, ErrorCode> {
-            let proof = self.producers.begin_proof(ProducerId(id), NOW);
-            self.append(&produced(id, epoch, sequence, 10, true), Some(proof))
+            let guard = self.producers.begin_verification(ProducerId(id), NOW);
+            self.append(&produced(id, epoch, sequence, 10, true), Some(guard))
         }
 
         fn mark(&mut self, id: i64, epoch: i16, commit: bool) -> Result<(), ErrorCode> {
@@ -712,116 +740,120 @@ mod tests {
     }
 
     #[test]
-    fn exactly_the_last_five_batches_are_known_again() {
-        let mut rig = Rig::default();
+    fn duplicates_are_detected_for_exactly_the_last_five_batches() {
+        let mut fixture = Fixture::default();
         for n in 0..6 {
-            assert_eq!(rig.plain(0, n * 10), Ok(Admission::New));
+            assert_eq!(fixture.plain(0, n * 10), Ok(Admission::New));
         }
         for n in 1..6 {
-            let Ok(Admission::Duplicate(known)) = rig.plain(0, n * 10) else { panic!("{n}") };
+            let Ok(Admission::Duplicate(known)) = fixture.plain(0, n * 10) else { panic!("{n}") };
             assert_eq!((known.base.0, known.last.0), (i64::from(n) * 10, i64::from(n) * 10 + 9));
         }
-        assert_eq!(rig.plain(0, 0), Err(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(rig.plain(0, 70), Err(ErrorCode::OutOfOrderSequenceNumber));
-        // The same first number with another count is no duplicate.
+        assert_eq!(fixture.plain(0, 0), Err(ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(fixture.plain(0, 70), Err(ErrorCode::OutOfOrderSequenceNumber));
+        // The same base sequence with a different record count is not a duplicate.
         let other = produced(7, 0, 50, 9, false);
-        assert_eq!(rig.append(&other, None), Err(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(rig.plain(0, 60), Ok(Admission::New));
+        assert_eq!(fixture.append(&other, None), Err(ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(fixture.plain(0, 60), Ok(Admission::New));
     }
 
     #[test]
-    fn sequences_wrap_and_epochs_begin_anew() {
-        let mut rig = Rig::default();
-        // Nothing is known of it: any number does.
-        assert_eq!(rig.plain(3, i32::MAX - 9), Ok(Admission::New));
-        assert_eq!(rig.plain(3, 0), Ok(Admission::New));
-        assert_eq!(rig.plain(2, 10), Err(ErrorCode::InvalidProducerEpoch));
-        assert_eq!(rig.plain(4, 10), Err(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(rig.plain(4, 0), Ok(Admission::New));
-        // What an older epoch wrote is no duplicate of the newer one's.
-        assert_eq!(rig.plain(3, 0), Err(ErrorCode::InvalidProducerEpoch));
+    fn sequences_wrap_and_restart_at_zero_in_a_new_epoch() {
+        let mut fixture = Fixture::default();
+        // An unknown producer may start at any sequence number.
+        assert_eq!(fixture.plain(3, i32::MAX - 9), Ok(Admission::New));
+        assert_eq!(fixture.plain(3, 0), Ok(Admission::New));
+        assert_eq!(fixture.plain(2, 10), Err(ErrorCode::InvalidProducerEpoch));
+        assert_eq!(fixture.plain(4, 10), Err(ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(fixture.plain(4, 0), Ok(Admission::New));
+        // A batch of the old epoch is fenced, although its sequence matches one of the new epoch.
+        assert_eq!(fixture.plain(3, 0), Err(ErrorCode::InvalidProducerEpoch));
     }
 
     #[test]
-    fn a_transaction_needs_the_coordinators_word_and_one_before_a_marker_is_void() {
-        let mut rig = Rig::default();
+    fn transaction_needs_verification_and_a_marker_invalidates_the_guard() {
+        let mut fixture = Fixture::default();
         let batch = produced(7, 0, 0, 10, true);
-        assert_eq!(rig.append(&batch, None), Err(ErrorCode::InvalidTxnState));
-        let early = rig.producers.begin_proof(ProducerId(7), NOW);
-        rig.mark(7, 0, false).unwrap();
-        assert_eq!(rig.append(&batch, Some(early)), Err(ErrorCode::InvalidTxnState));
-        assert_eq!(rig.begin(7, 0, 0), Ok(Admission::New));
-        // Open: no proof is needed, and nothing outside the transaction comes in.
-        assert_eq!(rig.append(&produced(7, 0, 10, 10, true), None), Ok(Admission::New));
-        assert_eq!(rig.plain(0, 20), Err(ErrorCode::InvalidTxnState));
-        assert_eq!(rig.append(&produced(7, 1, 0, 1, true), None), Err(ErrorCode::InvalidTxnState));
-        // The marker of KIP-890 has a newer epoch: what is late is a zombie's.
-        rig.mark(7, 1, true).unwrap();
+        assert_eq!(fixture.append(&batch, None), Err(ErrorCode::InvalidTxnState));
+        let early = fixture.producers.begin_verification(ProducerId(7), NOW);
+        fixture.mark(7, 0, false).unwrap();
+        assert_eq!(fixture.append(&batch, Some(early)), Err(ErrorCode::InvalidTxnState));
+        assert_eq!(fixture.begin(7, 0, 0), Ok(Admission::New));
+        // An open transaction needs no guard, and batches outside the transaction are rejected.
+        assert_eq!(fixture.append(&produced(7, 0, 10, 10, true), None), Ok(Admission::New));
+        assert_eq!(fixture.plain(0, 20), Err(ErrorCode::InvalidTxnState));
         assert_eq!(
-            rig.append(&produced(7, 0, 20, 1, true), None),
+            fixture.append(&produced(7, 1, 0, 1, true), None),
+            Err(ErrorCode::InvalidTxnState)
+        );
+        // A KIP-890 marker bumps the epoch, which fences late batches.
+        fixture.mark(7, 1, true).unwrap();
+        assert_eq!(
+            fixture.append(&produced(7, 0, 20, 1, true), None),
             Err(ErrorCode::InvalidProducerEpoch)
         );
-        assert_eq!(rig.mark(7, 0, true), Err(ErrorCode::InvalidProducerEpoch));
-        assert_eq!(rig.begin(7, 1, 5), Err(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(rig.begin(7, 1, 0), Ok(Admission::New));
+        assert_eq!(fixture.mark(7, 0, true), Err(ErrorCode::InvalidProducerEpoch));
+        assert_eq!(fixture.begin(7, 1, 5), Err(ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(fixture.begin(7, 1, 0), Ok(Admission::New));
     }
 
     #[test]
     fn an_older_coordinator_may_not_write_markers() {
-        let mut rig = Rig::default();
-        rig.mark(7, 0, true).unwrap();
+        let mut fixture = Fixture::default();
+        fixture.mark(7, 0, true).unwrap();
         let producer = Producer { id: ProducerId(7), epoch: 0 };
         let marker = Marker { producer, commit: true, coordinator_epoch: 2 };
-        let fenced = rig.producers.check_marker(&marker);
+        let fenced = fixture.producers.check_marker(&marker);
         assert_eq!(fenced, Err(ErrorCode::TransactionCoordinatorFenced));
     }
 
     #[test]
     fn the_last_stable_offset_waits_for_the_first_open_transaction_and_for_its_marker() {
-        let mut rig = Rig::default();
-        rig.plain(0, 0).unwrap();
-        rig.begin(1, 0, 0).unwrap();
-        rig.begin(2, 0, 0).unwrap();
-        assert_eq!(rig.stable(), 10);
-        rig.mark(2, 0, true).unwrap();
-        assert_eq!(rig.stable(), 10);
-        rig.mark(1, 0, false).unwrap();
+        let mut fixture = Fixture::default();
+        fixture.plain(0, 0).unwrap();
+        fixture.begin(1, 0, 0).unwrap();
+        fixture.begin(2, 0, 0).unwrap();
+        assert_eq!(fixture.stable(), 10);
+        fixture.mark(2, 0, true).unwrap();
+        assert_eq!(fixture.stable(), 10);
+        fixture.mark(1, 0, false).unwrap();
         // Both markers are appended, and neither is committed.
-        assert_eq!(rig.stable(), 10);
-        rig.producers.on_high_watermark(Offset(31));
-        assert_eq!(rig.producers.last_stable_offset(Offset(31)), Offset(10));
-        rig.producers.on_high_watermark(Offset(32));
-        assert_eq!(rig.stable(), 32);
-        assert_eq!(rig.aborted(0, 100), [(1, 10)]);
-        assert_eq!(rig.aborted(31, 32), [(1, 10)]);
-        assert_eq!((rig.aborted(32, 100), rig.aborted(0, 10)), (vec![], vec![]));
-        rig.producers.on_log_start(Offset(32));
-        assert!(rig.producers.none_aborted());
+        assert_eq!(fixture.stable(), 10);
+        fixture.producers.on_high_watermark(Offset(31));
+        assert_eq!(fixture.producers.last_stable_offset(Offset(31)), Offset(10));
+        fixture.producers.on_high_watermark(Offset(32));
+        assert_eq!(fixture.stable(), 32);
+        assert_eq!(fixture.aborted(0, 100), [(1, 10)]);
+        assert_eq!(fixture.aborted(31, 32), [(1, 10)]);
+        assert_eq!((fixture.aborted(32, 100), fixture.aborted(0, 10)), (vec![], vec![]));
+        fixture.producers.on_log_start(Offset(32));
+        assert!(fixture.producers.none_aborted());
     }
 
     #[test]
-    fn what_the_disk_refused_was_never_seen() {
-        let mut rig = Rig::default();
-        rig.plain(0, 0).unwrap();
-        rig.begin(1, 0, 0).unwrap();
-        rig.producers.on_written(Offset(20));
-        let before = format!("{:?} {:?}", rig.producers.entries, rig.producers.open);
-        rig.plain(0, 10).unwrap();
-        rig.mark(1, 1, false).unwrap();
-        rig.begin(3, 0, 0).unwrap();
-        rig.producers.on_dropped(Offset(20));
-        rig.end = Offset(20);
-        assert_eq!(before, format!("{:?} {:?}", rig.producers.entries, rig.producers.open));
-        assert_eq!((rig.stable(), rig.aborted(0, 100)), (10, vec![]));
-        assert_eq!(rig.plain(0, 10), Ok(Admission::New));
+    fn dropped_appends_are_reverted_in_the_producer_state() {
+        let mut fixture = Fixture::default();
+        fixture.plain(0, 0).unwrap();
+        fixture.begin(1, 0, 0).unwrap();
+        fixture.producers.on_written(Offset(20));
+        let before = format!("{:?} {:?}", fixture.producers.entries, fixture.producers.open);
+        fixture.plain(0, 10).unwrap();
+        fixture.mark(1, 1, false).unwrap();
+        fixture.begin(3, 0, 0).unwrap();
+        fixture.producers.on_dropped(Offset(20));
+        fixture.end = Offset(20);
+        assert_eq!(before, format!("{:?} {:?}", fixture.producers.entries, fixture.producers.open));
+        assert_eq!((fixture.stable(), fixture.aborted(0, 100)), (10, vec![]));
+        assert_eq!(fixture.plain(0, 10), Ok(Admission::New));
     }
 
     #[test]
-    fn a_snapshot_that_contradicts_itself_is_not_read() {
-        let mut rig = Rig::default();
-        rig.append(&produced(7, 0, 0, 1, false), None).unwrap();
-        let bytes = rig.producers.encode(rig.end);
-        // Magic, end and count; the producer; no aborted ones, and the checksum.
+    fn inconsistent_snapshot_is_rejected() {
+        let mut fixture = Fixture::default();
+        fixture.append(&produced(7, 0, 0, 1, false), None).unwrap();
+        let bytes = fixture.producers.encode(fixture.end);
+        // The layout is magic, end offset and count, then the producer, then an aborted count of
+        // zero and the checksum.
         let (head, rest) = bytes.split_at(20);
         let producer = &rest[..rest.len() - 8];
         let of = |producers: &[&[u8]]| {
@@ -834,8 +866,9 @@ mod tests {
             Producers::decode(&out).is_some()
         };
         assert!(of(&[producer]));
-        assert!(!of(&[producer, producer]), "a producer is there once");
-        // The field before the count of its batches: where its open transaction began.
+        assert!(!of(&[producer, producer]), "a producer appears only once");
+        // Sets the producer id and the first offset of its open transaction, which precedes the
+        // batch count.
         let open = |id: u8, at: u8| {
             let mut open = producer.to_vec();
             open[7] = id;
@@ -844,98 +877,108 @@ mod tests {
         };
         assert!(of(&[&open(7, 0)]));
         assert!(!of(&[&open(7, 0), &open(8, 0)]), "one transaction begins at an offset");
-        assert!(!of(&[&open(7, 1)]), "none behind what it tells of");
+        assert!(!of(&[&open(7, 1)]), "a transaction starts below the snapshot's end");
     }
 
     #[test]
-    fn a_snapshot_says_the_same_and_damage_is_seen() {
-        let mut rig = Rig::default();
-        rig.begin(1, 0, 0).unwrap();
-        rig.mark(1, 1, false).unwrap();
+    fn snapshot_round_trips_and_corruption_is_detected() {
+        let mut fixture = Fixture::default();
+        fixture.begin(1, 0, 0).unwrap();
+        fixture.mark(1, 1, false).unwrap();
         for n in 0..7 {
-            rig.plain(0, n * 10).unwrap();
+            fixture.plain(0, n * 10).unwrap();
         }
-        rig.begin(2, 5, 0).unwrap();
-        let bytes = rig.producers.encode(rig.end);
+        fixture.begin(2, 5, 0).unwrap();
+        let bytes = fixture.producers.encode(fixture.end);
         let (back, end) = Producers::decode(&bytes).unwrap();
-        assert_eq!(end, rig.end);
-        assert_eq!(back.entries, rig.producers.entries);
-        assert_eq!((&back.open, &back.aborted), (&rig.producers.open, &rig.producers.aborted));
+        assert_eq!(end, fixture.end);
+        assert_eq!(back.entries, fixture.producers.entries);
+        assert_eq!(
+            (&back.open, &back.aborted),
+            (&fixture.producers.open, &fixture.producers.aborted)
+        );
         for at in 0..bytes.len() {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1;
-            assert!(Producers::decode(&damaged).is_none(), "byte {at}");
+            let mut corrupt = bytes.clone();
+            corrupt[at] ^= 1;
+            assert!(Producers::decode(&corrupt).is_none(), "byte {at}");
             assert!(Producers::decode(&bytes[..at]).is_none(), "cut at {at}");
         }
     }
 
     #[test]
-    fn what_was_deleted_unread_leaves_no_transaction_open() {
-        let mut rig = Rig::default();
-        rig.begin(1, 0, 0).unwrap();
-        let (mut stale, _) = Producers::decode(&rig.producers.encode(rig.end)).unwrap();
+    fn deleting_unreplayed_records_leaves_no_transaction_open() {
+        let mut fixture = Fixture::default();
+        fixture.begin(1, 0, 0).unwrap();
+        let (mut stale, _) = Producers::decode(&fixture.producers.encode(fixture.end)).unwrap();
         stale.on_log_start_unread(Offset(50));
         assert_eq!(stale.last_stable_offset(Offset(60)), Offset(60));
         assert_eq!(stale.iter().count(), 0);
     }
 
     #[test]
-    fn questions_without_end_take_no_memory_without_end() {
+    fn pending_verifications_are_limited() {
         let mut producers = Producers::default();
-        for id in 0..PROOFS_MAX as i64 * 3 {
-            producers.begin_proof(ProducerId(id), NOW);
+        for id in 0..VERIFICATIONS_MAX as i64 * 3 {
+            producers.begin_verification(ProducerId(id), NOW);
         }
-        assert!(producers.proofs.len() <= PROOFS_MAX);
+        assert!(producers.verifications.len() <= VERIFICATIONS_MAX);
     }
 
     #[test]
-    fn what_may_be_aborted_around_damage_is_not_shown_until_it_is_read_again() {
-        let (mut live, mut again) = (Rig::default(), Rig::default());
+    fn corrupt_range_is_hidden_from_read_committed_until_rescanned() {
+        let (mut live, mut again) = (Fixture::default(), Fixture::default());
         live.plain(0, 0).unwrap();
         live.begin(1, 0, 0).unwrap();
         live.end = Offset(31);
-        live.producers.on_damaged(Offset(20)..live.end);
-        let ends = [0, 9, 10, 30, 31].map(|from| live.producers.sure_end(Offset(from), Offset(50)));
+        live.producers.on_corrupt_range(Offset(20)..live.end);
+        let ends = [0, 9, 10, 30, 31]
+            .map(|from| live.producers.read_committed_end(Offset(from), Offset(50)));
         assert_eq!(
             ends.map(|end| end.ok().map(|end| end.0)),
             [Some(10), Some(10), None, None, Some(50)]
         );
         let (kept, _) = Producers::decode(&live.producers.encode(live.end)).unwrap();
-        assert_eq!(kept.unsure(), Some(Offset(10)..Offset(31)));
+        assert_eq!(kept.uncertain_range(), Some(Offset(10)..Offset(31)));
 
         again.end = Offset(10);
         again.begin(1, 0, 0).unwrap();
         again.mark(1, 0, false).unwrap();
-        live.producers.on_read_again(&again.producers, again.end);
-        assert!(live.producers.unsure().is_some(), "not all of it is read");
+        live.producers.on_rescan(&again.producers, again.end);
+        assert!(live.producers.uncertain_range().is_some(), "the rescan has not covered the range");
         again.begin(2, 0, 0).unwrap();
-        live.producers.on_read_again(&again.producers, again.end);
-        assert!(live.producers.unsure().is_some(), "a transaction from there has not ended");
+        live.producers.on_rescan(&again.producers, again.end);
+        assert!(
+            live.producers.uncertain_range().is_some(),
+            "a transaction in the range is still open"
+        );
         again.mark(2, 0, false).unwrap();
-        live.producers.on_read_again(&again.producers, again.end);
-        assert_eq!(live.producers.unsure(), None);
+        live.producers.on_rescan(&again.producers, again.end);
+        assert_eq!(live.producers.uncertain_range(), None);
         let firsts = live.producers.aborted(Offset(0), again.end).map(|aborted| aborted.first.0);
         assert_eq!(firsts.collect::<Vec<_>>(), [10, 21]);
     }
 
     #[test]
-    fn idle_producers_go_and_open_transactions_stay() {
-        let mut rig = Rig::default();
-        rig.begin(1, 0, 0).unwrap();
-        rig.plain(0, 0).unwrap();
-        rig.producers.on_written(rig.end);
-        rig.producers.expire(NOW);
-        assert_eq!(rig.producers.iter().count(), 2);
-        rig.producers.expire(NOW + 1);
-        let left: Vec<_> = rig.producers.iter().map(|shown| shown.producer.id.0).collect();
+    fn idle_producers_expire_unless_they_have_an_open_transaction() {
+        let mut fixture = Fixture::default();
+        fixture.begin(1, 0, 0).unwrap();
+        fixture.plain(0, 0).unwrap();
+        fixture.producers.on_written(fixture.end);
+        fixture.producers.expire(NOW);
+        assert_eq!(fixture.producers.iter().count(), 2);
+        fixture.producers.expire(NOW + 1);
+        let left: Vec<_> = fixture.producers.iter().map(|shown| shown.producer.id.0).collect();
         assert_eq!(left, [1]);
-        // Ids are free: there is a bound to how many are remembered.
-        rig.producers.set_limit(1000);
+        // The number of producers is limited, because a client can invent any number of ids.
+        fixture.producers.set_limit(1000);
         for id in 0..1010 {
-            rig.append(&produced(100 + id, 0, 0, 1, false), None).unwrap();
-            rig.producers.on_written(rig.end);
+            fixture.append(&produced(100 + id, 0, 0, 1, false), None).unwrap();
+            fixture.producers.on_written(fixture.end);
         }
-        assert_eq!((rig.producers.iter().count(), rig.producers.take_evicted()), (761, 250));
-        assert!(rig.producers.is_open(Producer { id: ProducerId(1), epoch: 0 }));
+        assert_eq!(
+            (fixture.producers.iter().count(), fixture.producers.take_evicted()),
+            (761, 250)
+        );
+        assert!(fixture.producers.is_open(Producer { id: ProducerId(1), epoch: 0 }));
     }
 }

@@ -7,8 +7,8 @@ use runtime::clock;
 use wire::control_records::ControlRecord;
 use wire::metadata_records::MetadataRecord;
 
-/// Puts a finished batch behind `end`, in an epoch.
-fn placed(builder: &mut BatchBuilder, end: i64, epoch: i32) -> Vec<u8> {
+/// Finishes the batch, with `end` as its base offset and `epoch` as its leader epoch.
+fn finish_at(builder: &mut BatchBuilder, end: i64, epoch: i32) -> Vec<u8> {
     let mut bytes = builder.finish(Compression::None).to_vec();
     let (batch, _) = RecordBatch::split_first(&bytes).expect("built just now");
     let prefix = stored_prefix(batch, Offset(end), LeaderEpoch(epoch));
@@ -16,17 +16,17 @@ fn placed(builder: &mut BatchBuilder, end: i64, epoch: i32) -> Vec<u8> {
     bytes
 }
 
-/// A batch of records that count together.
+/// Encodes metadata records as one batch at `end`, so that they commit atomically.
 pub(crate) fn of_records(records: &[MetadataRecord], end: LogEnd) -> Vec<u8> {
     let (mut builder, now) = (BatchBuilder::default(), clock::unix_ms());
     builder.begin(now);
     for record in records {
         builder.push(now, None, Some(&record.encode_for_brokers()), &[]);
     }
-    placed(&mut builder, end.offset, end.epoch)
+    finish_at(&mut builder, end.offset, end.epoch)
 }
 
-/// A batch of control records.
+/// Encodes control records as one batch at `end`.
 pub(crate) fn of_control(records: &[ControlRecord], end: LogEnd) -> Vec<u8> {
     let (mut builder, now) = (BatchBuilder::default(), clock::unix_ms());
     builder.begin(now);
@@ -35,5 +35,5 @@ pub(crate) fn of_control(records: &[ControlRecord], end: LogEnd) -> Vec<u8> {
         let (key, value) = record.encode();
         builder.push(now, Some(&key), Some(&value), &[]);
     }
-    placed(&mut builder, end.offset, end.epoch)
+    finish_at(&mut builder, end.offset, end.epoch)
 }

@@ -4,7 +4,7 @@
 //! discovered the same voter set. This prevents two clusters from forming. A controller that joins
 //! later is an observer until the log makes it a voter.
 
-use crate::discovery::{Found, Survey, ask, survey};
+use crate::discovery::{Found, Survey, probe, survey};
 use crate::election_state;
 use crate::error::QuorumError;
 use crate::files::LOG_DIR;
@@ -16,30 +16,32 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const RETRY: Duration = Duration::from_millis(200);
-const TELL_EVERY_MS: u64 = 10_000;
+const LOG_INTERVAL_MS: u64 = 10_000;
 /// A new cluster waits this long for a service name to list more controllers.
 const DNS_SETTLES_MS: u64 = 8_000;
 
-/// Makes the node one of its cluster: again, or for the first time.
+/// Starts the node's Raft state machine. A node without a cluster id first joins or bootstraps a
+/// cluster.
 ///
 /// # Errors
-/// It cannot be one, or the disk's.
+/// The settings or the local data conflict with the cluster, or a disk operation failed.
 pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
     if node.cluster_id().is_empty() {
         let Some((cluster_id, voters)) = find(node).await? else { return Ok(()) };
         check_id(node, &cluster_id)?;
         let mut identity = node.identity.borrow().clone();
         (identity.cluster_id, identity.voters) = (cluster_id, voters);
-        // Before others hear of it: the next start could begin another cluster than the one that they have joined.
+        // Persist the cluster id before peers learn it. Otherwise a restart could bootstrap a
+        // different cluster from the one that they joined.
         election_state::write(&node.settings.dir, &identity).await?;
         node.identity.replace(identity);
     }
     check_id(node, &node.cluster_id())?;
     let log = node.log.borrow().end();
-    let kept = node.identity.borrow().kept();
-    // The log may be ahead of what was kept.
-    let epoch = kept.epoch.max(log.epoch);
-    let voted_for = kept.voted_for.filter(|_| epoch == kept.epoch);
+    let persisted = node.identity.borrow().election_state();
+    // The log's last epoch can be higher than the persisted epoch.
+    let epoch = persisted.epoch.max(log.epoch);
+    let voted_for = persisted.voted_for.filter(|_| epoch == persisted.epoch);
     let settings = raft::Settings {
         me: node.me().key(),
         election_timeout_ms: node.settings.election_timeout_ms,
@@ -49,7 +51,7 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
     let voter = Voter::new(settings, voters, kept, node.synced.get(), now_ms(), random::seed());
     node.voter.replace(Some(voter));
     node.log_changed();
-    warn_if_it_names_nobody(node);
+    warn_if_no_other_bootstrap_server(node);
     Ok(())
 }
 
@@ -63,18 +65,18 @@ fn check_id(node: &Node, id: &str) -> Result<(), QuorumError> {
     }
 }
 
-/// Finds the cluster's id, and who votes; `None`: this controller is to stop.
+/// Discovers the cluster id and the voters. Returns `None` if the controller is stopping.
 async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumError> {
     if node.settings.servers.is_empty() {
-        return begin(node, vec![node.me()]).map(Some);
+        return new_cluster(node, vec![node.me()]).map(Some);
     }
-    let mut tell_at = now_ms() + TELL_EVERY_MS;
+    let mut tell_at = now_ms() + LOG_INTERVAL_MS;
     let settled_at = now_ms() + DNS_SETTLES_MS;
     // A service name that shows fewer controllers than a cluster is meant to have may not list all of them yet.
     let expected = usize::try_from(node.settings.defaults.replication_factor).unwrap_or(0).max(2);
     while !node.is_stopping() {
         let Survey { found, missing, may_grow } = survey(node).await;
-        let is_self = |told: &Found| told.voters.first() == Some(&node.me());
+        let is_self = |response: &Found| response.voters.first() == Some(&node.me());
         let is_partial = found.len() < expected || !found.iter().any(is_self);
         let is_complete = missing.is_empty() && !(may_grow && is_partial && now_ms() < settled_at);
         if let Some((cluster_id, voters)) = decide(node, &found, is_complete)? {
@@ -86,13 +88,13 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumE
             return Ok(Some((cluster_id, voters)));
         }
         if now_ms() >= tell_at {
-            tell_at = now_ms() + TELL_EVERY_MS;
+            tell_at = now_ms() + LOG_INTERVAL_MS;
             let who = match disagrees(node, &found) {
                 _ if !missing.is_empty() => missing.join(", "),
                 Some((id, theirs)) => format!(
                     "controller {id}, which discovered {theirs:?} instead of {:?}; all \
                      controllers need the same controller.quorum.bootstrap.servers",
-                    node.founders.borrow()
+                    node.initial_voters.borrow()
                 ),
                 None => "the controller with the lowest node.id".to_owned(),
             };
@@ -106,13 +108,18 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumE
     Ok(None)
 }
 
-/// Another controller that would not begin the same cluster as this one, and whom it has found.
+/// Returns the id and the discovered voter ids of another controller whose initial voter set
+/// differs from this node's.
 fn disagrees<'f>(node: &Node, found: &'f [Found]) -> Option<(i32, &'f [i32])> {
-    let mut all = found.iter().filter_map(|told| Some((told.voters.first()?.id, &*told.founders)));
-    all.find(|(id, theirs)| *id != node.settings.node_id && **theirs != **node.founders.borrow())
+    let mut all =
+        found.iter().filter_map(|told| Some((told.voters.first()?.id, &*told.initial_voters)));
+    all.find(|(id, theirs)| {
+        *id != node.settings.node_id && **theirs != **node.initial_voters.borrow()
+    })
 }
 
-/// The cluster and its voters, by what all have told; `None`: not yet.
+/// Derives the cluster id and the voters from the discovery responses. Returns `None` if the node
+/// must keep waiting.
 fn decide(
     node: &Node,
     found: &[Found],
@@ -157,12 +164,13 @@ fn decide(
         )));
     }
     let is_first = ids[0] == me.id;
-    node.founders.replace(ids);
-    (is_first && disagrees(node, found).is_none()).then(|| begin(node, voters)).transpose()
+    node.initial_voters.replace(ids);
+    (is_first && disagrees(node, found).is_none()).then(|| new_cluster(node, voters)).transpose()
 }
 
-/// A new cluster, of these voters.
-fn begin(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), QuorumError> {
+/// Returns the id and voters of a new cluster. Fails if the local broker has data of an existing
+/// cluster.
+fn new_cluster(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), QuorumError> {
     let Some(before) = &node.settings.member_of else {
         return Ok((node.settings.new_cluster_id.clone(), voters));
     };
@@ -174,8 +182,9 @@ fn begin(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), Qu
     )))
 }
 
-/// A controller that names no other one begins a second cluster once its disk is replaced.
-fn warn_if_it_names_nobody(node: &Node) {
+/// Warns if the bootstrap servers include no other controller. After a disk replacement, this node
+/// would bootstrap a second cluster.
+fn warn_if_no_other_bootstrap_server(node: &Node) {
     let own = node.me().address();
     if node.voters().1.len() > 1 && node.settings.servers.iter().all(|server| *server == own) {
         node.warn(
@@ -186,9 +195,10 @@ fn warn_if_it_names_nobody(node: &Node) {
     }
 }
 
-/// While this controller has no other one of its cluster, says so if those that the settings name are of another one. It ends if
-/// all are at its start: its directory was brought from elsewhere.
-pub(crate) async fn look_for_strangers(node: Rc<Node>) {
+/// While this controller has no leader or no peers, warns about bootstrap servers that belong to
+/// another cluster. If all the others do at startup, the controller fails, because its directory
+/// came from a different cluster.
+pub(crate) async fn detect_cluster_id_mismatch(node: Rc<Node>) {
     let (servers, own) = (&node.settings.servers, node.cluster_id());
     let is_alone = || node.leader().0 < 0 || node.peers().is_empty();
     timer::sleep(Duration::from_millis(node.settings.fetch_timeout_ms)).await;
@@ -196,7 +206,7 @@ pub(crate) async fn look_for_strangers(node: Rc<Node>) {
     while !node.is_stopping() && servers.len() > 1 {
         let mut strangers = Vec::new();
         for server in servers.iter().filter(|_| is_alone()) {
-            let of = ask(&node.settings, server).await.map(|found| found.cluster_id);
+            let of = probe(&node.settings, server).await.map(|found| found.cluster_id);
             let other = of.filter(|of| !of.is_empty() && *of != own);
             strangers.extend(other.map(|of| format!("{server} belongs to {of}")));
         }
@@ -209,13 +219,14 @@ pub(crate) async fn look_for_strangers(node: Rc<Node>) {
         );
         match strangers.len() {
             0 => {}
-            // One alone may be who is wrong. This node is usually named, too.
+            // A single mismatch may be the other node's fault. The list usually includes this node
+            // too.
             many if is_start && many > 1 && many + 1 >= servers.len() && is_alone() => {
                 return node.fail(why);
             }
             _ => node.warn(&format!("The cluster ids do not match: {why}.")),
         }
         is_start = false;
-        timer::sleep(Duration::from_millis(TELL_EVERY_MS)).await;
+        timer::sleep(Duration::from_millis(LOG_INTERVAL_MS)).await;
     }
 }

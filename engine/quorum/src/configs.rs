@@ -22,7 +22,7 @@ pub(crate) fn describe(
 ) -> DescribeConfigsResponse {
     let result = |resource: &DescribeConfigsResource| {
         let found = node.decide(|controller| {
-            let (state, guard) = (controller.state(), node.settings.guard.as_ref());
+            let (state, guard) = (controller.state(), node.settings.authorizer.as_ref());
             let operation = Operation::DescribeConfigs;
             match guard
                 .is_none_or(|guard| guard.allows_on_cluster(&state.secured.acls, who, operation))

@@ -10,9 +10,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Smaller requests count for nothing: each connection has room for one.
+/// Requests up to this size do not count towards the memory limit, because each connection has a
+/// buffer for one.
 const SMALL_BYTES: usize = 64 * 1024;
-/// Of all larger requests together, while they come.
+/// The maximum total size of the larger requests that are still being received.
 const LARGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The open inbound connections of a controller, tracked to enforce the limits.
@@ -26,10 +27,10 @@ pub(crate) struct Connections {
 pub(crate) struct InboundConnection {
     pub(crate) socket: Rc<Socket>,
     number: u64,
-    /// When its last request was whole, or it came.
-    heard: Cell<Nanos>,
-    has_spoken: Cell<bool>,
-    /// The bytes of a large request that comes, and since when.
+    /// The time of the last complete request, or of the accept if there was none.
+    last_request_at: Cell<Nanos>,
+    has_sent_request: Cell<bool>,
+    /// The start time and size of the large request that is being received.
     large: Cell<Option<(Nanos, usize)>>,
 }
 
@@ -38,26 +39,38 @@ impl Connections {
         Self { max, count: Cell::default(), all: RefCell::default() }
     }
 
-    /// Takes one in; another one goes if there are too many.
+    /// Registers a new connection. At the limit, it first closes another one.
     pub(crate) fn admit(&self, socket: Rc<Socket>, now: Nanos) -> Rc<InboundConnection> {
         if self.all.borrow().len() >= self.max {
-            self.close_first(|one| Some((one.has_spoken.get(), one.heard.get())));
+            self.close_first(|one| Some((one.has_sent_request.get(), one.last_request_at.get())));
         }
         let number = self.count.replace(self.count.get() + 1);
         let (heard, has_spoken, large) = (Cell::new(now), Cell::default(), Cell::default());
-        let visitor = Rc::new(InboundConnection { socket, number, heard, has_spoken, large });
-        self.all.borrow_mut().insert(number, Rc::clone(&visitor));
-        visitor
+        let connection = Rc::new(InboundConnection {
+            socket,
+            number,
+            last_request_at: heard,
+            has_sent_request: has_spoken,
+            large,
+        });
+        self.all.borrow_mut().insert(number, Rc::clone(&connection));
+        connection
     }
 
-    /// It is gone.
-    pub(crate) fn forget(&self, visitor: &InboundConnection) {
-        self.all.borrow_mut().remove(&visitor.number);
+    /// Removes a closed connection.
+    pub(crate) fn forget(&self, connection: &InboundConnection) {
+        self.all.borrow_mut().remove(&connection.number);
     }
 
-    /// A request of so many bytes comes; it is not whole yet.
-    pub(crate) fn receives(&self, visitor: &InboundConnection, request_bytes: usize, now: Nanos) {
-        if request_bytes <= SMALL_BYTES || visitor.large.get().is_some() {
+    /// Accounts for an incomplete request of this size. At the memory limit, it closes the
+    /// connections with the oldest large requests.
+    pub(crate) fn on_partial_request(
+        &self,
+        connection: &InboundConnection,
+        request_bytes: usize,
+        now: Nanos,
+    ) {
+        if request_bytes <= SMALL_BYTES || connection.large.get().is_some() {
             return;
         }
         let coming = |one: &Rc<InboundConnection>| one.large.get().map_or(0, |(_, bytes)| bytes);
@@ -66,10 +79,10 @@ impl Connections {
         {
             self.close_first(|one| one.large.get().map(|(since, _)| since));
         }
-        visitor.large.set(Some((now, request_bytes)));
+        connection.large.set(Some((now, request_bytes)));
     }
 
-    /// Closes the one for which that was longest ago.
+    /// Closes the connection with the lowest `since` key, ignoring those without one.
     fn close_first<T: Ord>(&self, since: impl Fn(&InboundConnection) -> Option<T>) {
         let mut all = self.all.borrow_mut();
         let first = all.values().filter_map(|one| Some((since(one)?, one.number))).min();
@@ -80,10 +93,10 @@ impl Connections {
 }
 
 impl InboundConnection {
-    /// A request is whole.
-    pub(crate) fn spoke(&self, now: Nanos) {
-        self.heard.set(now);
-        self.has_spoken.set(true);
+    /// Records that a complete request has arrived.
+    pub(crate) fn on_request(&self, now: Nanos) {
+        self.last_request_at.set(now);
+        self.has_sent_request.set(true);
         self.large.set(None);
     }
 }

@@ -10,9 +10,9 @@ use raft::LogEnd;
 
 const SECTOR_BYTES: usize = 512;
 
-/// So many bytes come before the first batch whose epoch is wrong; no checksum covers that. An epoch begins with a control
-/// batch (KIP-595).
-pub(crate) fn with_true_epochs(bytes: &[u8], begin: LogEnd) -> usize {
+/// Returns the number of bytes before the first batch with an invalid leader epoch, a field that
+/// the checksum does not cover. The epoch may change only at a control batch (KIP-595).
+pub(crate) fn valid_epoch_prefix_len(bytes: &[u8], begin: LogEnd) -> usize {
     let (mut rest, mut epoch) = (bytes, begin.epoch);
     while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
         if batch.leader_epoch().0 != epoch && !batch.is_control() {
@@ -23,7 +23,8 @@ pub(crate) fn with_true_epochs(bytes: &[u8], begin: LogEnd) -> usize {
     bytes.len()
 }
 
-/// Whether a crash explains the bytes of a file behind the `whole` ones, which end at an offset.
+/// Whether a torn write explains the file's content after its `whole` valid bytes, whose records
+/// end at `offset`.
 pub(crate) fn is_torn(bytes: &[u8], whole: usize, offset: i64) -> bool {
     let rest = &bytes[whole..];
     let claimed = RecordBatch::total_bytes(rest).unwrap_or(0).max(CRC_COVERS_FROM);
@@ -31,14 +32,15 @@ pub(crate) fn is_torn(bytes: &[u8], whole: usize, offset: i64) -> bool {
     let (first, others) = rest.split_at(first_sector);
     let is_zeroes = |piece: &[u8]| piece.iter().all(|byte| *byte == 0);
     let sectors = claimed.saturating_sub(first.len()).div_ceil(SECTOR_BYTES);
-    // An offset begins with zeroes.
+    // A base offset starts with zero bytes, so a short zeroed fragment may be intact.
     let lacks_first = is_zeroes(first) && !offset.to_be_bytes().starts_with(first);
     let lacks_sector = lacks_first || others.chunks(SECTOR_BYTES).take(sectors).any(is_zeroes);
-    lacks_sector || claimed > rest.len() && !is_whole_but_for_its_length(rest)
+    lacks_sector || claimed > rest.len() && !has_only_corrupt_length(rest)
 }
 
-/// Whether a batch that seems to be cut short has all its bytes: up to the next one, or to the end.
-fn is_whole_but_for_its_length(rest: &[u8]) -> bool {
+/// Whether a batch that appears incomplete has only a corrupt length field: its checksum matches up
+/// to the next batch or the end of the file.
+fn has_only_corrupt_length(rest: &[u8]) -> bool {
     let number = |at: usize, bytes: usize| {
         Some(rest.get(at..at + bytes)?.iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte)))
     };
@@ -58,7 +60,7 @@ mod tests {
     use crate::{batches, voters};
     use wire::metadata_records::{FeatureLevelRecord, MetadataRecord};
 
-    /// A control batch, and three others over several sectors.
+    /// A control batch and three data batches, which span several sectors.
     fn file() -> Vec<u8> {
         let end = |offset| LogEnd { epoch: 6, offset };
         let level = FeatureLevelRecord { name: "x".repeat(500), feature_level: 1 };
@@ -67,27 +69,27 @@ mod tests {
         batches::of_control(&[voters::version()], end(0)).into_iter().chain(others).collect()
     }
 
-    /// As a start reads it.
-    fn has_rotted(bytes: &[u8]) -> bool {
+    /// Whether startup would classify these bytes as corrupt.
+    fn is_corrupt(bytes: &[u8]) -> bool {
         let mut log = Log::default();
-        let _ = log.append(&bytes[..with_true_epochs(bytes, log.begin())]);
+        let _ = log.append(&bytes[..valid_epoch_prefix_len(bytes, log.start())]);
         let whole = log.bytes().len();
         whole < bytes.len() && !is_torn(bytes, whole, log.end().offset)
     }
 
     #[test]
-    fn any_bit_that_flips_is_rot() {
+    fn every_bit_flip_is_detected_as_corruption() {
         let whole = file();
-        assert!(!has_rotted(&whole));
+        assert!(!is_corrupt(&whole));
         for bit in 0..whole.len() * 8 {
             let mut bytes = whole.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(has_rotted(&bytes), "byte {}, bit {}", bit / 8, bit % 8);
+            assert!(is_corrupt(&bytes), "byte {}, bit {}", bit / 8, bit % 8);
         }
     }
 
     #[test]
-    fn no_write_that_ends_early_or_lacks_sectors_is_rot() {
+    fn torn_write_is_never_classified_as_corruption() {
         let whole = file();
         let write = RecordBatch::total_bytes(&whole).unwrap();
         for end in write..=whole.len() {
@@ -95,7 +97,7 @@ mod tests {
                 let mut bytes = whole[..end].to_vec();
                 let is_lost = |at: &usize| lost & 1 << (at / SECTOR_BYTES) != 0;
                 (write..end).filter(is_lost).for_each(|at| bytes[at] = 0);
-                assert!(!has_rotted(&bytes), "up to {end}, without the sectors {lost:b}");
+                assert!(!is_corrupt(&bytes), "up to {end}, without the sectors {lost:b}");
             }
         }
     }

@@ -2,20 +2,20 @@
 
 use crate::discovery::CONTROLLERS;
 use crate::fetches::METADATA_PARTITION;
-use crate::node::{Node, Seen};
+use crate::node::{Node, ReplicaProgress};
 use crate::voters::VoterAt;
 use model::{ErrorCode, TopicId};
 use runtime::clock;
 use std::collections::BTreeMap;
 use wire::messages::*;
 
-/// Who votes; before there is a cluster it is this one.
+/// The voter set, or only this node before it has a cluster.
 fn voters(node: &Node) -> Vec<VoterAt> {
     if node.cluster_id().is_empty() { vec![node.me()] } else { node.voters().1 }
 }
 
-pub(crate) fn cluster(node: &Node, asked: &DescribeClusterRequest) -> DescribeClusterResponse {
-    if asked.endpoint_type != CONTROLLERS {
+pub(crate) fn cluster(node: &Node, request: &DescribeClusterRequest) -> DescribeClusterResponse {
+    if request.endpoint_type != CONTROLLERS {
         return DescribeClusterResponse {
             error_code: ErrorCode::MismatchedEndpointType.code(),
             error_message: Some("this is a controller listener, not a broker listener".to_owned()),
@@ -24,7 +24,7 @@ pub(crate) fn cluster(node: &Node, asked: &DescribeClusterRequest) -> DescribeCl
     }
     let mut all = voters(node);
     let leader = node.leader().0;
-    // The log may not say yet that it votes, or where it is.
+    // The local log may not yet list the leader or its current address.
     if let Some(known) = node.peer(leader) {
         all.retain(|one| one.id != leader);
         all.push(known);
@@ -44,24 +44,24 @@ pub(crate) fn cluster(node: &Node, asked: &DescribeClusterRequest) -> DescribeCl
     }
 }
 
-fn replica(id: i32, directory_id: TopicId, seen: Option<&Seen>) -> QuorumReplica {
+fn replica(id: i32, directory_id: TopicId, seen: Option<&ReplicaProgress>) -> QuorumReplica {
     QuorumReplica {
         replica_id: id,
         replica_directory_id: directory_id,
         log_end_offset: seen.map_or(-1, |seen| seen.end),
         last_fetch_timestamp: seen.map_or(-1, |seen| seen.at_unix_ms),
-        last_caught_up_timestamp: seen.map_or(-1, |seen| seen.whole_unix_ms),
+        last_caught_up_timestamp: seen.map_or(-1, |seen| seen.caught_up_unix_ms),
     }
 }
 
-/// What is asked, if that is the one partition that there is; asked for anything else beside it, Kafka knows nothing of the
-/// whole.
-fn unknown(asked: &DescribeQuorumRequest) -> Option<DescribeQuorumResponse> {
+/// Returns an error response unless the request names exactly the metadata partition. As in Kafka,
+/// any other partition fails the whole request.
+fn unknown(request: &DescribeQuorumRequest) -> Option<DescribeQuorumResponse> {
     let is_metadata = |topic: &QuorumTopic| {
         topic.topic_name == METADATA_TOPIC
             && topic.partitions.iter().map(|one| one.partition_index).eq([METADATA_PARTITION])
     };
-    if matches!(&asked.topics[..], [topic] if is_metadata(topic)) {
+    if matches!(&request.topics[..], [topic] if is_metadata(topic)) {
         return None;
     }
     let partition = |one: &QuorumPartition| DescribedQuorumPartition {
@@ -73,13 +73,14 @@ fn unknown(asked: &DescribeQuorumRequest) -> Option<DescribeQuorumResponse> {
         topic_name: topic.topic_name.clone(),
         partitions: topic.partitions.iter().map(partition).collect(),
     };
-    let topics = asked.topics.iter().map(topic).collect();
+    let topics = request.topics.iter().map(topic).collect();
     Some(DescribeQuorumResponse { topics, ..Default::default() })
 }
 
-/// Of a controller that does not lead: who votes, and itself. One without a cluster names as observers whom it has found.
-pub(crate) fn quorum(node: &Node, asked: &DescribeQuorumRequest) -> DescribeQuorumResponse {
-    if let Some(unknown) = unknown(asked) {
+/// Serves DescribeQuorum. A non-leader lists the voters but reports only its own progress. A node
+/// without a cluster lists the controllers that it has discovered as observers.
+pub(crate) fn quorum(node: &Node, request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
+    if let Some(unknown) = unknown(request) {
         return unknown;
     }
     let (leader_id, leader_epoch) = node.leader();
@@ -87,9 +88,12 @@ pub(crate) fn quorum(node: &Node, asked: &DescribeQuorumRequest) -> DescribeQuor
     let is_leader = leader_id == me.id;
     let now = clock::unix_ms();
     let end = node.log.borrow().end().offset;
-    // Who does not lead knows of nobody how far he is.
+    // Only the leader knows the progress of other replicas.
     let mut seen = if is_leader { node.seen.borrow().clone() } else { BTreeMap::new() };
-    seen.insert((me.id, me.directory_id), Seen { end, at_unix_ms: now, whole_unix_ms: now });
+    seen.insert(
+        (me.id, me.directory_id),
+        ReplicaProgress { end, at_unix_ms: now, caught_up_unix_ms: now },
+    );
     let voter = |voter: &VoterAt| {
         let (id, directory_id) = (voter.id, voter.directory_id);
         replica(id, directory_id, seen.get(&(id, directory_id)))
@@ -105,7 +109,12 @@ pub(crate) fn quorum(node: &Node, asked: &DescribeQuorumRequest) -> DescribeQuor
     let observers =
         seen.iter().filter(|((id, disk), _)| !votes(*id, *disk) && !is_combined(*id, *disk));
     let observers = match node.cluster_id().is_empty() {
-        true => node.founders.borrow().iter().map(|id| replica(*id, TopicId::ZERO, None)).collect(),
+        true => node
+            .initial_voters
+            .borrow()
+            .iter()
+            .map(|id| replica(*id, TopicId::ZERO, None))
+            .collect(),
         false => observers.map(|((id, disk), seen)| replica(*id, *disk, Some(seen))).collect(),
     };
     let error = if is_leader { ErrorCode::None } else { ErrorCode::NotLeaderOrFollower };

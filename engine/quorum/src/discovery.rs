@@ -15,16 +15,16 @@ use wire::messages::{
 
 /// The endpoint type of DescribeCluster that asks for controllers instead of brokers.
 pub(crate) const CONTROLLERS: i8 = 2;
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How controllers reach each other.
+/// The client settings for connections to other controllers.
 pub(crate) fn settings(node: &Node) -> Settings {
     settings_of(&node.settings)
 }
 
 fn settings_of(own: &node::Settings) -> Settings {
     Settings {
-        answer_within: Some(PATIENCE),
+        request_timeout: Some(REQUEST_TIMEOUT),
         security: Arc::clone(&own.to_controllers),
         ..Settings::plaintext(&format!("weir-controller-{}", own.node_id))
     }
@@ -33,11 +33,11 @@ fn settings_of(own: &node::Settings) -> Settings {
 /// Another controller's description of itself and its quorum.
 pub(crate) struct Found {
     pub(crate) cluster_id: String,
-    /// Its own id, if it is active and knows what is committed.
+    /// The responder's id, if it is the active controller and knows the high watermark.
     pub(crate) active_as: Option<i32>,
     pub(crate) voters: Vec<VoterAt>,
-    /// The ids of those with whom it would begin a cluster, once it has found them all.
-    pub(crate) founders: Vec<i32>,
+    /// The ids with which the responder would bootstrap a cluster, once it has discovered them all.
+    pub(crate) initial_voters: Vec<i32>,
     /// Its own id, directory and current address, unless it is active.
     pub(crate) itself: Option<VoterAt>,
 }
@@ -48,7 +48,9 @@ impl Found {
         self.itself.is_some() && self.itself == other.itself
     }
 
-    /// The cluster and its voters, for a node with a disk that nobody knows: it must not take itself for who has voted before.
+    /// The cluster id and voters for a node that joins with a new disk. An entry with the node's id
+    /// and an unknown directory id is removed, so that the node cannot mistake itself for the
+    /// earlier voter.
     pub(crate) fn joined_by(&self, node_id: i32) -> (String, Vec<VoterAt>) {
         let mut voters = self.voters.clone();
         voters.retain(|voter| voter.id != node_id || voter.directory_id != TopicId::ZERO);
@@ -56,24 +58,24 @@ impl Found {
     }
 }
 
-/// `None`: it does not answer soon.
-pub(crate) async fn ask(own: &node::Settings, server: &str) -> Option<Found> {
+/// Describes the controller at `server`. Returns `None` on an error or a timeout.
+pub(crate) async fn probe(own: &node::Settings, server: &str) -> Option<Found> {
     let ask = async { describe(Connection::open(server, &settings_of(own)).await?).await };
-    within(PATIENCE, ask).await?.ok()
+    within(REQUEST_TIMEOUT, ask).await?.ok()
 }
 
 async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
-    let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
-    let cluster: DescribeClusterResponse = connection.ask(&asked).await?;
+    let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
+    let cluster: DescribeClusterResponse = connection.request(&request).await?;
     if cluster.error_code != 0 {
         let why = cluster.error_message.unwrap_or_default();
         return Err(
             ErrorKind::WrongNode.with(format!("DescribeCluster for controllers failed: {why}"))
         );
     }
-    // Of a controller of Apache Kafka only the one that leads answers this.
-    let asked = DescribeQuorumRequest::of_metadata();
-    let quorum: DescribeQuorumResponse = connection.ask(&asked).await.unwrap_or_default();
+    // Among Apache Kafka's controllers, only the leader serves this request.
+    let request = DescribeQuorumRequest::of_metadata();
+    let quorum: DescribeQuorumResponse = connection.request(&request).await.unwrap_or_default();
     let told = quorum.metadata().map_or(&[][..], |told| &told.current_voters);
     let directory = |id: i32| {
         let one = told.iter().find(|one| one.replica_id == id);
@@ -90,7 +92,7 @@ async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
     let found = quorum.metadata().map_or(&[][..], |told| &told.observers);
     let founders = found.iter().map(|one| one.replica_id).collect();
     let (cluster_id, itself) = (cluster.cluster_id, responder(&quorum));
-    Ok(Found { cluster_id, active_as, voters: voters.collect(), founders, itself })
+    Ok(Found { cluster_id, active_as, voters: voters.collect(), initial_voters: founders, itself })
 }
 
 /// A controller that is not active reports a log end offset only for itself.
@@ -127,7 +129,7 @@ pub(crate) async fn survey(node: &Node) -> Survey {
         };
         let mut failures = Vec::new();
         for address in &addresses {
-            match ask_at(node, server, *address).await {
+            match probe_at(node, server, *address).await {
                 Ok(found) if survey.found.iter().any(|known| known.is_same_as(&found)) => {}
                 Ok(found) => survey.found.push(found),
                 Err(why) => failures.push((*address, why)),
@@ -158,11 +160,11 @@ fn has_responded(addresses: &[SocketAddr], failed: &[SocketAddr], is_service: bo
         .any(|one| if is_service { is_family_complete(one) } else { !failed.contains(one) })
 }
 
-async fn ask_at(node: &Node, server: &str, address: SocketAddr) -> Result<Found, ClientError> {
+async fn probe_at(node: &Node, server: &str, address: SocketAddr) -> Result<Found, ClientError> {
     let ask =
         async { describe(Connection::open_at(server, address, &settings(node)).await?).await };
     let timed_out = || Err(ErrorKind::TimedOut.with(format!("{address} does not respond")));
-    within(PATIENCE, ask).await.unwrap_or_else(timed_out)
+    within(REQUEST_TIMEOUT, ask).await.unwrap_or_else(timed_out)
 }
 
 /// Learns the current addresses of the voters, which the metadata log cannot record while the quorum has no leader.

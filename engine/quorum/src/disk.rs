@@ -12,17 +12,17 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How far the log is known to be whole is noted so often.
-const NOTE_EVERY: Duration = Duration::from_secs(60);
+/// The interval at which the committed, fsynced offset (`synced_to`) is checkpointed.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Whether there is space again is looked at so often.
-const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_secs(1);
+/// The interval between retries on a full disk.
+const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Whether something that a full disk has refused is to be tried again, after a while.
+/// Logs a transient disk error and sleeps, after which the caller retries.
 ///
 /// # Errors
-/// The disk refused it for another reason: nothing is known of what was written.
-async fn once_there_is_space(node: &Node, error: QuorumError) -> Result<(), QuorumError> {
+/// The error is not transient, so the state of the file is unknown.
+async fn back_off_if_transient(node: &Node, error: QuorumError) -> Result<(), QuorumError> {
     if !error.is_retriable() {
         return Err(error);
     }
@@ -30,11 +30,12 @@ async fn once_there_is_space(node: &Node, error: QuorumError) -> Result<(), Quor
         "The controller is waiting for free disk space. error={:?}",
         error.to_string()
     ));
-    timer::sleep(LOOK_FOR_SPACE_EVERY).await;
+    timer::sleep(DISK_FULL_BACKOFF).await;
     Ok(())
 }
 
-/// Writes the log until the controller ends, and gives it a snapshot when it has grown.
+/// Writes and fsyncs log changes until the controller stops. It also scrubs the files and creates
+/// snapshots when they are due.
 pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
     // The start has read and verified the files.
     let next_scrub = || node.settings.scrub_interval.map(|interval| clock::now() + interval);
@@ -42,12 +43,12 @@ pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
     loop {
         let due = || {
             let mut log = node.log.borrow_mut();
-            let begin = log.begin().offset;
-            let from = files.lacks_from(begin, log.same());
+            let begin = log.start().offset;
+            let from = files.first_unwritten_byte(begin, log.unchanged_bytes());
             if files.has(begin, from) && from == log.bytes().len() {
                 return node.is_stopping().then_some(None);
             }
-            log.note_same();
+            log.mark_unchanged();
             Some(Some((log.snapshot.clone(), from, log.bytes()[from..].to_vec(), log.end())))
         };
         let Some(due) = timer::before(scrub_at, node.changed.until(due)).await else {
@@ -58,22 +59,24 @@ pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
             continue;
         };
         let Some((snapshot, from, new, end)) = due else { return };
-        // The same again after a refusal: what of it was written is known to nobody.
+        // Repeat the whole write after a failure, because it is unknown how much of it reached the
+        // disk.
         while let Err(error) = files.write(snapshot.as_deref(), from, &new).await {
-            match once_there_is_space(&node, error).await {
+            match back_off_if_transient(&node, error).await {
                 Ok(()) if node.is_stopping() => return,
                 Ok(()) => {}
                 Err(why) => return node.fail(why),
             }
         }
-        // What was cut off meanwhile is not there.
-        if node.log.borrow().same() < from + new.len() {
+        // The log was truncated or replaced during the write, so `end` must not be reported as
+        // fsynced.
+        if node.log.borrow().unchanged_bytes() < from + new.len() {
             continue;
         }
         node.synced.set(end);
-        node.vote(|voter, _| voter.on_log(end));
+        node.with_raft(|voter, _| voter.on_log(end));
         node.changed.notify();
-        if let Err(why) = snapshots::make_if_due(&node) {
+        if let Err(why) = snapshots::create_if_due(&node) {
             return node.fail(why);
         }
     }
@@ -83,7 +86,9 @@ pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
 async fn scrub(node: &Node, files: &mut Files) -> Result<(), QuorumError> {
     let (snapshot, bytes) = {
         let log = node.log.borrow();
-        if !files.has(log.begin().offset, log.same()) || log.same() != log.bytes().len() {
+        if !files.has(log.start().offset, log.unchanged_bytes())
+            || log.unchanged_bytes() != log.bytes().len()
+        {
             return Ok(());
         }
         (log.snapshot.clone(), log.bytes().to_vec())
@@ -106,33 +111,35 @@ async fn scrub(node: &Node, files: &mut Files) -> Result<(), QuorumError> {
     Ok(())
 }
 
-/// Keeps the voter's promises until the controller ends.
-pub(crate) async fn keep_promises(node: Rc<Node>) {
+/// Persists the election state whenever it changes, and checkpoints `synced_to`, until the
+/// controller stops.
+pub(crate) async fn persist_election_state(node: Rc<Node>) {
     while !node.is_stopping() {
         reserve::fill(&node.settings.dir.join(crate::files::LOG_DIR)).await;
-        let kept = || node.voter.borrow().as_ref().map(Voter::kept);
+        let kept = || node.voter.borrow().as_ref().map(Voter::election_state);
         let due = || (kept() != node.saved.get() || node.is_stopping()).then_some(());
-        timer::before(Some(clock::now() + NOTE_EVERY), node.changed.until(due)).await;
+        timer::before(Some(clock::now() + CHECKPOINT_INTERVAL), node.changed.until(due)).await;
         let Some(now) = kept() else { continue };
         let identity = {
             let mut identity = node.identity.borrow_mut();
-            // What is not committed may yet be cut off. Just after a start nothing is known to be, and what was noted holds.
+            // Checkpoint only committed offsets, because others may still be truncated. Just after
+            // startup the high watermark is unknown, and the previous checkpoint still holds.
             let committed = node.high_watermark().max(identity.synced_to);
             let synced_to = node.synced.get().offset.min(committed);
             if node.saved.get() == Some(now) && identity.synced_to == synced_to {
                 continue;
             }
-            identity.keep(now);
+            identity.set_election_state(now);
             identity.synced_to = synced_to;
             identity.clone()
         };
         if let Err(error) = election_state::write(&node.settings.dir, &identity).await {
-            match once_there_is_space(&node, error).await {
+            match back_off_if_transient(&node, error).await {
                 Ok(()) => continue,
                 Err(why) => return node.fail(why),
             }
         }
-        // Voters that were noted during the write are still due.
+        // If the voter set changed during the write, another write is needed.
         let is_all = node.identity.borrow().voters == identity.voters;
         node.saved.set(is_all.then_some(now));
         node.changed.notify();

@@ -12,10 +12,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const NAME: &str = "controller.json";
-/// The last field: the checksum of all bytes before this.
+/// The start of the file's last field, which is the checksum of all preceding bytes.
 const SEAL: &str = ",\n  \"crc32c\": ";
 
-/// Whether a controller has its log under this directory.
+/// Whether this directory contains a controller's state file.
 #[must_use]
 pub fn has_log_in(dir: &Path) -> bool {
     fs::list(&dir.join(crate::files::LOG_DIR))
@@ -27,23 +27,25 @@ pub fn has_log_in(dir: &Path) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeIdentity {
     pub(crate) node_id: i32,
-    /// Tells this disk from another one that the node had.
+    /// Distinguishes this disk from earlier disks of the same node.
     #[serde(with = "as_text")]
     pub(crate) directory_id: TopicId,
-    /// The cluster's; empty: it has found none yet.
+    /// The cluster id, or empty until the node has found a cluster.
     pub(crate) cluster_id: String,
-    /// Who votes, as far as was known when this node, with any disk, was one of them last, or found the cluster.
+    /// The voter set from when the node discovered the cluster, or last saw its id among the
+    /// voters, with any directory id.
     pub(crate) voters: Vec<VoterAt>,
     epoch: i32,
     voted_for: Option<i32>,
-    /// The disk of whom it has voted for.
+    /// The directory id of the candidate in `voted_for`.
     #[serde(default, with = "as_text")]
     voted_for_directory_id: TopicId,
-    /// The log was whole up to here, and all of that is committed.
+    /// All records below this offset were fsynced and committed. A log that ends earlier at startup
+    /// is corrupt.
     pub(crate) synced_to: i64,
 }
 
-/// An id that nobody has.
+/// Generates a random id.
 pub(crate) fn fresh_id() -> TopicId {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&random::seed().to_be_bytes());
@@ -52,7 +54,7 @@ pub(crate) fn fresh_id() -> TopicId {
 }
 
 impl NodeIdentity {
-    /// Of a node with a new disk.
+    /// Creates the identity of a node with a new disk.
     pub(crate) fn new(node_id: i32) -> Self {
         Self {
             node_id,
@@ -66,15 +68,15 @@ impl NodeIdentity {
         }
     }
 
-    pub(crate) fn kept(&self) -> ElectionState {
+    pub(crate) fn election_state(&self) -> ElectionState {
         let voted_for = self.voted_for.map(|id| key(id, self.voted_for_directory_id));
         ElectionState { epoch: self.epoch, voted_for }
     }
 
-    pub(crate) fn keep(&mut self, kept: ElectionState) {
-        self.epoch = kept.epoch;
-        self.voted_for = kept.voted_for.map(|who| who.id.0);
-        let directory_id = kept.voted_for.map_or(0, |who| who.directory_id);
+    pub(crate) fn set_election_state(&mut self, state: ElectionState) {
+        self.epoch = state.epoch;
+        self.voted_for = state.voted_for.map(|who| who.id.0);
+        let directory_id = state.voted_for.map_or(0, |who| who.directory_id);
         self.voted_for_directory_id = TopicId(directory_id.to_be_bytes());
     }
 }
@@ -85,17 +87,17 @@ fn path_in(dir: &Path) -> PathBuf {
 
 /// The result of reading the state file at startup.
 pub(crate) enum Read {
-    /// It is a new controller.
-    Nothing,
+    /// The file does not exist, so the controller is new.
+    Missing,
     Known(NodeIdentity),
-    /// What is wrong with the file, and what it seems to say.
-    Damaged(String, Option<NodeIdentity>),
+    /// The file is corrupt. Holds the reason, and the unverified content if it can be parsed.
+    Corrupt(String, Option<NodeIdentity>),
 }
 
-/// What was kept.
+/// Reads the state file of the given node.
 ///
 /// # Errors
-/// The file cannot be read, or is another node's.
+/// The file cannot be read, or belongs to another node.
 pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, QuorumError> {
     match read_any(dir).await? {
         // A controller that has never joined a cluster has made no promise under its old id.
@@ -111,7 +113,7 @@ pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, QuorumError> 
     }
 }
 
-/// The same, whichever node it is of.
+/// Reads the state file without checking the node id.
 ///
 /// # Errors
 /// The file cannot be read.
@@ -119,38 +121,38 @@ pub(crate) async fn read_any(dir: &Path) -> Result<Read, QuorumError> {
     let path = path_in(dir);
     let bytes = match fs::read(&path).await {
         Ok(bytes) => bytes,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Read::Nothing),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Read::Missing),
         Err(error) => return Err(file_error(&path, "read", &error)),
     };
-    let damaged = |why| {
+    let corrupt = |why| {
         let why = format!("{}: the file is corrupt: {why}", path.display());
-        Read::Damaged(why, serde_json::from_slice(&bytes).ok())
+        Read::Corrupt(why, serde_json::from_slice(&bytes).ok())
     };
-    Ok(decode(&bytes).map_or_else(damaged, Read::Known))
+    Ok(decode(&bytes).map_or_else(corrupt, Read::Known))
 }
 
 fn encode(identity: &NodeIdentity) -> String {
     let text = serde_json::to_string_pretty(identity).expect("plain values");
-    sealed(text.strip_suffix("\n}").expect("an object"))
+    with_checksum(text.strip_suffix("\n}").expect("an object"))
 }
 
-fn sealed(fields: &str) -> String {
+fn with_checksum(fields: &str) -> String {
     format!("{fields}{SEAL}{}\n}}", crc32c::checksum(fields.as_bytes()))
 }
 
 fn decode(bytes: &[u8]) -> Result<NodeIdentity, String> {
     let text = str::from_utf8(bytes).map_err(|error| error.to_string())?;
-    // Earlier versions wrote none.
-    if text.rsplit_once(SEAL).is_some_and(|(fields, _)| sealed(fields) != text.trim_end()) {
+    // Files from earlier versions have no checksum.
+    if text.rsplit_once(SEAL).is_some_and(|(fields, _)| with_checksum(fields) != text.trim_end()) {
         return Err("the checksum does not match".to_owned());
     }
     serde_json::from_str(text).map_err(|error| error.to_string())
 }
 
-/// Keeps it, durably.
+/// Replaces the state file atomically and durably.
 ///
 /// # Errors
-/// The disk's.
+/// A disk operation failed.
 pub(crate) async fn write(dir: &Path, identity: &NodeIdentity) -> Result<(), QuorumError> {
     let path = path_in(dir);
     let (log_dir, text) = (dir.join(crate::files::LOG_DIR), encode(identity));
@@ -163,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_bit_that_flips_changes_a_promise() {
+    fn bit_flip_never_changes_the_decoded_election_state() {
         let kept =
             NodeIdentity { epoch: 12, voted_for: Some(3), synced_to: 77, ..NodeIdentity::new(1) };
         let whole = encode(&kept).into_bytes();

@@ -53,7 +53,7 @@ pub(crate) fn file_error(
     error: &std::io::Error,
 ) -> QuorumError {
     let message = format!("{}: {operation} failed: {error}", path.display());
-    QuorumError::Disk { message, is_transient: runtime::fs::may_pass(error) }
+    QuorumError::Disk { message, is_transient: runtime::fs::is_transient(error) }
 }
 
 impl From<ClientError> for QuorumError {

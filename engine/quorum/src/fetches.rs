@@ -4,7 +4,7 @@
 use crate::error::QuorumError;
 use crate::files::check_snapshot;
 use crate::log::Snapshot;
-use crate::node::{Node, Seen};
+use crate::node::{Node, ReplicaProgress};
 use crate::voters::{VoterAt, key};
 use client::{Connection, Fetcher};
 use model::{ErrorCode, TopicId};
@@ -20,40 +20,45 @@ use wire::messages::{
     NodeEndpoint, SnapshotId,
 };
 
-/// The only partition of the metadata.
+/// The only partition of the metadata topic.
 pub(crate) const METADATA_PARTITION: i32 = 0;
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// A fetch is answered with so much at most, whatever it asks for.
+/// The size limit of a fetch response, regardless of the request's limit.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Who has not fetched for so long is forgotten.
+/// The leader forgets a replica that has not fetched for this time.
 const SEEN_FOR_MS: i64 = 5 * 60 * 1000;
 
 /// The fetch state of one connection: its peer, and what the last response reported.
 #[derive(Default)]
-pub(crate) struct Told {
+pub(crate) struct ConnectionState {
     high_watermark: Cell<i64>,
-    /// The broker that says here that it lives, and its epoch.
+    /// The id and epoch of the broker that sends heartbeats on this connection.
     pub(crate) broker: Cell<Option<(i32, i64)>>,
 }
 
-/// Answers a fetch of the log, once there is something to tell.
-pub(crate) async fn fetch(node: &Node, told: &Told, asked: &LogFetchRequest) -> LogFetchResponse {
+/// Serves a Fetch request. The response waits for new records, a higher high watermark or the
+/// timeout.
+pub(crate) async fn fetch(
+    node: &Node,
+    state: &ConnectionState,
+    request: &LogFetchRequest,
+) -> LogFetchResponse {
     let refused =
         |error: ErrorCode| LogFetchResponse { error_code: error.code(), ..Default::default() };
-    if let Err(error) = check_cluster(node, asked.cluster_id.as_ref()) {
+    if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
         return refused(error);
     }
-    let topic = asked.topics.first().filter(|topic| topic.topic_id == METADATA_TOPIC_ID);
+    let topic = request.topics.first().filter(|topic| topic.topic_id == METADATA_TOPIC_ID);
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
         return refused(ErrorCode::UnknownTopicId);
     };
     let found = match check(node, partition) {
-        Ok(()) => read(node, told, asked, partition).await,
+        Ok(()) => read(node, state, request, partition).await,
         Err(error) => LogFetchedPartition { error_code: error.code(), ..Default::default() },
     };
-    // Apache Kafka's brokers take nothing from an answer that does not name the epoch they know.
+    // Apache Kafka's brokers ignore a response that does not carry the leader epoch that they know.
     let (leader_id, leader_epoch) = node.leader();
     let current_leader = CurrentLeader { leader_id, leader_epoch };
     let found = LogFetchedPartition { current_leader, ..found };
@@ -65,10 +70,11 @@ pub(crate) async fn fetch(node: &Node, told: &Told, asked: &LogFetchRequest) -> 
     }
 }
 
-/// Whether a request is meant for this cluster. A controller that is yet to find it knows no better.
-pub(crate) fn check_cluster(node: &Node, asked: Option<&String>) -> Result<(), ErrorCode> {
+/// Validates a request's cluster id. A controller that has no cluster yet returns
+/// `LeaderNotAvailable`.
+pub(crate) fn check_cluster(node: &Node, requested: Option<&String>) -> Result<(), ErrorCode> {
     let own = node.cluster_id();
-    match asked {
+    match requested {
         _ if own.is_empty() => Err(ErrorCode::LeaderNotAvailable),
         Some(asked) if *asked != own => Err(ErrorCode::InconsistentClusterId),
         _ => Ok(()),
@@ -85,9 +91,9 @@ fn endpoints(node: &Node) -> Vec<NodeEndpoint> {
     node.voters().1.into_iter().map(endpoint).collect()
 }
 
-/// Whether this node leads in the epoch that is meant.
-fn check(node: &Node, asked: &LogFetchPartition) -> Result<(), ErrorCode> {
-    check_epoch(node, asked.current_leader_epoch.map_or(-1, |epoch| epoch.0))
+/// Checks that this node is the leader in the request's epoch.
+fn check(node: &Node, request: &LogFetchPartition) -> Result<(), ErrorCode> {
+    check_epoch(node, request.current_leader_epoch.map_or(-1, |epoch| epoch.0))
 }
 
 fn check_epoch(node: &Node, asked: i32) -> Result<(), ErrorCode> {
@@ -95,7 +101,8 @@ fn check_epoch(node: &Node, asked: i32) -> Result<(), ErrorCode> {
     match asked {
         asked if asked > epoch => Err(ErrorCode::UnknownLeaderEpoch),
         _ if leader != node.settings.node_id => Err(ErrorCode::NotLeaderOrFollower),
-        // It is about to resign. No fetch waits here any more, and who is answered asks again at once.
+        // The leader is about to resign. Fetches no longer wait, so a successful response would
+        // make the fetcher spin.
         _ if node.is_stopping() => Err(ErrorCode::NotLeaderOrFollower),
         asked if asked < epoch => Err(ErrorCode::FencedLeaderEpoch),
         _ => Ok(()),
@@ -104,56 +111,56 @@ fn check_epoch(node: &Node, asked: i32) -> Result<(), ErrorCode> {
 
 async fn read(
     node: &Node,
-    told: &Told,
-    asked: &LogFetchRequest,
+    state: &ConnectionState,
+    request: &LogFetchRequest,
     partition: &LogFetchPartition,
 ) -> LogFetchedPartition {
     let end = LogEnd { epoch: partition.last_fetched_epoch.max(0), offset: partition.fetch_offset };
     {
         let log = node.log.borrow();
-        let begin = log.begin();
-        if log.is_before_begin(end) {
+        let begin = log.start();
+        if log.needs_snapshot(end) {
             let snapshot_id = SnapshotId { end_offset: begin.offset, epoch: begin.epoch };
             return LogFetchedPartition { snapshot_id, ..Default::default() };
         }
-        if let Some(LogEnd { epoch, offset }) = log.parts_from(end) {
+        if let Some(LogEnd { epoch, offset }) = log.diverging_epoch(end) {
             let diverging_epoch = DivergingEpoch { epoch, end_offset: offset };
             return LogFetchedPartition { diverging_epoch, ..Default::default() };
         }
     }
-    note(node, asked, partition);
+    record_fetch(node, request, partition);
     let epoch = node.leader().1;
-    let wait = Duration::from_millis(asked.max_wait_ms.max(0) as u64).min(WAIT_MAX);
+    let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let is_news = || {
         let has_more = node.log.borrow().end().offset > end.offset;
         let is_over = node.leader() != (node.settings.node_id, epoch) || node.is_stopping();
-        // Whoever has the records already is yet to hear that they count.
-        let counts_more = node.high_watermark() > told.high_watermark.get();
+        // A replica that already has the records still needs to learn that they are committed.
+        let counts_more = node.high_watermark() > state.high_watermark.get();
         (has_more || counts_more || is_over).then_some(())
     };
     timer::before(Some(clock::now() + wait), node.changed.until(is_news)).await;
-    // What is told of an epoch is to be on the disk.
+    // The election state must be durable before a response reveals the epoch.
     let saved = node.until_saved().await;
     if let Err(error) = check(node, partition).and(saved) {
         return LogFetchedPartition { error_code: error.code(), ..Default::default() };
     }
     let high_watermark = node.high_watermark();
-    told.high_watermark.set(high_watermark);
-    let bytes_max = usize::try_from(asked.max_bytes).unwrap_or(0).min(BYTES_MAX);
+    state.high_watermark.set(high_watermark);
+    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX);
     let log = node.log.borrow();
-    let is_there = end.offset >= log.begin().offset;
+    let is_there = end.offset >= log.start().offset;
     let records = if is_there { log.read(end.offset, bytes_max) } else { &[] };
     LogFetchedPartition {
         high_watermark,
-        log_start_offset: log.begin().offset,
+        log_start_offset: log.start().offset,
         records: Some(records.to_vec()),
         ..Default::default()
     }
 }
 
-/// Notes how far somebody is: of voters it is what they have for good.
-fn note(node: &Node, asked: &LogFetchRequest, partition: &LogFetchPartition) {
-    let id = asked.replica_state.replica_id;
+/// Records a replica's fetch offset. For a voter, all records below that offset are fsynced.
+fn record_fetch(node: &Node, request: &LogFetchRequest, partition: &LogFetchPartition) {
+    let id = request.replica_state.replica_id;
     if id < 0 {
         return;
     }
@@ -162,20 +169,24 @@ fn note(node: &Node, asked: &LogFetchRequest, partition: &LogFetchPartition) {
     let at_unix_ms = clock::unix_ms();
     let is_whole = end >= node.log.borrow().end().offset;
     let mut seen = node.seen.borrow_mut();
-    let before = seen.get(&(id, directory_id)).map_or(-1, |seen| seen.whole_unix_ms);
+    let before = seen.get(&(id, directory_id)).map_or(-1, |seen| seen.caught_up_unix_ms);
     let whole_unix_ms = if is_whole { at_unix_ms } else { before };
-    seen.insert((id, directory_id), Seen { end, at_unix_ms, whole_unix_ms });
+    seen.insert(
+        (id, directory_id),
+        ReplicaProgress { end, at_unix_ms, caught_up_unix_ms: whole_unix_ms },
+    );
     seen.retain(|_, one| at_unix_ms - one.at_unix_ms < SEEN_FOR_MS);
     drop(seen);
-    // A broker may have the id of the controller beside it; only that one names its directory.
+    // A combined node's broker and controller share an id. Only the controller sends a directory
+    // id.
     if directory_id != TopicId::ZERO {
-        node.vote(|voter, now| voter.on_fetch(key(id, directory_id), end, now));
+        node.with_raft(|voter, now| voter.on_fetch(key(id, directory_id), end, now));
     }
 }
 
-/// Answers with a part of a snapshot's file.
-pub(crate) fn snapshot(node: &Node, asked: &FetchSnapshotRequest) -> FetchSnapshotResponse {
-    let topic = asked.topics.first().filter(|topic| topic.name == METADATA_TOPIC);
+/// Serves FetchSnapshot with a part of the snapshot file.
+pub(crate) fn snapshot(node: &Node, request: &FetchSnapshotRequest) -> FetchSnapshotResponse {
+    let topic = request.topics.first().filter(|topic| topic.name == METADATA_TOPIC);
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
         let error_code = ErrorCode::UnknownTopicOrPartition.code();
         return FetchSnapshotResponse { error_code, ..Default::default() };
@@ -195,7 +206,8 @@ pub(crate) fn snapshot(node: &Node, asked: &FetchSnapshotRequest) -> FetchSnapsh
         Err(error) => refused(error),
         Ok(()) => match log.snapshot.as_ref().filter(is_asked) {
             None => refused(ErrorCode::SnapshotNotFound),
-            Some(snapshot) => match part_of(&snapshot.bytes, partition.position, asked.max_bytes) {
+            Some(snapshot) => match part_of(&snapshot.bytes, partition.position, request.max_bytes)
+            {
                 None => refused(ErrorCode::PositionOutOfRange),
                 Some(part) => FetchedSnapshotPartition {
                     snapshot_id: partition.snapshot_id.clone(),
@@ -217,10 +229,10 @@ fn part_of(bytes: &[u8], position: i64, bytes_max: i32) -> Option<&[u8]> {
     Some(&rest[..part.min(rest.len())])
 }
 
-/// Fetches a snapshot of the leader as a whole.
+/// Fetches a complete snapshot from the leader and verifies it.
 ///
 /// # Errors
-/// It is not there any more, or came damaged.
+/// The fetch failed, the leader no longer has the snapshot, or the snapshot is corrupt.
 pub(crate) async fn fetch_snapshot(
     node: &Node,
     connection: &mut Connection,
@@ -228,13 +240,13 @@ pub(crate) async fn fetch_snapshot(
     id: &SnapshotId,
 ) -> Result<Snapshot, QuorumError> {
     let cluster_id = node.cluster_id();
-    let who = Fetcher {
+    let fetcher = Fetcher {
         replica_id: node.settings.node_id,
         directory_id: node.directory_id(),
         cluster_id: &cluster_id,
         leader_epoch,
     };
-    let bytes = client::fetch_snapshot(connection, who, id).await?;
+    let bytes = client::fetch_snapshot(connection, fetcher, id).await?;
     check_snapshot(&bytes).map_err(QuorumError::Corrupt)?;
     Snapshot::new(LogEnd { epoch: id.epoch, offset: id.end_offset }, bytes)
 }

@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Its directory in the one that is for metadata.
+/// The name of the log's directory within the metadata directory.
 pub(crate) const LOG_DIR: &str = "__cluster_metadata-0";
 const WRITES: OpenOptions = OpenOptions { create: true, write: true, direct: false };
 
@@ -23,15 +23,16 @@ const WRITES: OpenOptions = OpenOptions { create: true, write: true, direct: fal
 pub(crate) struct Files {
     dir: PathBuf,
     file: File,
-    /// The offset in the file's name.
+    /// The base offset in the log file's name.
     base: i64,
     bytes: usize,
-    /// Kept open: it is locked.
+    /// The lock file, which stays open to hold the lock.
     _lock: File,
 }
 
-/// Makes a directory that lasts: its name, and that of the one it is in, may be new.
-async fn make_dir(dir: &Path) -> Result<(), QuorumError> {
+/// Creates a directory durably. It fsyncs the parent and the grandparent, because the parent may be
+/// new too.
+async fn create_dir_durably(dir: &Path) -> Result<(), QuorumError> {
     fs::create_dir_all(dir).map_err(|error| file_error(dir, "mkdir", &error))?;
     for above in dir.ancestors().skip(1).take(2).filter(|above| !above.as_os_str().is_empty()) {
         fs::sync_dir(above).await.map_err(|error| file_error(above, "sync", &error))?;
@@ -47,24 +48,27 @@ fn snapshot_path(dir: &Path, end: LogEnd) -> PathBuf {
     dir.join(format!("{:020}-{:010}.checkpoint", end.offset, end.epoch))
 }
 
-/// The offset and epoch in a snapshot's name.
+/// Parses the offset and epoch from a snapshot's file name.
 fn snapshot_end(name: &str) -> Option<LogEnd> {
     let (offset, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
     Some(LogEnd { epoch: epoch.parse().ok()?, offset: offset.parse().ok()? })
 }
 
 impl Files {
-    /// Reads what is there. A write that was cut short is no part of it. Beside the log comes what is wrong, if something is
-    /// damaged that others may count on: then the log is what is whole before that, and no file is changed.
+    /// Loads the log and truncates a torn final write.
+    ///
+    /// The third value describes any corruption, including a log that ends before `synced_to`. The
+    /// quorum may depend on the lost records, so in that case no file is changed and the returned
+    /// log is the valid prefix.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk operation failed, or another process holds the lock.
     pub(crate) async fn open(
         dir: &Path,
         synced_to: i64,
     ) -> Result<(Self, Log, Option<String>), QuorumError> {
         let dir = dir.join(LOG_DIR);
-        make_dir(&dir).await?;
+        create_dir_durably(&dir).await?;
         let lock_path = dir.join("lock");
         let lock =
             File::open(&lock_path, WRITES).map_err(|e| file_error(&lock_path, "open", &e))?;
@@ -92,11 +96,11 @@ impl Files {
         let bytes = fs::read(&path).await.map_err(|error| file_error(&path, "read", &error))?;
         let mut files = Self { dir, file, base, bytes: bytes.len(), _lock: lock };
         let mut log = match snapshot {
-            Ok(snapshot) => Log::behind(snapshot),
+            Ok(snapshot) => Log::from_snapshot(snapshot),
             Err(why) => return Ok((files, Log::default(), Some(why))),
         };
-        let taken = log.append(&bytes[..corruption::with_true_epochs(&bytes, log.begin())]);
-        log.note_same();
+        let taken = log.append(&bytes[..corruption::valid_epoch_prefix_len(&bytes, log.start())]);
+        log.mark_unchanged();
         let (whole, offset) = (log.bytes().len(), log.end().offset);
         if offset < synced_to || whole < bytes.len() && !corruption::is_torn(&bytes, whole, offset)
         {
@@ -105,28 +109,30 @@ impl Files {
                 format!("{}: corrupt at offset {offset}, byte {whole}: {why}", path.display());
             return Ok((files, log, Some(why)));
         }
-        files.cut(whole).await?;
-        // A process that was killed may have left a write that is not synced, and all of this is counted on.
+        files.truncate(whole).await?;
+        // A killed process may have left a write without an fsync, and the whole log is treated as
+        // durable from here on.
         files.file.sync(false).await.map_err(|error| file_error(&path, "sync", &error))?;
-        files.sweep()?;
+        files.delete_stale_files()?;
         Ok((files, log, None))
     }
 
-    /// Leaves an empty log.
+    /// Replaces the log and its snapshot with an empty log.
     ///
     /// # Errors
-    /// The disk's.
+    /// A disk operation failed.
     pub(crate) async fn clear(&mut self) -> Result<(), QuorumError> {
         let path = log_path(&self.dir, 0);
         fs::replace(&path, &[]).await.map_err(|error| file_error(&path, "write", &error))?;
         self.file = File::open(&path, WRITES).map_err(|error| file_error(&path, "open", &error))?;
         (self.base, self.bytes) = (0, 0);
-        self.sweep()?;
-        // A log that begins later would be taken for the true one.
+        self.delete_stale_files()?;
+        // Make the deletions durable: at startup, a leftover log with a higher base offset would
+        // take precedence.
         fs::sync_dir(&self.dir).await.map_err(|error| file_error(&self.dir, "sync", &error))
     }
 
-    async fn cut(&mut self, bytes: usize) -> Result<(), QuorumError> {
+    async fn truncate(&mut self, bytes: usize) -> Result<(), QuorumError> {
         if self.bytes > bytes {
             let path = log_path(&self.dir, self.base);
             self.file.set_len(bytes as u64).map_err(|e| file_error(&path, "truncate", &e))?;
@@ -136,11 +142,11 @@ impl Files {
         Ok(())
     }
 
-    /// Removes files of logs that are replaced, and those that were never finished.
-    fn sweep(&self) -> Result<(), QuorumError> {
+    /// Deletes superseded logs and snapshots, and their unfinished temporary files.
+    fn delete_stale_files(&self) -> Result<(), QuorumError> {
         let names = fs::list(&self.dir).map_err(|error| file_error(&self.dir, "list", &error))?;
         for name in names {
-            // What is not finished of other files may be about to be.
+            // Leave other temporary files alone, because their writes may be in progress.
             let (name_then, is_unfinished) =
                 name.strip_suffix(".tmp").map_or((&name[..], false), |then| (then, true));
             let base = name_then.strip_suffix(".log").and_then(|base| base.parse::<i64>().ok());
@@ -154,20 +160,23 @@ impl Files {
         Ok(())
     }
 
-    /// From which of the log's bytes on the disk lacks them, if it begins there and so many are as they were.
-    pub(crate) fn lacks_from(&self, begin: i64, same: usize) -> usize {
-        if begin == self.base { same.min(self.bytes) } else { 0 }
+    /// The position from which the in-memory log must be written, given its start offset `start`
+    /// and its number of `unchanged` bytes.
+    pub(crate) fn first_unwritten_byte(&self, begin: i64, unchanged: usize) -> usize {
+        if begin == self.base { unchanged.min(self.bytes) } else { 0 }
     }
 
-    /// Whether the disk has so many bytes of such a log, and no more.
+    /// Whether the log file starts at offset `start` and has exactly this length.
     pub(crate) fn has(&self, begin: i64, bytes: usize) -> bool {
         begin == self.base && bytes == self.bytes
     }
 
-    /// Writes the log's bytes from `from` on, durably.
+    /// Replaces the log's content from position `from` with `new`, and fsyncs it. A new snapshot
+    /// replaces the files.
     ///
     /// # Errors
-    /// The disk's: nothing is known of what was written. If it may pass, the same can be written again.
+    /// A disk operation failed, and it is unknown how much was written. After a transient error,
+    /// the same call can be repeated.
     pub(crate) async fn write(
         &mut self,
         snapshot: Option<&Snapshot>,
@@ -176,9 +185,11 @@ impl Files {
     ) -> Result<(), QuorumError> {
         let begin = snapshot.map_or(0, |snapshot| snapshot.end.offset);
         if begin != self.base {
-            return self.replace(snapshot.expect("a log that begins later has one"), new).await;
+            return self
+                .replace(snapshot.expect("a log that starts after offset 0 has a snapshot"), new)
+                .await;
         }
-        self.cut(from).await?;
+        self.truncate(from).await?;
         if !new.is_empty() {
             let path = log_path(&self.dir, self.base);
             let append = async || {
@@ -197,7 +208,7 @@ impl Files {
     /// Rewrites each file that differs from what was written to it, and returns their paths.
     ///
     /// # Errors
-    /// The disk's. If it may pass, the files are as they were.
+    /// A disk operation failed. After a transient error, the files are unchanged.
     pub(crate) async fn scrub(
         &mut self,
         snapshot: Option<&Snapshot>,
@@ -209,7 +220,7 @@ impl Files {
         for (path, bytes) in snapshot.into_iter().chain([(log.clone(), bytes)]) {
             match holds(&path, bytes).await {
                 Ok(true) => continue,
-                Err(error) if fs::may_pass(&error) => {
+                Err(error) if fs::is_transient(&error) => {
                     return Err(file_error(&path, "read", &error));
                 }
                 _ => {}
@@ -229,8 +240,8 @@ impl Files {
         Ok(repaired)
     }
 
-    /// Puts a snapshot and what follows it in the place of the log. Each file is whole when it gets its name, and the old
-    /// ones go last.
+    /// Replaces the log with a snapshot and the batches after it. For crash safety, each file is
+    /// complete before it gets its name, and the old files are deleted last.
     async fn replace(&mut self, snapshot: &Snapshot, bytes: &[u8]) -> Result<(), QuorumError> {
         let path = snapshot_path(&self.dir, snapshot.end);
         let put =
@@ -241,7 +252,7 @@ impl Files {
         put.map_err(|error| file_error(&path, "write", &error))?;
         self.file = File::open(&path, WRITES).map_err(|error| file_error(&path, "open", &error))?;
         (self.base, self.bytes) = (snapshot.end.offset, bytes.len());
-        self.sweep()
+        self.delete_stale_files()
     }
 }
 
@@ -259,7 +270,7 @@ async fn holds(path: &Path, bytes: &[u8]) -> io::Result<bool> {
     Ok(true)
 }
 
-/// The inner error: it is damaged.
+/// Reads and verifies a snapshot. The inner error reports corruption.
 async fn read_snapshot(dir: &Path, end: LogEnd) -> Result<Result<Snapshot, String>, QuorumError> {
     let path = snapshot_path(dir, end);
     let bytes = fs::read(&path).await.map_err(|error| file_error(&path, "read", &error))?;
@@ -267,10 +278,10 @@ async fn read_snapshot(dir: &Path, end: LogEnd) -> Result<Result<Snapshot, Strin
     Ok(read.map_err(|why| format!("{}: {why}", path.display())))
 }
 
-/// Whether a snapshot is whole.
+/// Verifies a snapshot's checksums, and that it ends with a control batch.
 ///
 /// # Errors
-/// It is not.
+/// The snapshot is corrupt or truncated.
 pub(crate) fn check_snapshot(mut bytes: &[u8]) -> Result<(), String> {
     let mut ends = false;
     while let Ok((batch, rest)) = RecordBatch::split_first(bytes) {
@@ -290,13 +301,13 @@ mod tests {
     use runtime::{Io, Runtime};
 
     #[test]
-    fn only_unfinished_files_of_the_log_are_swept() {
+    fn cleanup_deletes_only_the_logs_own_temporary_files() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let (files, ..) = Files::open(Path::new("/m"), 0).await.unwrap();
             for (name, stays) in [("state.tmp", true), ("0.log.tmp", false)] {
                 fs::replace(&files.dir.join(name), b"x").await.unwrap();
-                assert!(files.sweep().is_ok());
+                assert!(files.delete_stale_files().is_ok());
                 assert_eq!(fs::read(&files.dir.join(name)).await.is_ok(), stays, "{name}");
             }
         };

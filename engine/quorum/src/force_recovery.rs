@@ -9,7 +9,7 @@ use crate::error::QuorumError;
 use crate::files::{Files, LOG_DIR};
 use crate::log::Log;
 use crate::voters::{self, VoterAt};
-use controller::state::{NOBODY, State};
+use controller::state::{NO_BROKER, State};
 use controller::{Controller, Defaults};
 use raft::{ElectionState, LogEnd};
 use runtime::{clock, fs};
@@ -36,7 +36,7 @@ fn recovery_records(state: State, end: i64, stopped: &[i32], skip: i32) -> Vec<M
     let mut controller = Controller::new(state, end, Defaults::offline(), 0, 1);
     for id in stopped {
         if let Some(epoch) = controller.state().brokers.get(id).map(|known| known.broker_epoch) {
-            controller.lose(*id, epoch);
+            controller.on_broker_exited(*id, epoch);
         }
     }
     let mut records = controller.take_written();
@@ -50,7 +50,7 @@ fn recovery_records(state: State, end: i64, stopped: &[i32], skip: i32) -> Vec<M
     };
     records.extend(state.topics.values().flat_map(|topic| topic.partitions.values()).map(raise));
     let next_producer_id = state.next_producer_id + i64::from(skip) * PRODUCER_IDS_PER_SKIP;
-    let ids = ProducerIdsRecord { broker_id: NOBODY, broker_epoch: -1, next_producer_id };
+    let ids = ProducerIdsRecord { broker_id: NO_BROKER, broker_epoch: -1, next_producer_id };
     records.push(MetadataRecord::ProducerIdsRecord(ids));
     records
 }
@@ -61,24 +61,25 @@ pub struct Survivor {
     identity: NodeIdentity,
     files: Files,
     log: Log,
-    damage: Option<String>,
+    corruption: Option<String>,
 }
 
 impl Survivor {
-    /// Opens what a controller has in its directory for metadata; as long as this is open it cannot start.
+    /// Opens a controller's metadata directory. The controller cannot start while it is open.
     ///
     /// # Errors
-    /// It runs, is none, or nothing of it is whole.
+    /// The controller is running, the directory has no controller state, or nothing valid remains.
     pub async fn open(dir: &Path) -> Result<Self, QuorumError> {
         let (known, of_identity) = match election_state::read_any(dir).await? {
             Read::Known(known) => (Some(known), None),
-            Read::Nothing => (None, None),
-            // Vote and voters are written anew; brokers would notice a wrong cluster.
-            Read::Damaged(why, Some(mut seems)) => {
-                seems.synced_to = 0;
-                (Some(seems), Some(why))
+            Read::Missing => (None, None),
+            // Recovery rewrites the vote and the voters, and brokers would detect a wrong cluster
+            // id.
+            Read::Corrupt(why, Some(mut unverified)) => {
+                unverified.synced_to = 0;
+                (Some(unverified), Some(why))
             }
-            Read::Damaged(why, None) => return Err(QuorumError::Corrupt(why)),
+            Read::Corrupt(why, None) => return Err(QuorumError::Corrupt(why)),
         };
         let identity = known.filter(|known| !known.cluster_id.is_empty()).ok_or_else(|| {
             QuorumError::Configuration(format!(
@@ -91,30 +92,30 @@ impl Survivor {
             (_, log, Some(why)) if log.end().offset == 0 => Err(QuorumError::Corrupt(why)),
             (files, log, damage) => {
                 let damage = damage.or(of_identity);
-                Ok(Self { dir: dir.to_owned(), identity, files, log, damage })
+                Ok(Self { dir: dir.to_owned(), identity, files, log, corruption: damage })
             }
         }
     }
 
-    /// What has rotted, if anything: its log may have had more.
+    /// Describes the corruption that was found, if any. In that case the log may have lost records.
     #[must_use]
-    pub fn damage(&self) -> Option<&str> {
-        self.damage.as_deref()
+    pub fn corruption(&self) -> Option<&str> {
+        self.corruption.as_deref()
     }
 
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     #[must_use]
     pub fn node_id(&self) -> i32 {
         self.identity.node_id
     }
 
-    /// The cluster's.
+    /// The cluster id.
     #[must_use]
     pub fn cluster_id(&self) -> &str {
         &self.identity.cluster_id
     }
 
-    /// Epoch and offset behind the last record that it has.
+    /// The last epoch and the end offset of the log.
     #[must_use]
     pub fn end(&self) -> (i32, i64) {
         let LogEnd { epoch, offset } = self.log.end();
@@ -126,11 +127,12 @@ impl Survivor {
         said.unwrap_or_else(|| self.identity.voters.clone())
     }
 
-    /// The others that vote, by their ids, and HOST:PORT of each.
+    /// The id and HOST:PORT of every other voter.
     #[must_use]
-    pub fn others(&self) -> Vec<(i32, String)> {
-        // What is left of a damaged log may be from before they came.
-        let kept = self.identity.voters.iter().filter(|_| self.damage.is_some()).cloned();
+    pub fn other_voters(&self) -> Vec<(i32, String)> {
+        // The valid prefix of a corrupt log may predate some voters, so add those of the state
+        // file.
+        let kept = self.identity.voters.iter().filter(|_| self.corruption.is_some()).cloned();
         let others =
             self.voters().into_iter().chain(kept).filter(|voter| voter.id != self.node_id());
         let others: BTreeSet<_> = others.map(|voter| (voter.id, voter.address())).collect();
@@ -158,14 +160,14 @@ impl Survivor {
         Ok(to)
     }
 
-    /// Has it be the only one that votes, from its next start on.
+    /// Makes this controller the only voter, effective at its next start.
     ///
     /// # Errors
-    /// The disk's: it can be tried again.
-    pub async fn decide_alone(mut self) -> Result<(), QuorumError> {
+    /// The log cannot be replayed, or a disk operation failed. The recovery can be retried.
+    pub async fn recover_quorum(mut self) -> Result<(), QuorumError> {
         let me = voters::key(self.node_id(), self.identity.directory_id);
         let known = self.voters().into_iter().find(|voter| voter.id == self.node_id());
-        // Where it is it says itself when it starts.
+        // The address is a placeholder. The controller advertises its real one when it starts.
         let known = known.unwrap_or_else(|| VoterAt {
             id: self.node_id(),
             directory_id: self.identity.directory_id,
@@ -174,10 +176,11 @@ impl Survivor {
         });
         let alone = vec![VoterAt { directory_id: self.identity.directory_id, ..known }];
         let skip = skipped(clock::unix_ms());
-        let epoch = self.identity.kept().epoch.max(self.log.end().epoch).saturating_add(skip);
+        let epoch =
+            self.identity.election_state().epoch.max(self.log.end().epoch).saturating_add(skip);
         let from = self.log.bytes().len();
         // The survivor's own broker is fenced first, so it does not count as the last replica that had every record.
-        let others = self.others().into_iter().map(|(id, _)| id);
+        let others = self.other_voters().into_iter().map(|(id, _)| id);
         let stopped: Vec<i32> = std::iter::once(self.node_id()).chain(others).collect();
         let state = self.log.state_at(i64::MAX)?;
         // An epoch starts with a control batch.
@@ -190,16 +193,17 @@ impl Survivor {
                 self.log.append(&batches::of_records(records, self.log.end()))?;
             }
         }
-        // The new voter set comes last: a log that a crash has torn must not decide alone with old epochs.
-        let mut said = vec![voters::record(&alone, "CONTROLLER")];
+        // The new voter set comes last, so that a log torn by a crash cannot form a quorum of one
+        // with the old epochs.
+        let mut control_records = vec![voters::record(&alone, "CONTROLLER")];
         if self.log.voters_at(i64::MAX).is_none() {
-            said.insert(0, voters::version());
+            control_records.insert(0, voters::version());
         }
-        self.log.append(&batches::of_control(&said, self.log.end()))?;
+        self.log.append(&batches::of_control(&control_records, self.log.end()))?;
         let snapshot = self.log.snapshot.clone();
         self.files.write(snapshot.as_deref(), from, &self.log.bytes()[from..]).await?;
         self.identity.voters = alone;
-        self.identity.keep(ElectionState { epoch, voted_for: Some(me) });
+        self.identity.set_election_state(ElectionState { epoch, voted_for: Some(me) });
         self.identity.synced_to = self.log.end().offset;
         election_state::write(&self.dir, &self.identity).await
     }
@@ -212,7 +216,7 @@ mod tests {
     use runtime::{Io, Runtime};
 
     #[test]
-    fn who_has_rotted_knows_all_who_may_vote_and_can_go_on_alone() {
+    fn corrupt_controller_keeps_voter_set_and_recovers_quorum() {
         let (disk, dir) = (Disk::default(), Path::new("/m"));
         let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
         let body = async {
@@ -223,10 +227,10 @@ mod tests {
                 host: "h".to_owned(),
                 port: 1,
             };
-            let said = |voters: &[VoterAt], offset| {
+            let voters_batch = |voters: &[VoterAt], offset| {
                 batches::of_control(&[voters::record(voters, "C")], LogEnd { epoch: 1, offset })
             };
-            let (alone, both) = (said(&[at(1)], 0), said(&[at(1), at(2)], 1));
+            let (alone, both) = (voters_batch(&[at(1)], 0), voters_batch(&[at(1), at(2)], 1));
             (identity.voters, identity.cluster_id) = (vec![at(1), at(2)], "c".to_owned());
             let (mut files, ..) = Files::open(dir, 0).await.unwrap();
             assert!(files.write(None, 0, &[&alone[..], &both].concat()).await.is_ok());
@@ -237,10 +241,13 @@ mod tests {
             let text = fs::read(&file("controller.json")).await.unwrap();
             disk.flip_bit(&file("controller.json"), text.len() as u64 - 3, 0);
             let survivor = Survivor::open(dir).await.unwrap();
-            assert_eq!((survivor.end(), survivor.others()), ((1, 1), vec![(2, "h:1".to_owned())]));
-            survivor.decide_alone().await.unwrap();
+            assert_eq!(
+                (survivor.end(), survivor.other_voters()),
+                ((1, 1), vec![(2, "h:1".to_owned())])
+            );
+            survivor.recover_quorum().await.unwrap();
             let survivor = Survivor::open(dir).await.unwrap();
-            assert_eq!((survivor.damage(), survivor.others()), (None, Vec::new()));
+            assert_eq!((survivor.corruption(), survivor.other_voters()), (None, Vec::new()));
             assert!(survivor.end().0 > SKIPPED_MIN, "{:?}", survivor.end());
         };
         machine.block_on(body).unwrap();
@@ -276,7 +283,7 @@ mod tests {
         let after = &state.topics[&topic_id].partitions[&0];
         assert!(after.leader_epoch.min(after.partition_epoch) >= SKIPPED_MIN, "{after:?}");
         assert!(state.next_producer_id >= 1 << 32);
-        assert_eq!(after.leader, NOBODY);
+        assert_eq!(after.leader, NO_BROKER);
         assert!(!after.eligible_leader_replicas.iter().flatten().any(|id| *id == 3), "{after:?}");
         assert_ne!(skipped(0), skipped(60_000));
     }

@@ -1,7 +1,7 @@
 //! A controller's in-memory replica of the metadata log.
 
 use crate::error::QuorumError;
-use crate::voters::{VoterAt, said_by};
+use crate::voters::{VoterAt, voters_in};
 use controller::state::State;
 use metadata::log::records_of;
 use model::{RecordBatch, TopicId};
@@ -12,17 +12,19 @@ use std::rc::Rc;
 pub(crate) struct Snapshot {
     pub(crate) end: LogEnd,
     pub(crate) bytes: Vec<u8>,
-    /// Who voted then.
+    /// The voter set at the snapshot's end offset.
     voters: Option<Vec<VoterAt>>,
 }
 
 impl Snapshot {
+    /// Creates a snapshot from its encoded batches.
+    ///
     /// # Errors
-    /// It is damaged.
+    /// A voters record cannot be decoded.
     pub(crate) fn new(end: LogEnd, bytes: Vec<u8>) -> Result<Self, QuorumError> {
         let (mut rest, mut voters) = (&bytes[..], None);
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
-            voters = said_by(batch)?.or(voters);
+            voters = voters_in(batch)?.or(voters);
             rest = behind;
         }
         Ok(Self { end, bytes, voters })
@@ -31,8 +33,8 @@ impl Snapshot {
 
 struct Batch {
     end: LogEnd,
-    /// Where its bytes end.
-    behind: usize,
+    /// The byte position after the batch.
+    end_position: usize,
 }
 
 /// The metadata log in memory: the latest snapshot, and the batches that follow without a gap.
@@ -41,44 +43,46 @@ pub(crate) struct Log {
     pub(crate) snapshot: Option<Rc<Snapshot>>,
     bytes: Vec<u8>,
     batches: Vec<Batch>,
-    /// Who votes, and behind which batch that was said.
+    /// Each voter set in the log, with the end offset of the batch that contains it.
     voters: Vec<(i64, Vec<VoterAt>)>,
-    /// So many bytes are as they were when this was set last.
-    same: usize,
+    /// The length of the prefix that has not changed since `mark_unchanged`. A truncation lowers
+    /// it, and a new snapshot resets it to 0.
+    unchanged_bytes: usize,
 }
 
 impl Log {
-    /// A log whose beginning is gone.
-    pub(crate) fn behind(snapshot: Option<Rc<Snapshot>>) -> Self {
+    /// Creates an empty log that starts at the end of the snapshot.
+    pub(crate) fn from_snapshot(snapshot: Option<Rc<Snapshot>>) -> Self {
         Self { snapshot, ..Self::default() }
     }
 
-    /// Before the first batch.
-    pub(crate) fn begin(&self) -> LogEnd {
+    /// The epoch and offset at which the log starts, which is the end of the snapshot.
+    pub(crate) fn start(&self) -> LogEnd {
         self.snapshot.as_ref().map_or(LogEnd::default(), |snapshot| snapshot.end)
     }
 
-    /// Behind the last one.
+    /// The last epoch and the log end offset.
     pub(crate) fn end(&self) -> LogEnd {
-        self.batches.last().map_or_else(|| self.begin(), |batch| batch.end)
+        self.batches.last().map_or_else(|| self.start(), |batch| batch.end)
     }
 
-    /// What is behind the snapshot.
+    /// The encoded batches after the snapshot.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// How many bytes have not changed since `note_same`.
-    pub(crate) fn same(&self) -> usize {
-        self.same
+    /// The length of the prefix that has not changed since `mark_unchanged`.
+    pub(crate) fn unchanged_bytes(&self) -> usize {
+        self.unchanged_bytes
     }
 
-    /// What is here now goes to the disk.
-    pub(crate) fn note_same(&mut self) {
-        self.same = self.bytes.len();
+    /// Marks the current content as handed to the disk, so that later changes can be detected.
+    pub(crate) fn mark_unchanged(&mut self) {
+        self.unchanged_bytes = self.bytes.len();
     }
 
-    /// Who votes by all that is said before an offset, and since when; `None`: nothing is said of it.
+    /// The voter set according to the records below `offset`, with the offset from which it
+    /// applies. Returns `None` if the log and the snapshot have none.
     pub(crate) fn voters_at(&self, offset: i64) -> Option<(i64, &[VoterAt])> {
         let said = self.voters.iter().rev().find(|(at, _)| *at <= offset);
         let snapshot = self.snapshot.as_ref();
@@ -86,17 +90,17 @@ impl Log {
         said.map(|(at, voters)| (*at, &voters[..])).or_else(before)
     }
 
-    /// The disk with which a node votes, or has voted last, as far back as the log goes.
-    pub(crate) fn last_vote_of(&self, id: i32) -> Option<TopicId> {
+    /// The directory id of the node's most recent voter entry in the log or the snapshot.
+    pub(crate) fn last_voter_directory_of(&self, id: i32) -> Option<TopicId> {
         let before = self.snapshot.iter().filter_map(|snapshot| snapshot.voters.as_ref());
         let all = before.chain(self.voters.iter().map(|(_, voters)| voters));
         all.flatten().rfind(|voter| voter.id == id).map(|voter| voter.directory_id)
     }
 
-    /// Takes whole batches that follow; what is cut off at the end is left.
+    /// Appends the complete batches in `bytes`, and ignores an incomplete one at the end.
     ///
     /// # Errors
-    /// They are damaged, or do not follow: what came before them is taken.
+    /// A batch is corrupt or does not continue the log. The batches before it stay appended.
     pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<(), QuorumError> {
         while let Ok((batch, rest)) = RecordBatch::split_first(bytes) {
             let (end, base) = (self.end(), batch.base_offset().0);
@@ -113,59 +117,62 @@ impl Log {
                     next.epoch
                 )));
             }
-            if let Some(voters) = said_by(batch)? {
+            if let Some(voters) = voters_in(batch)? {
                 self.voters.push((next.offset, voters));
             }
             self.bytes.extend_from_slice(batch.bytes());
-            self.batches.push(Batch { end: next, behind: self.bytes.len() });
+            self.batches.push(Batch { end: next, end_position: self.bytes.len() });
             bytes = rest;
         }
         Ok(())
     }
 
-    /// Cuts off all batches that end behind an offset.
+    /// Removes all batches that end after `offset`.
     pub(crate) fn truncate(&mut self, offset: i64) {
         while self.batches.last().is_some_and(|batch| batch.end.offset > offset) {
             self.batches.pop();
         }
-        let behind = self.batches.last().map_or(0, |batch| batch.behind);
+        let behind = self.batches.last().map_or(0, |batch| batch.end_position);
         self.bytes.truncate(behind);
         let end = self.end().offset;
         self.voters.retain(|(at, _)| *at <= end);
-        self.same = self.same.min(behind);
+        self.unchanged_bytes = self.unchanged_bytes.min(behind);
     }
 
-    /// Whether only the snapshot helps a log that ends so: it lacks some of that, or parts from this one within it.
-    pub(crate) fn is_before_begin(&self, other: LogEnd) -> bool {
-        let begin = self.begin();
+    /// Whether a replica whose log ends at `other` needs the snapshot, because it ends or diverges
+    /// before the start of this log.
+    pub(crate) fn needs_snapshot(&self, other: LogEnd) -> bool {
+        let begin = self.start();
         other.offset < begin.offset || other.epoch < begin.epoch
     }
 
-    /// Where a log that ends so parts from this one; `None`: all of it is here, too.
-    pub(crate) fn parts_from(&self, other: LogEnd) -> Option<LogEnd> {
+    /// Returns the diverging epoch and its end offset for a log that ends at `other`, or `None` if
+    /// that log is a prefix of this one.
+    pub(crate) fn diverging_epoch(&self, other: LogEnd) -> Option<LogEnd> {
         let later = self.batches.partition_point(|batch| batch.end.epoch <= other.epoch);
         let common = match later.checked_sub(1) {
             Some(last) => self.batches[last].end,
-            None => self.begin(),
+            None => self.start(),
         };
         let has_all = common.epoch == other.epoch && common.offset >= other.offset;
         (!has_all).then_some(common)
     }
 
-    /// Batches from an offset on: so many bytes, but one at least.
+    /// Returns up to `bytes_max` bytes of whole batches from an offset, but at least one batch if
+    /// there is any.
     pub(crate) fn read(&self, from: i64, bytes_max: usize) -> &[u8] {
         let first = self.batches.partition_point(|batch| batch.end.offset <= from);
-        let start = first.checked_sub(1).map_or(0, |before| self.batches[before].behind);
-        let fits = |batch: &&Batch| batch.behind - start <= bytes_max;
+        let start = first.checked_sub(1).map_or(0, |before| self.batches[before].end_position);
+        let fits = |batch: &&Batch| batch.end_position - start <= bytes_max;
         let last = self.batches[first..].iter().take_while(fits).last();
         let last = last.or(self.batches.get(first));
-        last.map_or(&[], |last| &self.bytes[start..last.behind])
+        last.map_or(&[], |last| &self.bytes[start..last.end_position])
     }
 
-    /// All that the log says before an offset.
+    /// Replays the snapshot and the batches below `offset`.
     ///
     /// # Errors
-    /// It is not known, or does not fit.
+    /// A record is unknown or cannot be applied.
     pub(crate) fn state_at(&self, offset: i64) -> Result<State, QuorumError> {
         let mut state = State::default();
         let snapshot = self.snapshot.as_ref().map_or(&[][..], |snapshot| &snapshot.bytes);
@@ -182,28 +189,30 @@ impl Log {
         Ok(state)
     }
 
-    /// The last place at which a snapshot may end: before `committed`, with so many bytes behind it for those who are not
-    /// that far.
-    pub(crate) fn place_for_snapshot(&self, committed: i64, bytes_kept: usize) -> Option<LogEnd> {
+    /// The latest possible end of a snapshot: a batch boundary at or below `committed` that leaves
+    /// `bytes_kept` bytes in the log for lagging replicas.
+    pub(crate) fn latest_snapshot_end(&self, committed: i64, bytes_kept: usize) -> Option<LogEnd> {
         let behind_max = self.bytes.len().checked_sub(bytes_kept)?;
-        let may = |batch: &&Batch| batch.end.offset <= committed && batch.behind <= behind_max;
+        let may =
+            |batch: &&Batch| batch.end.offset <= committed && batch.end_position <= behind_max;
         self.batches.iter().take_while(may).last().map(|batch| batch.end)
     }
 
-    /// Puts a snapshot in the place of what it stands for. What follows it stays.
-    pub(crate) fn replace_before(&mut self, snapshot: Snapshot) {
+    /// Installs a snapshot in place of the batches that it covers. Later batches stay only if the
+    /// snapshot ends at one of this log's batches, with the same epoch.
+    pub(crate) fn install_snapshot(&mut self, snapshot: Snapshot) {
         let end = snapshot.end;
         let gone = self.batches.partition_point(|batch| batch.end.offset <= end.offset);
         let follows = gone > 0 && self.batches[gone - 1].end == end;
-        let behind = if follows { self.batches[gone - 1].behind } else { self.bytes.len() };
+        let behind = if follows { self.batches[gone - 1].end_position } else { self.bytes.len() };
         self.voters.retain(|(at, _)| follows && *at > end.offset);
         self.bytes.drain(..behind);
         self.batches.drain(..if follows { gone } else { self.batches.len() });
         for batch in &mut self.batches {
-            batch.behind -= behind;
+            batch.end_position -= behind;
         }
         self.snapshot = Some(Rc::new(snapshot));
-        self.same = 0;
+        self.unchanged_bytes = 0;
     }
 }
 
@@ -235,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_part_where_epochs_do() {
+    fn divergence_is_found_by_epoch_and_reads_return_whole_batches() {
         let log = log();
         assert_eq!(log.end(), end(4, 6));
         for (other, parts) in [
@@ -248,9 +257,10 @@ mod tests {
             (end(5, 6), Some(end(4, 6))),
             (end(4, 7), Some(end(4, 6))),
         ] {
-            assert_eq!(log.parts_from(other), parts, "{other:?}");
+            assert_eq!(log.diverging_epoch(other), parts, "{other:?}");
         }
-        // Not one that is built again: it would have another time.
+        // Compare with the log's own bytes, because a rebuilt batch would have a different
+        // timestamp.
         let third = batch(1, 0, 2).len() + batch(1, 2, 1).len();
         assert_eq!(log.read(3, 1), &log.bytes()[third..][..batch(3, 3, 2).len()]);
         assert_eq!(log.read(6, 1), b"");
@@ -258,64 +268,65 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_is_written_anew() {
+    fn truncation_shrinks_the_unchanged_prefix_and_invalid_appends_fail() {
         let mut log = log();
         let all = log.bytes().len();
-        assert_eq!(log.same(), 0);
-        log.note_same();
-        assert_eq!(log.same(), all);
+        assert_eq!(log.unchanged_bytes(), 0);
+        log.mark_unchanged();
+        assert_eq!(log.unchanged_bytes(), all);
         log.truncate(4);
         assert_eq!(log.end(), end(1, 3));
         log.append(&batch(5, 3, 4)).unwrap();
-        assert_eq!(log.same(), batch(1, 0, 2).len() + batch(1, 2, 1).len());
+        assert_eq!(log.unchanged_bytes(), batch(1, 0, 2).len() + batch(1, 2, 1).len());
         assert!(log.append(&batch(5, 9, 1)).is_err(), "a gap");
-        assert!(log.append(&batch(4, 7, 1)).is_err(), "an epoch that is over");
-        let mut damaged = batch(5, 7, 1);
-        *damaged.last_mut().unwrap() ^= 1;
-        assert!(log.append(&damaged).is_err());
+        assert!(log.append(&batch(4, 7, 1)).is_err(), "an older epoch");
+        let mut corrupt = batch(5, 7, 1);
+        *corrupt.last_mut().unwrap() ^= 1;
+        assert!(log.append(&corrupt).is_err());
     }
 
     #[test]
-    fn a_snapshot_stands_for_what_is_before_it() {
+    fn snapshot_replaces_the_batches_that_it_covers() {
         let mut log = log();
-        assert_eq!(log.place_for_snapshot(5, 0), Some(end(3, 5)));
-        assert_eq!(log.place_for_snapshot(5, 1 << 20), None);
+        assert_eq!(log.latest_snapshot_end(5, 0), Some(end(3, 5)));
+        assert_eq!(log.latest_snapshot_end(5, 1 << 20), None);
         let state = log.state_at(5).unwrap();
         assert_eq!(state.features.len(), 2);
         let bytes = batches::of_records(&state.records(), LogEnd::default());
-        log.replace_before(Snapshot::new(end(3, 5), bytes).unwrap());
-        assert_eq!((log.begin(), log.end()), (end(3, 5), end(4, 6)));
+        log.install_snapshot(Snapshot::new(end(3, 5), bytes).unwrap());
+        assert_eq!((log.start(), log.end()), (end(3, 5), end(4, 6)));
         assert_eq!(log.state_at(6).unwrap().features.len(), 2);
-        assert_eq!((log.parts_from(end(3, 5)), log.same()), (None, 0));
+        assert_eq!((log.diverging_epoch(end(3, 5)), log.unchanged_bytes()), (None, 0));
         let is_before = [end(3, 4), end(1, 5), end(2, 9), end(3, 5), end(3, 9)];
         assert_eq!(
-            is_before.map(|other| log.is_before_begin(other)),
+            is_before.map(|other| log.needs_snapshot(other)),
             [true, true, true, false, false]
         );
-        // One from elsewhere replaces all that is no part of its log.
-        log.replace_before(Snapshot::new(end(7, 6), Vec::new()).unwrap());
-        assert_eq!((log.begin(), log.end()), (end(7, 6), end(7, 6)));
+        // A snapshot from a diverging log replaces all batches.
+        log.install_snapshot(Snapshot::new(end(7, 6), Vec::new()).unwrap());
+        assert_eq!((log.start(), log.end()), (end(7, 6), end(7, 6)));
     }
 
     #[test]
-    fn a_log_says_who_votes_at_each_place() {
+    fn voter_set_follows_appends_truncation_and_snapshots() {
         let voter = |id| VoterAt { id, directory_id: TopicId([1; 16]), host: "h".into(), port: 7 };
         let (one, two) = (vec![voter(1)], vec![voter(1), voter(2)]);
-        let said = |voters: &[VoterAt], offset| {
+        let voters_batch = |voters: &[VoterAt], offset| {
             batches::of_control(&[voters::record(voters, "C")], end(1, offset))
         };
         let mut log = Log::default();
         assert_eq!(log.voters_at(0), None);
-        log.append(&[said(&one, 0), batch(1, 1, 2), said(&two, 3)].concat()).unwrap();
+        log.append(&[voters_batch(&one, 0), batch(1, 1, 2), voters_batch(&two, 3)].concat())
+            .unwrap();
         assert_eq!(log.voters_at(3), Some((1, &one[..])));
         assert_eq!(log.voters_at(4), Some((4, &two[..])));
         log.truncate(3);
-        assert_eq!(log.voters_at(9), Some((1, &one[..])), "what is cut off counts no more");
-        log.append(&said(&two, 3)).unwrap();
-        log.replace_before(Snapshot::new(end(1, 3), said(&one, 0)).unwrap());
+        assert_eq!(log.voters_at(9), Some((1, &one[..])), "truncation reverts the set");
+        log.append(&voters_batch(&two, 3)).unwrap();
+        log.install_snapshot(Snapshot::new(end(1, 3), voters_batch(&one, 0)).unwrap());
         assert_eq!(log.voters_at(3), Some((3, &one[..])));
         assert_eq!(log.voters_at(4), Some((4, &two[..])));
-        log.replace_before(Snapshot::new(end(2, 9), said(&one, 0)).unwrap());
+        log.install_snapshot(Snapshot::new(end(2, 9), voters_batch(&one, 0)).unwrap());
         assert_eq!(log.voters_at(9), Some((9, &one[..])));
     }
 }

@@ -33,65 +33,67 @@ use wire::control_records::{ControlRecord, LeaderChange, VoterId};
 use wire::metadata_records::MetadataRecord;
 
 /// The logging callback. Its arguments are whether the line is a warning, and the text.
-pub type Tell = Arc<dyn Fn(bool, &str) + Send + Sync>;
+pub type LogLine = Arc<dyn Fn(bool, &str) + Send + Sync>;
 
 /// The configuration of a controller node.
 #[derive(Clone)]
 pub struct Settings {
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     pub node_id: i32,
     /// Whether the process is also a broker, which reports overridden settings itself.
     pub is_broker: bool,
-    /// Where its log is.
+    /// The directory that contains the metadata log.
     pub dir: PathBuf,
-    /// The name of the listener for controllers.
+    /// The name of the controller listener.
     pub listener: String,
-    /// Where others reach it.
+    /// The advertised host of the controller listener.
     pub host: String,
-    /// Its port there.
+    /// The advertised port of the controller listener.
     pub port: u16,
-    /// HOST:PORT of controllers by whom it finds its cluster. If there is none yet, they begin it, and this one is among them;
-    /// empty: it begins one alone.
+    /// The HOST:PORT of each bootstrap server. If no cluster exists yet, these controllers
+    /// bootstrap one and must include this node. If the list is empty, this node bootstraps a
+    /// cluster alone.
     pub servers: Vec<String>,
-    /// Their ids, if they were given: in the order of `servers`.
+    /// The node ids of `servers` in the same order, if they were configured.
     pub ids: Option<Vec<i32>>,
-    /// Whether it is to vote in a cluster that was there before it.
-    pub joins: bool,
-    /// The id of a cluster that begins with this node.
+    /// Whether the controller adds itself as a voter when it joins an existing cluster.
+    pub auto_join: bool,
+    /// The cluster id to use if this node bootstraps a cluster.
     pub new_cluster_id: String,
     /// The id that the cluster must have, if the operator has set one.
     pub required_cluster_id: Option<String>,
-    /// The cluster whose records a broker beside it has. No other one may begin with this node: that would know none of
-    /// them, and have them removed.
+    /// The cluster to which the data of this node's broker belongs. The node must not bootstrap a
+    /// new cluster, whose empty metadata would make the broker delete that data.
     pub member_of: Option<String>,
-    /// Whether a cluster that begins with this node has something from its first record on, which `Handle::bring` tells.
-    pub brings: bool,
+    /// Whether a cluster that this node bootstraps starts with the records from
+    /// `Handle::set_initial_records`.
+    pub has_initial_records: bool,
     /// See `raft::Settings`.
     pub election_timeout_ms: u64,
-    /// The same.
+    /// See `raft::Settings`.
     pub fetch_timeout_ms: u64,
-    /// A log that has grown by so much gets a snapshot.
+    /// The log size at which a snapshot is created.
     pub snapshot_after_bytes: usize,
     /// The interval at which the files are compared with the log in memory.
     pub scrub_interval: Option<std::time::Duration>,
-    /// Connections that it has at most.
+    /// The maximum number of inbound connections.
     pub connections_max: usize,
-    /// How its listener lets others in.
+    /// The TLS and SASL settings of the controller listener.
     pub listener_security: ListenerSecurity,
-    /// How it is let in at other controllers.
+    /// The TLS and SASL settings for connections to other controllers.
     pub to_controllers: Arc<Security>,
-    /// Whose rights are looked at; none: everybody may do everything.
-    pub guard: Option<Arc<StandardAuthorizer>>,
+    /// The authorizer. Without one, every request is allowed.
+    pub authorizer: Option<Arc<StandardAuthorizer>>,
     /// The SCRAM users with which a new cluster starts.
     pub initial_users: SecurityMetadata,
     /// The SCRAM users of the controller listener, which must work before any metadata exists.
     pub listener_users: SecurityMetadata,
     /// `delete.topic.enable`.
     pub deletes_topics: bool,
-    /// For the one that is active.
+    /// The defaults that this controller applies while it is active.
     pub defaults: Defaults,
-    /// Writes to the log.
-    pub tell: Tell,
+    /// Writes a line to the server log.
+    pub log_line: LogLine,
     /// Writes a structured event to the log.
     pub report: fn(Report<'_>),
 }
@@ -99,15 +101,15 @@ pub struct Settings {
 /// The part of a controller's state that other threads may access.
 #[derive(Default)]
 pub struct Handle {
-    /// It is to stop.
+    /// Set to make the controller stop.
     pub stop: AtomicBool,
-    /// Why it cannot go on.
+    /// The fatal error that stopped the controller.
     pub failure: OnceLock<String>,
     /// The state of the quorum and the cluster.
     pub status: Status,
     /// The refusals of the controller listener.
     pub refusals: Arc<Refusals>,
-    brought: OnceLock<Vec<MetadataRecord>>,
+    initial_records: OnceLock<Vec<MetadataRecord>>,
 }
 
 impl Handle {
@@ -124,19 +126,20 @@ impl Handle {
         (id >= 0 && self.failure.get().is_none()).then_some(id)
     }
 
-    /// Tells what a cluster has that begins with this node. Others do not count it.
-    pub fn bring(&self, records: Vec<MetadataRecord>) {
-        let _ = self.brought.set(records);
+    /// Provides the metadata with which a cluster starts if this node bootstraps it. An existing
+    /// cluster does not apply these records.
+    pub fn set_initial_records(&self, records: Vec<MetadataRecord>) {
+        let _ = self.initial_records.set(records);
     }
 }
 
 /// A node that fetches the metadata log, as last observed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct ReplicaProgress {
     pub(crate) end: i64,
     pub(crate) at_unix_ms: i64,
-    /// When it had all that there was.
-    pub(crate) whole_unix_ms: i64,
+    /// The time of the last fetch at the leader's log end offset, or -1.
+    pub(crate) caught_up_unix_ms: i64,
 }
 
 /// A running controller: its Raft state, its log and, while it is active, the controller state
@@ -145,30 +148,36 @@ pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) handle: Arc<Handle>,
     pub(crate) log: RefCell<Log>,
-    /// So much of it is on the disk.
+    /// The end of the fsynced part of the log. It advances after each write and moves back on
+    /// truncation.
     pub(crate) synced: Cell<LogEnd>,
-    /// More may be committed than the leader has sent so far.
+    /// Whether the last fetch left this follower below the leader's high watermark, or the leader
+    /// did not know it.
     pub(crate) is_behind: Cell<bool>,
-    /// `None` until the quorum is formed.
+    /// The Raft state machine, or `None` until the node has a cluster.
     pub(crate) voter: RefCell<Option<Voter>>,
     pub(crate) identity: RefCell<NodeIdentity>,
-    /// What the disk has of the voter's promises.
+    /// The election state that is durable on disk. It is `None` before the first write and while a
+    /// changed voter set waits to be written.
     pub(crate) saved: Cell<Option<ElectionState>>,
-    /// While this node leads: in which epoch, and what it decides by.
+    /// The epoch and the controller state machine, while this node is the leader.
     active: RefCell<Option<(i32, Controller)>>,
-    /// Whoever has fetched from this leader. Brokers have no directory here, also if they are one node with a controller.
-    pub(crate) seen: RefCell<BTreeMap<(i32, TopicId), Seen>>,
-    /// Before there is a cluster: the ids of all that the settings name, once they are found.
-    pub(crate) founders: RefCell<Vec<i32>>,
-    /// A controller that has said itself where it is: the log may say something else, or nothing.
-    heard_at: RefCell<Option<VoterAt>>,
+    /// The progress of each replica that fetched from this leader, by node id and directory id. It
+    /// is cleared at each election that this node wins. A broker has a zero directory id, even on a
+    /// combined node.
+    pub(crate) seen: RefCell<BTreeMap<(i32, TopicId), ReplicaProgress>>,
+    /// During bootstrap, the ids of all configured controllers once they are discovered.
+    pub(crate) initial_voters: RefCell<Vec<i32>>,
+    /// The leader's address from the latest Raft message that carried one. It overrides the log,
+    /// which may have an old address or none.
+    advertised_peer: RefCell<Option<VoterAt>>,
     /// Voters as the log records them, each with the different address at which it was found.
     relocated: RefCell<BTreeMap<VoterAt, VoterAt>>,
     uncommitted: RefCell<Uncommitted>,
     /// The last active controller that was logged, and its epoch.
     logged_leader: Cell<Option<(i32, i32)>>,
     pub(crate) changed: Notify,
-    pub(crate) visitors: Connections,
+    pub(crate) connections: Connections,
 }
 
 pub(crate) fn now_ms() -> u64 {
@@ -183,7 +192,7 @@ impl Node {
         log: Log,
     ) -> Self {
         Self {
-            visitors: Connections::new(settings.connections_max),
+            connections: Connections::new(settings.connections_max),
             settings,
             handle,
             synced: Cell::new(log.end()),
@@ -194,8 +203,8 @@ impl Node {
             saved: Cell::default(),
             active: RefCell::default(),
             seen: RefCell::default(),
-            founders: RefCell::default(),
-            heard_at: RefCell::default(),
+            initial_voters: RefCell::default(),
+            advertised_peer: RefCell::default(),
             relocated: RefCell::default(),
             uncommitted: RefCell::default(),
             logged_leader: Cell::default(),
@@ -204,7 +213,7 @@ impl Node {
     }
 
     pub(crate) fn info(&self, text: &str) {
-        (self.settings.tell)(false, text);
+        (self.settings.log_line)(false, text);
     }
 
     pub(crate) fn on_connection_closed(&self, peer: Option<SocketAddr>, reason: &str) {
@@ -237,14 +246,14 @@ impl Node {
     }
 
     pub(crate) fn warn(&self, text: &str) {
-        (self.settings.tell)(true, text);
+        (self.settings.log_line)(true, text);
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
         self.handle.stop.load(Ordering::Relaxed) || self.handle.failure.get().is_some()
     }
 
-    /// It cannot go on.
+    /// Stops the controller with a fatal error.
     pub(crate) fn fail(&self, why: impl Into<String>) {
         let why = why.into();
         self.warn(&format!("The controller is stopping: {why}."));
@@ -252,7 +261,7 @@ impl Node {
         self.changed.notify();
     }
 
-    /// This controller as it would be a voter.
+    /// This controller's voter entry: its id, directory id and address.
     pub(crate) fn me(&self) -> VoterAt {
         VoterAt {
             id: self.settings.node_id,
@@ -262,14 +271,15 @@ impl Node {
         }
     }
 
-    /// Who votes, by the last that is known; and since which offset.
+    /// The offset from which the latest voter set applies, and that set, committed or not. Without
+    /// a voters record, the set comes from the state file.
     pub(crate) fn voters(&self) -> (i64, Vec<VoterAt>) {
         let log = self.log.borrow();
         let said = log.voters_at(i64::MAX).map(|(at, voters)| (at, voters.to_vec()));
         said.unwrap_or_else(|| (0, self.identity.borrow().voters.clone()))
     }
 
-    /// The other voters.
+    /// The other voters, with their current addresses.
     pub(crate) fn peers(&self) -> Vec<VoterAt> {
         let (_, mut voters) = self.voters();
         voters.retain(|voter| voter.id != self.settings.node_id);
@@ -279,7 +289,7 @@ impl Node {
 
     /// Uses the current address of a voter for as long as the log records its old one.
     pub(crate) fn relocate(&self, current: VoterAt) {
-        let is_it = |voter: &VoterAt| voter.key().is(&current.key());
+        let is_it = |voter: &VoterAt| voter.key().matches(&current.key());
         let Some(logged) = self.voters().1.into_iter().find(is_it) else { return };
         let current = VoterAt { directory_id: logged.directory_id, ..current };
         let before = self.relocated.borrow_mut().insert(logged.clone(), current.clone());
@@ -292,31 +302,31 @@ impl Node {
         }
     }
 
-    /// Where a controller is, if that is known.
+    /// The address of another controller, if known.
     pub(crate) fn peer(&self, id: i32) -> Option<VoterAt> {
-        let heard = self.heard_at.borrow().clone().filter(|heard| heard.id == id);
+        let heard = self.advertised_peer.borrow().clone().filter(|heard| heard.id == id);
         heard.or_else(|| self.peers().into_iter().find(|peer| peer.id == id))
     }
 
-    /// Another controller is there, whatever the log says.
-    pub(crate) fn hear_at(&self, id: i32, host: String, port: u16) {
+    /// Records a controller's advertised address, which overrides the one in the log.
+    pub(crate) fn set_advertised_peer(&self, id: i32, host: String, port: u16) {
         let heard = VoterAt { id, directory_id: TopicId::ZERO, host, port };
         if id != self.settings.node_id {
-            *self.heard_at.borrow_mut() = Some(heard);
+            *self.advertised_peer.borrow_mut() = Some(heard);
         }
     }
 
-    /// The id of the directory that its log is in.
+    /// The directory id of the metadata log.
     pub(crate) fn directory_id(&self) -> TopicId {
         self.identity.borrow().directory_id
     }
 
-    /// The id of the cluster; empty: it is not formed.
+    /// The cluster id, or empty until the node has a cluster.
     pub(crate) fn cluster_id(&self) -> String {
         self.identity.borrow().cluster_id.clone()
     }
 
-    /// Who leads, and since which epoch.
+    /// The leader's id (-1 if unknown) and the current epoch.
     pub(crate) fn leader(&self) -> (i32, i32) {
         let voter = self.voter.borrow();
         let leader = voter.as_ref().and_then(Voter::leader).map_or(-1, |id| id.0);
@@ -327,10 +337,11 @@ impl Node {
         self.voter.borrow().as_ref().map_or(-1, Voter::high_watermark)
     }
 
-    /// Has the voter do something, and does what follows from it. `None` before the quorum is formed.
-    pub(crate) fn vote<T>(&self, act: impl FnOnce(&mut Voter, u64) -> T) -> Option<T> {
+    /// Runs `act` on the Raft state machine, then applies any role change and wakes waiting tasks.
+    /// Returns `None` until the node has a cluster.
+    pub(crate) fn with_raft<T>(&self, act: impl FnOnce(&mut Voter, u64) -> T) -> Option<T> {
         let done = act(self.voter.borrow_mut().as_mut()?, now_ms());
-        self.follow_role();
+        self.apply_role_change();
         self.publish();
         self.changed.notify();
         Some(done)
@@ -376,8 +387,9 @@ impl Node {
         (self.settings.report)(Report::Decisions(&events));
     }
 
-    /// Becomes active if this node was elected, and stops being it if it leads no more.
-    fn follow_role(&self) {
+    /// Activates the controller state machine if this node was elected, and drops it if the node
+    /// lost leadership.
+    fn apply_role_change(&self) {
         let (leader, epoch) = self.leader();
         let was_active_in = self.active.borrow().as_ref().map(|(epoch, _)| *epoch);
         let leads_in = (leader == self.settings.node_id).then_some(epoch);
@@ -400,16 +412,17 @@ impl Node {
         let end = self.log.borrow().end();
         let is_first = end == LogEnd::default();
         if let Some(voter) = &mut *self.voter.borrow_mut() {
-            // Also what is not on the disk yet is of another epoch.
-            voter.lead_from(end.offset);
+            // Records that are not fsynced yet also belong to earlier epochs.
+            voter.set_epoch_start_offset(end.offset);
         }
         let state = self.log.borrow().state_at(i64::MAX)?;
-        if self.settings.guard.is_none() && !state.secured.acls.is_empty() {
+        if self.settings.authorizer.is_none() && !state.secured.acls.is_empty() {
             let why = "the cluster has ACLs, and this controller would allow every request; set \
                        authorizer.class.name=StandardAuthorizer";
             return Err(QuorumError::Configuration(why.to_owned()));
         }
-        // A power cut may have left the batch before it, and not the one that says what the cluster has.
+        // Test the state instead of `is_first`: a power failure may have kept the first control
+        // batch but lost the bootstrap records.
         let begins = state.features.is_empty();
         let mut first = vec![ControlRecord::LeaderChange(self.leader_change())];
         if is_first {
@@ -418,9 +431,9 @@ impl Node {
         self.append(&batches::of_control(&first, LogEnd { epoch, offset: end.offset }))?;
         let (defaults, end) = (self.settings.defaults.clone(), self.log.borrow().end().offset);
         let mut controller = Controller::new(state, end, defaults, now_ms(), random::seed());
-        if begins && self.settings.brings {
-            // In one batch with what every cluster begins with: all of it, or nothing.
-            controller.begin_with(self.handle.brought.get().cloned().unwrap_or_default());
+        if begins && self.settings.has_initial_records {
+            // These share one batch with the bootstrap records, so that they commit atomically.
+            controller.begin_with(self.handle.initial_records.get().cloned().unwrap_or_default());
         }
         let users = controller.state().secured.missing_users(&self.settings.initial_users);
         match (users.len(), begins) {
@@ -457,43 +470,45 @@ impl Node {
         voters::record(voters, &self.settings.listener)
     }
 
-    /// Has the log say that others vote from now on; returns the offset behind that. `None`: this node does not lead.
-    pub(crate) fn say_voters(&self, voters: &[VoterAt]) -> Result<Option<i64>, QuorumError> {
+    /// Appends a voters record, which takes effect immediately, and returns the new log end offset.
+    /// Returns `None` if this node is not the leader.
+    pub(crate) fn append_voters(&self, voters: &[VoterAt]) -> Result<Option<i64>, QuorumError> {
         {
             let mut active = self.active.borrow_mut();
             let Some((epoch, controller)) = &mut *active else { return Ok(None) };
             let end = LogEnd { epoch: *epoch, offset: self.log.borrow().end().offset };
             let bytes = batches::of_control(&[self.voters_record(voters)], end);
             self.log.borrow_mut().append(&bytes)?;
-            controller.pass(self.log.borrow().end().offset);
+            controller.skip_to(self.log.borrow().end().offset);
         }
         self.log_changed();
         Ok(Some(self.log.borrow().end().offset))
     }
 
-    /// Who votes may have changed with the log.
+    /// Passes the log's current voter set to the Raft state machine, and wakes waiting tasks. Call
+    /// it after every change to the log.
     pub(crate) fn log_changed(&self) {
         let (at, voters) = self.voters();
-        let has_voted = {
+        let was_voter = {
             let (log, identity) = (self.log.borrow(), self.identity.borrow());
             let before = log.voters_at(at - 1).map_or(&identity.voters[..], |(_, before)| before);
             let me = voters::key(self.settings.node_id, identity.directory_id);
-            before.iter().any(|voter| voter.key().is(&me))
+            before.iter().any(|voter| voter.key().matches(&me))
         };
         if let Some(voter) = &mut *self.voter.borrow_mut() {
-            voter.set_voters(voters::keys(&voters), at, has_voted, now_ms());
+            voter.set_voters(voters::keys(&voters), at, was_voter, now_ms());
         }
         self.changed.notify();
     }
 
-    /// Puts batches at the log's end. The disk follows.
+    /// Appends batches to the in-memory log. The writer task persists them later.
     pub(crate) fn append(&self, bytes: &[u8]) -> Result<(), QuorumError> {
         self.log.borrow_mut().append(bytes)?;
         self.log_changed();
         Ok(())
     }
 
-    /// Writes what the active controller has decided.
+    /// Appends the active controller's pending records as one batch.
     fn write_decisions(&self) -> Result<(), QuorumError> {
         let mut active = self.active.borrow_mut();
         let Some((epoch, controller)) = &mut *active else { return Ok(()) };
@@ -507,13 +522,14 @@ impl Node {
         assert_eq!(
             controller.end(),
             self.log.borrow().end().offset,
-            "each decision has its offset"
+            "the controller and the log have the same end offset"
         );
         Ok(())
     }
 
-    /// Has the active controller decide something; the answer counts once all before the offset beside it is committed.
-    /// `None`: another one is active, or none.
+    /// Runs an operation on the active controller and appends its records. Returns the result and
+    /// the log end offset. The result is valid only once that offset is committed. Returns `None`
+    /// if this controller is not active.
     pub(crate) fn decide<T>(&self, decide: impl FnOnce(&mut Controller) -> T) -> Option<(T, i64)> {
         let decided = {
             let mut active = self.active.borrow_mut();
@@ -529,15 +545,17 @@ impl Node {
         Some((decided, end))
     }
 
-    /// Whether it has yet to hear what the cluster has that begins with it.
-    pub(crate) fn waits_for_brought(&self) -> bool {
-        self.settings.brings && self.handle.brought.get().is_none() && !self.is_stopping()
+    /// Whether the controller is still waiting for `Handle::set_initial_records`.
+    pub(crate) fn awaits_initial_records(&self) -> bool {
+        self.settings.has_initial_records
+            && self.handle.initial_records.get().is_none()
+            && !self.is_stopping()
     }
 
-    /// Whether the cluster has what is brought, or begins with it. Of any other one the broker would hear that its topics
-    /// are gone, and remove them.
-    pub(crate) fn check_brought(&self) -> Result<(), QuorumError> {
-        let Some(brought) = self.handle.brought.get() else { return Ok(()) };
+    /// Checks that this node is the only voter, and that its metadata is empty or already has the
+    /// topics of the initial records. Any other metadata would make the broker delete those topics.
+    pub(crate) fn check_initial_records(&self) -> Result<(), QuorumError> {
+        let Some(brought) = self.handle.initial_records.get() else { return Ok(()) };
         let state = self.log.borrow().state_at(i64::MAX)?;
         let voters = self.voters().1;
         let is_known = |record: &MetadataRecord| match record {
@@ -555,26 +573,27 @@ impl Node {
         }
     }
 
-    /// Whether it leads, has no vote any more, and all is committed that had to be.
-    pub(crate) fn leads_for_others(&self) -> bool {
+    /// Whether this node is a leader whose own removal from the voter set is committed.
+    pub(crate) fn is_removed_leader(&self) -> bool {
         let voter = self.voter.borrow();
         voter.as_ref().is_some_and(|voter| !voter.is_voter() && voter.may_change_voters())
     }
 
-    /// When something is due next, of the voter or of the active controller.
+    /// The next deadline of the Raft state machine or the active controller.
     pub(crate) fn next_ms(&self) -> u64 {
         let voter = self.voter.borrow().as_ref().map_or(u64::MAX, Voter::next_ms);
         let active = self.active.borrow();
         voter.min(active.as_ref().map_or(u64::MAX, |(_, controller)| controller.next_ms()))
     }
 
-    /// Waits until the disk has what the voter has promised so far: only then may others hear of it.
+    /// Waits until the current election state is durable. No message that depends on it may be sent
+    /// earlier.
     ///
     /// # Errors
-    /// This controller ends before that, and its next start will not know of the promise.
+    /// The controller is stopping first, so the epoch or vote may not survive a restart.
     pub(crate) async fn until_saved(&self) -> Result<(), ErrorCode> {
         let is_saved = || {
-            let kept = self.voter.borrow().as_ref().map(Voter::kept);
+            let kept = self.voter.borrow().as_ref().map(Voter::election_state);
             let is_saved = kept.is_none() || self.saved.get() == kept;
             let never = || self.is_stopping().then_some(Err(ErrorCode::BrokerNotAvailable));
             is_saved.then_some(Ok(())).or_else(never)
@@ -582,7 +601,8 @@ impl Node {
         self.changed.until(is_saved).await
     }
 
-    /// Waits until all before an offset is committed; false: this node leads no more, and it may never be.
+    /// Waits until all records below `end` are committed. Returns false if this node loses
+    /// leadership or stops, in which case their outcome is unknown.
     pub(crate) async fn until_committed(&self, end: i64) -> bool {
         let epoch = self.leader().1;
         let over = || {

@@ -17,38 +17,40 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 const RETRY: Duration = Duration::from_millis(100);
-const TELL_EVERY_MS: u64 = 10_000;
+const LOG_INTERVAL_MS: u64 = 10_000;
 
-/// `None`: the controller is to stop.
+/// Loads the identity and the log. Returns `None` if the controller is stopped while it waits for
+/// the quorum.
 ///
 /// # Errors
-/// The disk's, or damage where no other controller has a copy.
+/// A disk operation failed, the files belong to another node, or they are corrupt and no other
+/// controller has a replica.
 pub(crate) async fn open(
     settings: &Settings,
     handle: &Handle,
 ) -> Result<Option<(NodeIdentity, Files, Log)>, QuorumError> {
     let read = election_state::read(&settings.dir, settings.node_id).await?;
     let known = if let Read::Known(known) = &read { Some(known) } else { None };
-    let (mut files, log, damage) =
+    let (mut files, log, corruption) =
         Files::open(&settings.dir, known.map_or(0, |known| known.synced_to)).await?;
-    let (known, why) = match (read, damage) {
+    let (known, why) = match (read, corruption) {
         (Read::Known(known), None) => return Ok(Some((known, files, log))),
-        (Read::Nothing, None) => {
+        (Read::Missing, None) => {
             let identity = NodeIdentity::new(settings.node_id);
-            // Others are to know this disk again.
+            // Persist the directory id first, so that peers recognize this disk after a restart.
             election_state::write(&settings.dir, &identity).await?;
             return Ok(Some((identity, files, log)));
         }
         (Read::Known(known), Some(why)) => (Some(known), why),
-        (Read::Damaged(why, _), _) => (None, why),
-        (Read::Nothing, Some(why)) => {
+        (Read::Corrupt(why, _), _) => (None, why),
+        (Read::Missing, Some(why)) => {
             return Err(QuorumError::Configuration(format!(
                 "{why}; these files were not written by a Weir controller and are unchanged; use \
                  an empty metadata.log.dir"
             )));
         }
     };
-    let others = others(settings, known.as_ref(), &log);
+    let others = other_controllers(settings, known.as_ref(), &log);
     if others.is_empty() {
         return Err(QuorumError::Corrupt(format!(
             "{why}; no other controller has a replica, and nothing was changed; `weir \
@@ -57,10 +59,10 @@ pub(crate) async fn open(
         )));
     }
     let own = known.map(|known| known.cluster_id).or_else(|| settings.member_of.clone());
-    let Some(found) = until_others_decide(settings, handle, others, own, &why).await else {
+    let Some(found) = wait_for_active_controller(settings, handle, others, own, &why).await else {
         return Ok(None);
     };
-    (settings.tell)(
+    (settings.log_line)(
         true,
         &format!(
             "The metadata log is unusable and will be replicated from the other controllers; replace \
@@ -69,14 +71,20 @@ pub(crate) async fn open(
     );
     let mut identity = NodeIdentity::new(settings.node_id);
     (identity.cluster_id, identity.voters) = found.joined_by(settings.node_id);
-    // First: with what is left of the log it must never start as who it was.
+    // Write the new identity before clearing the log. The node must never start under its old
+    // identity with records missing.
     election_state::write(&settings.dir, &identity).await?;
     files.clear().await?;
     Ok(Some((identity, files, Log::default())))
 }
 
-/// Where other controllers are, if any of them votes.
-fn others(settings: &Settings, known: Option<&NodeIdentity>, log: &Log) -> BTreeSet<String> {
+/// The addresses of the other controllers. The set is empty if this node is known to be the only
+/// voter.
+fn other_controllers(
+    settings: &Settings,
+    known: Option<&NodeIdentity>,
+    log: &Log,
+) -> BTreeSet<String> {
     let said = log.voters_at(i64::MAX).map(|(_, voters)| voters);
     let voters = known.map(|known| &known.voters[..]).or(said).unwrap_or_default();
     let others = voters.iter().filter(|voter| voter.id != settings.node_id);
@@ -88,21 +96,23 @@ fn others(settings: &Settings, known: Option<&NodeIdentity>, log: &Log) -> BTree
     all
 }
 
-/// Waits until another controller is active: it has all that is committed. Until then what is whole here may be needed.
-async fn until_others_decide(
+/// Waits until another controller is active, which proves that it has all committed records. Until
+/// then, the valid part of the local log may be needed for recovery.
+async fn wait_for_active_controller(
     settings: &Settings,
     handle: &Handle,
     mut others: BTreeSet<String>,
     cluster_id: Option<String>,
     why: &str,
 ) -> Option<Found> {
-    let mut tell_at = now_ms() + TELL_EVERY_MS;
+    let mut tell_at = now_ms() + LOG_INTERVAL_MS;
     while !handle.stop.load(Ordering::Relaxed) {
         for server in others.clone() {
-            let found = discovery::ask(settings, &server).await;
+            let found = discovery::probe(settings, &server).await;
             let is_own = |found: &Found| cluster_id.iter().all(|own| *own == found.cluster_id);
             let Some(found) = found.filter(is_own) else { continue };
-            // By its own word: a follower may name one that is gone.
+            // Trust only the leader's own response, because a follower may name a leader that has
+            // failed.
             if found.active_as.is_some_and(|id| id != settings.node_id) {
                 return Some(found);
             }
@@ -110,13 +120,13 @@ async fn until_others_decide(
             others.extend(more.map(VoterAt::address));
         }
         if now_ms() >= tell_at {
-            tell_at = now_ms() + TELL_EVERY_MS;
+            tell_at = now_ms() + LOG_INTERVAL_MS;
             let text = format!(
                 "The metadata log is unusable and will be replicated once the other controllers \
                  elect a leader; if they cannot, see `weir recover-quorum`. voters=\"{others:?}\" \
                  error={why:?}"
             );
-            (settings.tell)(true, &text);
+            (settings.log_line)(true, &text);
         }
         timer::sleep(RETRY).await;
     }

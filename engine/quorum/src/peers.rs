@@ -2,12 +2,12 @@
 
 use crate::discovery::settings;
 use crate::error::QuorumError;
-use crate::fetches::{ANSWER_WITHIN, METADATA_PARTITION, fetch_snapshot};
+use crate::fetches::{METADATA_PARTITION, RESPONSE_TIMEOUT, fetch_snapshot};
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, address_of};
 use client::{Connection, is_refused};
 use model::{ErrorCode, LeaderEpoch, TopicId};
-use raft::{Ask, LogEnd, NodeId, VoteRequest as Vote, VoteResult, Voter};
+use raft::{LogEnd, NodeId, OutboundRequest, VoteRequest as Vote, VoteResult, Voter};
 use runtime::{clock, spawn, timer};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -22,22 +22,22 @@ use wire::messages::{
     PreferredCandidate, ReplicaState, VotePartition, VoteRequest, VoteResponse, VoteTopic,
 };
 
-/// Another controller is asked so often at most.
+/// The minimum interval between requests to one controller.
 const PACE: Duration = Duration::from_millis(20);
-/// One that does not answer is asked again after so long.
+/// The backoff after a failed request.
 const RETRY: Duration = Duration::from_millis(100);
-/// Whether a process has ended is looked for so often, with these pauses before.
-const LOOKS_AFTER_MS: [u64; 4] = [0, 20, 100, 500];
-/// Who was silent is looked for so often.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The delay before each probe of whether a broker process has exited.
+const PROBE_DELAYS_MS: [u64; 4] = [0, 20, 100, 500];
+/// The interval at which a sender checks for due requests without being notified.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const FETCH_BYTES_MAX: i32 = 8 * 1024 * 1024;
 
 fn known(leader: i32) -> Option<NodeId> {
     (leader >= 0).then_some(NodeId(leader))
 }
 
-/// Asks every other voter for what is due, until this controller ends.
-pub(crate) async fn ask_all(node: Rc<Node>) {
+/// Runs one sender task for every other voter, until this controller stops.
+pub(crate) async fn run_senders(node: Rc<Node>) {
     let asked = Rc::new(RefCell::new(BTreeSet::new()));
     while !node.is_stopping() {
         let is_new = |peer: &VoterAt| !asked.borrow().contains(peer);
@@ -49,42 +49,49 @@ pub(crate) async fn ask_all(node: Rc<Node>) {
             asked.borrow_mut().insert(peer.clone());
             let (node, asked) = (Rc::clone(&node), Rc::clone(&asked));
             spawn(async move {
-                ask(node, &peer).await;
+                run_sender(node, &peer).await;
                 asked.borrow_mut().remove(&peer);
             });
         }
     }
 }
 
-/// Asks one other controller, as long as it votes and is there.
-async fn ask(node: Rc<Node>, peer: &VoterAt) {
+/// Sends the due Vote and BeginQuorumEpoch requests to one peer, while it is a voter at this
+/// address.
+async fn run_sender(node: Rc<Node>, peer: &VoterAt) {
     let mut connection = None;
     while !node.is_stopping() && node.peers().contains(peer) {
         let next = || {
             let voter = node.voter.borrow();
-            let ask = voter.as_ref()?.ask_of(NodeId(peer.id), now_ms());
+            let ask = voter.as_ref()?.request_for(NodeId(peer.id), now_ms());
             ask.map(Some).or_else(|| node.is_stopping().then_some(None))
         };
-        let next = timer::before(Some(clock::now() + LOOK_EVERY), node.changed.until(next)).await;
+        let next =
+            timer::before(Some(clock::now() + POLL_INTERVAL), node.changed.until(next)).await;
         let Some(Some(next)) = next else { continue };
-        // A vote for itself is a promise, too.
+        // A candidate's vote for itself must also be durable before the request is sent.
         if node.until_saved().await.is_err() {
             return;
         }
-        let told = match next {
-            Ask::Vote(asked) => ask_for_vote(&node, peer, &mut connection, &asked).await,
-            Ask::Follow(epoch) => ask_to_follow(&node, peer, &mut connection, epoch).await,
+        let result = match next {
+            OutboundRequest::Vote(asked) => {
+                request_vote(&node, peer, &mut connection, &asked).await
+            }
+            OutboundRequest::BeginQuorumEpoch(epoch) => {
+                begin_quorum_epoch(&node, peer, &mut connection, epoch).await
+            }
         };
-        if told.is_err() {
+        if result.is_err() {
             connection = None;
-            look_for_beside(&node, peer).await;
+            probe_combined_broker(&node, peer).await;
         }
-        timer::sleep(if told.is_ok() { PACE } else { RETRY }).await;
+        timer::sleep(if result.is_ok() { PACE } else { RETRY }).await;
     }
 }
 
-/// Where a broker listens, and its epoch, if this controller is active. A listener on the host of the controller of its id is
-/// preferred: what stands before others may answer for it.
+/// A broker's address and epoch, if this controller is active. A listener on the host of the
+/// controller with the same id is preferred, because a proxy in front of other listeners may
+/// respond in the broker's place.
 fn broker_of(node: &Node, id: i32) -> Option<(String, i64)> {
     let host = node.peer(id).map(|peer| peer.host);
     let found = node.decide(|controller| {
@@ -96,29 +103,31 @@ fn broker_of(node: &Node, id: i32) -> Option<(String, i64)> {
     found?.0
 }
 
-/// Looks whether a broker's process is there, after the connection ended on which it said that it lives.
-pub(crate) async fn look_for(node: &Node, id: i32, epoch: i64) {
+/// Probes a broker after its heartbeat connection closed, and fences it if the connection is
+/// refused.
+pub(crate) async fn probe_broker(node: &Node, id: i32, epoch: i64) {
     let Some((address, _)) = broker_of(node, id) else { return };
-    // A process that is killed closes one thing after the other, and where it listens may be the last.
-    for wait_ms in LOOKS_AFTER_MS {
+    // A killed process closes its sockets one by one, and the listener may be the last.
+    for wait_ms in PROBE_DELAYS_MS {
         timer::sleep(Duration::from_millis(wait_ms)).await;
         if node.is_stopping() {
             return;
         }
         if is_refused(&address).await {
-            node.decide(|controller| controller.lose(id, epoch));
+            node.decide(|controller| controller.on_broker_exited(id, epoch));
             return;
         }
     }
 }
 
-/// Another controller does not answer. If its process has ended, the broker of its id may have been in it, or be elsewhere.
-async fn look_for_beside(node: &Node, peer: &VoterAt) {
+/// After a request to a controller failed, fences the broker with the same id if both refuse
+/// connections. The broker is probed too, because it may run in a separate process.
+async fn probe_combined_broker(node: &Node, peer: &VoterAt) {
     if let Some((address, epoch)) = broker_of(node, peer.id)
         && is_refused(&peer.address()).await
         && is_refused(&address).await
     {
-        node.decide(|controller| controller.lose(peer.id, epoch));
+        node.decide(|controller| controller.on_broker_exited(peer.id, epoch));
     }
 }
 
@@ -133,23 +142,23 @@ async fn connect<'c>(
     }
 }
 
-async fn ask_for_vote(
+async fn request_vote(
     node: &Node,
     peer: &VoterAt,
     connection: &mut Option<Connection>,
     asked: &Vote,
 ) -> Result<(), QuorumError> {
     let connection = connect(node, peer, connection).await?;
-    let answer = vote_of(node, connection, (peer.id, peer.directory_id), asked).await?;
-    node.vote(|voter, now| voter.on_vote_answer(NodeId(peer.id), asked, &answer, now));
+    let answer = send_vote(node, connection, (peer.id, peer.directory_id), asked).await?;
+    node.with_raft(|voter, now| voter.on_vote_response(NodeId(peer.id), asked, &answer, now));
     Ok(())
 }
 
-/// Asks whoever is at the other end for a vote, if it is `whom`.
-pub(crate) async fn vote_of(
+/// Sends a Vote request that is addressed to the node id and directory id in `recipient`.
+pub(crate) async fn send_vote(
     node: &Node,
     connection: &mut Connection,
-    whom: (i32, TopicId),
+    recipient: (i32, TopicId),
     asked: &Vote,
 ) -> Result<VoteResult, QuorumError> {
     let partition = VotePartition {
@@ -157,7 +166,7 @@ pub(crate) async fn vote_of(
         replica_epoch: asked.epoch,
         replica_id: asked.candidate.id.0,
         replica_directory_id: node.directory_id(),
-        voter_directory_id: whom.1,
+        voter_directory_id: recipient.1,
         last_offset_epoch: asked.log.epoch,
         last_offset: asked.log.offset,
         pre_vote: asked.is_pre_vote,
@@ -165,18 +174,19 @@ pub(crate) async fn vote_of(
     let topic_name = METADATA_TOPIC.to_owned();
     let request = VoteRequest {
         cluster_id: Some(node.cluster_id()),
-        voter_id: whom.0,
+        voter_id: recipient.0,
         topics: vec![VoteTopic { topic_name, partitions: vec![partition] }],
     };
-    let answer: VoteResponse = connection.ask(&request).await?;
-    let told = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code))?;
-    // The leader may have moved since this log was copied, and tells that only to voters.
+    let response: VoteResponse = connection.request(&request).await?;
+    let told = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let told = told.ok_or_else(|| ErrorCode::from_code(response.error_code))?;
+    // The leader's address may be newer than the local log, and the leader announces it only to
+    // voters.
     let (leader, epoch) = node.leader();
     let is_news = leader < 0 && told.leader_epoch >= epoch;
-    for at in answer.node_endpoints {
+    for at in response.node_endpoints {
         if is_news || node.peer(at.node_id).is_none() {
-            node.hear_at(at.node_id, at.host, at.port);
+            node.set_advertised_peer(at.node_id, at.host, at.port);
         }
     }
     Ok(VoteResult {
@@ -186,7 +196,7 @@ pub(crate) async fn vote_of(
     })
 }
 
-async fn ask_to_follow(
+async fn begin_quorum_epoch(
     node: &Node,
     peer: &VoterAt,
     connection: &mut Option<Connection>,
@@ -211,21 +221,22 @@ async fn ask_to_follow(
             port: me.port,
         }],
     };
-    let answer: BeginQuorumEpochResponse = connection.ask(&request).await?;
-    let told = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code))?;
+    let response: BeginQuorumEpochResponse = connection.request(&request).await?;
+    let told = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let told = told.ok_or_else(|| ErrorCode::from_code(response.error_code))?;
     let (epoch, leader) = (told.leader_epoch, known(told.leader_id));
-    node.vote(|voter, now| voter.on_told(NodeId(peer.id), epoch, leader, now));
+    node.with_raft(|voter, now| voter.on_peer_epoch(NodeId(peer.id), epoch, leader, now));
     Ok(())
 }
 
-/// Tells the others that this node leads no more, so that they need not wait.
+/// Resigns and sends EndQuorumEpoch, so that the other voters need not wait for a timeout. The most
+/// up-to-date voter is the preferred successor.
 pub(crate) async fn resign(node: &Node) {
     let (leader, epoch) = node.leader();
     if leader != node.settings.node_id {
         return;
     }
-    node.vote(Voter::resign);
+    node.with_raft(Voter::resign);
     let mut peers = node.peers();
     let end_of = |peer: &VoterAt| {
         let seen = node.seen.borrow();
@@ -251,12 +262,12 @@ pub(crate) async fn resign(node: &Node) {
     };
     for peer in &peers {
         if let Ok(mut connection) = Connection::open(&peer.address(), &settings(node)).await {
-            let _: Result<EndQuorumEpochResponse, _> = connection.ask(&request).await;
+            let _: Result<EndQuorumEpochResponse, _> = connection.request(&request).await;
         }
     }
 }
 
-/// Copies the log of whoever leads, until this controller ends.
+/// Replicates the log from the current leader, until this controller stops.
 pub(crate) async fn follow(node: Rc<Node>) {
     while !node.is_stopping() {
         let leader = || {
@@ -265,28 +276,29 @@ pub(crate) async fn follow(node: Rc<Node>) {
         };
         let Some(leader) = node.changed.until(leader).await else { return };
         let (address, settings) = (leader.address(), settings(&node));
-        match while_it_leads(&node, Connection::open(&address, &settings)).await {
+        match unless_leader_changes(&node, Connection::open(&address, &settings)).await {
             Some(Ok(mut connection)) => {
                 while fetch(&node, &leader, &mut connection).await.is_ok() {}
             }
             None => {}
             Some(Err(_)) => {
-                node.vote(|voter, now| voter.on_gone(NodeId(leader.id), now));
+                node.with_raft(|voter, now| voter.on_peer_exited(NodeId(leader.id), now));
             }
         }
         timer::sleep(PACE).await;
     }
 }
 
-/// Waits for something of who leads now; `None`: it leads no more. The next one resigns unless it is followed soon, and one that
-/// is silent keeps others waiting for longer.
-async fn while_it_leads<T>(node: &Node, asked: impl Future<Output = T>) -> Option<T> {
+/// Awaits `request`, or returns `None` as soon as the leader changes. A new leader steps down
+/// unless followers fetch from it soon, and waiting for an unresponsive old leader would take
+/// longer than that.
+async fn unless_leader_changes<T>(node: &Node, request: impl Future<Output = T>) -> Option<T> {
     let leader = node.leader();
     let replaced = node.changed.until(|| (node.leader() != leader).then_some(None));
-    runtime::race(async { Some(asked.await) }, replaced).await
+    runtime::race(async { Some(request.await) }, replaced).await
 }
 
-/// Waits until the disk has the whole log; false: this controller ends.
+/// Waits until the whole log is fsynced. Returns false if the controller stops first.
 async fn until_synced(node: &Node) -> bool {
     let is_synced = || {
         let end = node.log.borrow().end();
@@ -295,7 +307,8 @@ async fn until_synced(node: &Node) -> bool {
     node.changed.until(is_synced).await
 }
 
-/// One fetch; its offset says what is here for good. Fails once another node may lead.
+/// Sends one fetch and applies the response. The log is fsynced first, because the leader counts
+/// the fetch offset as durable. Fails if the leader has changed.
 async fn fetch(
     node: &Node,
     leader: &VoterAt,
@@ -314,7 +327,7 @@ async fn fetch(
         current_leader_epoch: Some(LeaderEpoch(epoch)),
         fetch_offset,
         last_fetched_epoch,
-        log_start_offset: node.log.borrow().begin().offset,
+        log_start_offset: node.log.borrow().start().offset,
         partition_max_bytes: FETCH_BYTES_MAX,
         replica_directory_id: node.directory_id(),
     };
@@ -327,70 +340,74 @@ async fn fetch(
         ..Default::default()
     };
     let version = connection.version(ApiKey::Fetch, 17)?;
-    let patience = Duration::from_millis(node.settings.fetch_timeout_ms).min(ANSWER_WITHIN);
-    let answer = while_it_leads(node, connection.ask_within(&request, version, patience)).await;
+    let timeout = Duration::from_millis(node.settings.fetch_timeout_ms).min(RESPONSE_TIMEOUT);
+    let answer =
+        unless_leader_changes(node, connection.request_in_version(&request, version, timeout))
+            .await;
     let answer: LogFetchResponse = answer.ok_or_else(QuorumError::leader_changed)??;
     let told = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code))?;
     if node.leader() != (leads, epoch) {
         return Err(QuorumError::leader_changed());
     }
-    take(node, leader, connection, epoch, told).await
+    apply_fetch_response(node, leader, connection, epoch, told).await
 }
 
-async fn take(
+async fn apply_fetch_response(
     node: &Node,
     leader: &VoterAt,
     connection: &mut Connection,
     epoch: i32,
-    told: LogFetchedPartition,
+    response: LogFetchedPartition,
 ) -> Result<(), QuorumError> {
     let from = NodeId(leader.id);
-    if told.error_code != 0 {
-        let now = told.current_leader;
+    if response.error_code != 0 {
+        let now = response.current_leader;
         let leads_no_more = now.leader_id != leader.id && now.leader_epoch <= epoch;
-        node.vote(|voter, at| {
-            voter.on_told(from, now.leader_epoch, known(now.leader_id), at);
+        node.with_raft(|voter, at| {
+            voter.on_peer_epoch(from, now.leader_epoch, known(now.leader_id), at);
             if leads_no_more {
-                // It was killed and is back already: its process is another one.
-                voter.on_gone(from, at);
+                // The node no longer leads this epoch, for example because its process restarted.
+                voter.on_peer_exited(from, at);
             }
         });
-        return Err(ErrorCode::from_code(told.error_code).into());
+        return Err(ErrorCode::from_code(response.error_code).into());
     }
-    let committed = told.high_watermark;
-    if told.snapshot_id.end_offset >= 0 {
-        let snapshot = fetch_snapshot(node, connection, epoch, &told.snapshot_id).await?;
+    let committed = response.high_watermark;
+    if response.snapshot_id.end_offset >= 0 {
+        let snapshot = fetch_snapshot(node, connection, epoch, &response.snapshot_id).await?;
         if node.leader() != (leader.id, epoch) {
             return Err(QuorumError::leader_changed());
         }
-        // After a start no leader has told yet what is committed.
-        let noted = node.identity.borrow().synced_to.max(node.log.borrow().begin().offset);
-        check_committed(node, told.snapshot_id.end_offset, noted)?;
-        node.vote(|voter, at| voter.on_fetched(from, epoch, -1, at));
-        node.log.borrow_mut().replace_before(snapshot);
+        // Just after startup the high watermark is unknown, so use the checkpoint and the local
+        // snapshot.
+        let checkpointed = node.identity.borrow().synced_to.max(node.log.borrow().start().offset);
+        check_committed(node, response.snapshot_id.end_offset, checkpointed)?;
+        node.with_raft(|voter, at| voter.on_fetched(from, epoch, -1, at));
+        node.log.borrow_mut().install_snapshot(snapshot);
         node.log_changed();
         return Ok(());
     }
-    if told.diverging_epoch.epoch >= 0 {
-        let theirs = told.diverging_epoch;
+    if response.diverging_epoch.epoch >= 0 {
+        let theirs = response.diverging_epoch;
         let other = LogEnd { epoch: theirs.epoch, offset: theirs.end_offset };
-        cut(node, other)?;
-        node.vote(|voter, at| voter.on_fetched(from, epoch, -1, at));
+        truncate_diverging(node, other)?;
+        node.with_raft(|voter, at| voter.on_fetched(from, epoch, -1, at));
         return Ok(());
     }
-    node.append(&told.records.unwrap_or_default())?;
+    node.append(&response.records.unwrap_or_default())?;
     node.is_behind.set(committed < 0 || node.log.borrow().end().offset < committed);
-    node.vote(|voter, at| voter.on_fetched(from, epoch, committed, at));
+    node.with_raft(|voter, at| voter.on_fetched(from, epoch, committed, at));
     if until_synced(node).await && node.leader() == (leader.id, epoch) {
-        node.vote(|voter, at| voter.on_fetched(from, epoch, committed, at));
+        node.with_raft(|voter, at| voter.on_fetched(from, epoch, committed, at));
     }
     Ok(())
 }
 
-/// This controller ends rather than give up what it knows to be committed from an offset on: at least all below `noted` is.
-fn check_committed(node: &Node, common: i64, noted: i64) -> Result<(), QuorumError> {
-    let committed = node.high_watermark().max(noted);
+/// Stops the controller if keeping only the records below `common` would discard committed ones.
+/// Records below the high watermark or `checkpointed` are committed.
+fn check_committed(node: &Node, common: i64, checkpointed: i64) -> Result<(), QuorumError> {
+    let committed = node.high_watermark().max(checkpointed);
     if common < committed {
         let why = format!(
             "the controllers lost metadata from offset {common}, although it was committed up to \
@@ -402,11 +419,11 @@ fn check_committed(node: &Node, common: i64, noted: i64) -> Result<(), QuorumErr
     Ok(())
 }
 
-/// The leader's log parts from this one: what both have stays.
-fn cut(node: &Node, theirs: LogEnd) -> Result<(), QuorumError> {
+/// Truncates the log to its common prefix with the leader, given the leader's diverging epoch.
+fn truncate_diverging(node: &Node, theirs: LogEnd) -> Result<(), QuorumError> {
     let common = {
         let log = node.log.borrow();
-        let own = log.parts_from(theirs).unwrap_or(theirs);
+        let own = log.diverging_epoch(theirs).unwrap_or(theirs);
         own.offset.min(theirs.offset)
     };
     check_committed(node, common, 0)?;
@@ -417,6 +434,6 @@ fn cut(node: &Node, theirs: LogEnd) -> Result<(), QuorumError> {
     };
     node.synced.set(end);
     node.log_changed();
-    node.vote(|voter, _| voter.on_log(end));
+    node.with_raft(|voter, _| voter.on_log(end));
     Ok(())
 }

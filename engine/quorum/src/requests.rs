@@ -31,8 +31,9 @@ impl RequestHandler for Incoming<'_> {
     }
 }
 
-/// Whether clients may ask for it, too, each for what it may.
-pub(crate) fn is_of_clients(key: ApiKey) -> bool {
+/// Whether clients may send this request too, subject to their ACLs. The other APIs are for nodes
+/// only.
+pub(crate) fn is_client_api(key: ApiKey) -> bool {
     let is_in_part = matches!(
         key,
         ApiKey::ApiVersions
@@ -46,36 +47,37 @@ pub(crate) fn is_of_clients(key: ApiKey) -> bool {
     is_in_part || to_cluster(key).is_some()
 }
 
-/// Has the active controller decide, and answers once that is committed.
-pub(crate) async fn decide<R: ControllerRequest>(node: &Node, asked: &R) -> R::Response {
-    decide_as(node, None, asked).await
+/// Executes the request on the active controller, and responds once its records are committed.
+pub(crate) async fn decide<R: ControllerRequest>(node: &Node, request: &R) -> R::Response {
+    decide_as(node, None, request).await
 }
 
-/// The same, and names the client of an admin request in the log and charges it for its mutations.
+/// Like `decide`, but also logs the client of an admin request and charges it for its mutations.
 async fn decide_as<R: ControllerRequest>(
     node: &Node,
     requester: Option<&Requester>,
-    asked: &R,
+    request: &R,
 ) -> R::Response {
     let decide = |controller: &mut Controller| {
         let before = controller.end();
         let voters = node.voters().1.iter().map(|voter| voter.id).collect();
         let quorum = QuorumView { cluster_id: node.cluster_id(), voters };
-        let client = requester.filter(|_| is_of_clients(R::KEY));
+        let client = requester.filter(|_| is_client_api(R::KEY));
         controller.set_requester(client.map(|client| &client.identity));
         controller.charge_mutations_to(client, now_ms());
-        let answer = at_once(asked.decide(controller, &quorum, &mut async || ()));
+        let response = at_once(request.decide(controller, &quorum, &mut async || ()));
         controller.set_requester(None);
         controller.charge_mutations_to(None, 0);
-        // "That is so already" would be said also by one whom the others have replaced. Brokers name their epochs.
-        if controller.end() == before && is_of_clients(R::KEY) && !node.peers().is_empty() {
+        // A deposed leader could also find nothing to change, so commit a no-op record to prove
+        // leadership. Broker requests carry epochs and do not need this.
+        if controller.end() == before && is_client_api(R::KEY) && !node.peers().is_empty() {
             controller.confirm();
         }
-        answer
+        response
     };
     match node.decide(decide) {
         Some((answer, end)) if node.until_committed(end).await => answer,
-        _ => asked.rejected(ErrorCode::NotController, None),
+        _ => request.rejected(ErrorCode::NotController, None),
     }
 }
 
@@ -83,15 +85,15 @@ async fn decide_as<R: ControllerRequest>(
 async fn decide_for<R: ControllerRequest>(
     node: &Node,
     requester: &Requester,
-    mut asked: R,
+    mut request: R,
 ) -> R::Response {
     let who = &requester.identity;
-    let guard = node.settings.guard.as_ref();
-    // Brokers without an authorizer refuse to serve a cluster that has rules.
+    let guard = node.settings.authorizer.as_ref();
+    // Brokers without an authorizer refuse to serve a cluster that has ACLs.
     if guard.is_none() && matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {
-        return asked.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER));
+        return request.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER));
     }
-    let looked_at = node.decide(|controller| {
+    let authorized = node.decide(|controller| {
         let state = controller.state();
         let may = |operation, kind, name: &str| {
             guard
@@ -108,23 +110,23 @@ async fn decide_for<R: ControllerRequest>(
             }
         };
         let permits =
-            Permits { may: &may, report: &report, name_of: &name_of, is_there: &is_there };
+            Permits { may: &may, report: &report, name_of: &name_of, topic_exists: &is_there };
         match to_cluster(R::KEY)
             .is_none_or(|needed| permits.require(needed, Kind::Cluster, CLUSTER))
         {
-            true => Ok(asked.withhold(&permits)),
+            true => Ok(request.withhold(&permits)),
             false => Err(ErrorCode::ClusterAuthorizationFailed),
         }
     });
-    match looked_at {
-        None => asked.rejected(ErrorCode::NotController, None),
-        Some((Err(error), _)) => asked.rejected(error, None),
+    match authorized {
+        None => request.rejected(ErrorCode::NotController, None),
+        Some((Err(error), _)) => request.rejected(error, None),
         Some((Ok(refused), _)) => {
-            let mut answer = decide_as(node, Some(requester), &asked).await;
+            let mut response = decide_as(node, Some(requester), &request).await;
             if let Some(refused) = refused {
-                R::put_back(&mut answer, refused);
+                R::put_back(&mut response, refused);
             }
-            answer
+            response
         }
     }
 }

@@ -3,10 +3,10 @@
 use crate::bootstrap;
 use crate::connections::InboundConnection;
 use crate::error::QuorumError;
-use crate::fetches::{self, METADATA_PARTITION, Told, check_cluster};
+use crate::fetches::{self, ConnectionState, METADATA_PARTITION, check_cluster};
 use crate::node::{Handle, Node, Settings, now_ms};
 use crate::reports::Report;
-use crate::requests::{Incoming, decide, is_of_clients};
+use crate::requests::{Incoming, decide, is_client_api};
 use crate::voter_changes;
 use crate::voter_registration;
 use crate::voters::key;
@@ -41,7 +41,7 @@ use wire::messages::*;
 use wire::primitives::Reader;
 use wire::{ApiKey, WireError};
 
-/// What controllers serve, and up to which version.
+/// The APIs that a controller serves, each with its highest version.
 const SERVED: &[(ApiKey, i16)] = &[
     (ApiKey::Fetch, 17),
     (ApiKey::ApiVersions, 4),
@@ -79,17 +79,17 @@ const SERVED: &[(ApiKey, i16)] = &[
     (ApiKey::SaslHandshake, 1),
     (ApiKey::SaslAuthenticate, 2),
 ];
-/// The lowest version of Fetch that is read here.
+/// The lowest supported version of Fetch.
 const FETCH_MIN: i16 = 15;
-/// A frame may hold another request, which has its own bound.
+/// The frame size limit. It leaves space for an envelope around a request of the maximum size.
 const FRAME_BYTES_MAX: usize = CONTROL_FRAME_BYTES_MAX + 64 * 1024;
-/// Whether it is to stop, and what is due, is looked at so often.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The interval at which the controller checks its stop flag and its timers.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const REVOCATION_CHECK: Duration = Duration::from_secs(1);
-/// The others hear of the end of a leader within so long, or notice it.
-const RESIGNS_WITHIN: Duration = Duration::from_secs(1);
+/// The time that shutdown allows for sending EndQuorumEpoch. Voters that miss it time out instead.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs a controller on the calling thread until it is told to stop, or cannot go on.
+/// Runs a controller on the calling thread until it is stopped or fails.
 pub async fn run(settings: Settings, listener: Listener, handle: Arc<Handle>) {
     if let Err(why) = serve(settings, listener, &handle).await {
         let _ = handle.failure.set(why.into());
@@ -107,45 +107,45 @@ async fn serve(
     let node = Rc::new(Node::new(settings, Arc::clone(handle), identity, log));
     let listener = Rc::new(listener);
     spawn(accept(Rc::clone(&node), Rc::clone(&listener)));
-    spawn(stop_when_asked(Rc::clone(&node)));
-    while node.waits_for_brought() {
-        timer::sleep(LOOK_EVERY).await;
+    spawn(watch_stop_flag(Rc::clone(&node)));
+    while node.awaits_initial_records() {
+        timer::sleep(POLL_INTERVAL).await;
     }
-    node.check_brought()?;
+    node.check_initial_records()?;
     bootstrap::form(&node).await?;
     spawn(disk::write_log(Rc::clone(&node), files));
-    spawn(disk::keep_promises(Rc::clone(&node)));
-    spawn(peers::ask_all(Rc::clone(&node)));
+    spawn(disk::persist_election_state(Rc::clone(&node)));
+    spawn(peers::run_senders(Rc::clone(&node)));
     spawn(peers::follow(Rc::clone(&node)));
-    spawn(voter_registration::look_for_leader(Rc::clone(&node)));
-    spawn(bootstrap::look_for_strangers(Rc::clone(&node)));
-    spawn(voter_registration::keep(Rc::clone(&node)));
+    spawn(voter_registration::discover_leader(Rc::clone(&node)));
+    spawn(bootstrap::detect_cluster_id_mismatch(Rc::clone(&node)));
+    spawn(voter_registration::maintain(Rc::clone(&node)));
     while !node.is_stopping() {
         let now = now_ms();
         if now >= node.next_ms() {
-            node.vote(|voter, now| voter.on_time(now));
+            node.with_raft(|voter, now| voter.on_time(now));
             node.decide(|_| ());
         }
         node.publish();
         let next = Duration::from_millis(node.next_ms().saturating_sub(now_ms()).max(1));
-        timer::sleep(next.min(LOOK_EVERY)).await;
-        if node.leads_for_others() {
-            // Whoever has asked for that hears of it first.
-            timer::sleep(LOOK_EVERY).await;
+        timer::sleep(next.min(POLL_INTERVAL)).await;
+        if node.is_removed_leader() {
+            // Let the response to the removal request go out first.
+            timer::sleep(POLL_INTERVAL).await;
             peers::resign(&node).await;
         }
     }
-    timer::before(Some(clock::now() + RESIGNS_WITHIN), peers::resign(&node)).await;
+    timer::before(Some(clock::now() + RESIGN_TIMEOUT), peers::resign(&node)).await;
     node.publish();
     node.log_decisions_in_doubt();
     listener.shutdown();
     Ok(())
 }
 
-/// Wakes whoever waits once the controller is to stop.
-async fn stop_when_asked(node: Rc<Node>) {
+/// Wakes all waiting tasks once the stop flag is set.
+async fn watch_stop_flag(node: Rc<Node>) {
     while !node.handle.stop.load(Ordering::Relaxed) {
-        timer::sleep(LOOK_EVERY).await;
+        timer::sleep(POLL_INTERVAL).await;
     }
     node.changed.notify();
 }
@@ -153,7 +153,7 @@ async fn stop_when_asked(node: Rc<Node>) {
 async fn accept(node: Rc<Node>, listener: Rc<Listener>) {
     while !node.is_stopping() {
         match listener.accept().await {
-            Ok(socket) => spawn(answer_all(Rc::clone(&node), socket)),
+            Ok(socket) => spawn(serve_connection(Rc::clone(&node), socket)),
             Err(_) if node.is_stopping() => return,
             Err(error) => {
                 node.warn(&format!("The controller cannot accept a connection: {error}."));
@@ -163,10 +163,10 @@ async fn accept(node: Rc<Node>, listener: Rc<Listener>) {
     }
 }
 
-async fn answer_all(node: Rc<Node>, socket: Socket) {
-    let told = Told::default();
+async fn serve_connection(node: Rc<Node>, socket: Socket) {
+    let state = ConnectionState::default();
     let (peer, socket) = (socket.peer_address(), Rc::new(socket));
-    let visitor = node.visitors.admit(Rc::clone(&socket), clock::now());
+    let connection = node.connections.admit(Rc::clone(&socket), clock::now());
     let pool = Rc::new(RefCell::new(ReceivePool::new(64 * 1024, 1)));
     match node.settings.listener_security.open(socket, &pool).await {
         Ok((stream, login)) => {
@@ -174,7 +174,7 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
                 report_authenticated(&node, &login, Attempt::TLS.mechanism);
             }
             let certificate = login.certificate.clone();
-            let who = Arc::clone(login.who());
+            let who = Arc::clone(login.identity());
             let revoked = async {
                 let Some(certificate) = certificate else { return pending().await };
                 while !certificate.is_revoked() {
@@ -185,35 +185,35 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
                 stream.shutdown();
                 pending().await
             };
-            race(answer_each(&node, &visitor, &stream, peer, login, &told), revoked).await;
+            race(serve_requests(&node, &connection, &stream, peer, login, &state), revoked).await;
         }
         Err(AdmissionError::Closed) => {}
         Err(why) => node.on_login_failed(peer, Attempt::TLS, &why.to_string()),
     }
-    node.visitors.forget(&visitor);
-    drop(visitor);
-    if let Some((broker, epoch)) = told.broker.get() {
-        peers::look_for(&node, broker, epoch).await;
+    node.connections.forget(&connection);
+    drop(connection);
+    if let Some((broker, epoch)) = state.broker.get() {
+        peers::probe_broker(&node, broker, epoch).await;
     }
 }
 
 fn report_authenticated(node: &Node, login: &Login, mechanism: &'static str) {
-    let (listener, who) = (&node.settings.listener, login.who());
+    let (listener, who) = (&node.settings.listener, login.identity());
     (node.settings.report)(Report::Authenticated { listener, who, mechanism });
 }
 
-async fn answer_each(
+async fn serve_requests(
     node: &Rc<Node>,
-    visitor: &InboundConnection,
+    connection: &InboundConnection,
     stream: &Stream,
     peer: Option<SocketAddr>,
     mut login: Login,
-    told: &Told,
+    state: &ConnectionState,
 ) {
     let mut pool = ReceivePool::new(64 * 1024, 1);
     let mut buffer = ReceiveBuffer::new(&mut pool);
     loop {
-        let wanted = match login.is_known() {
+        let wanted = match login.is_authenticated() {
             true => response_frame_bytes(buffer.bytes()).ok(),
             false => login.frame_bytes(buffer.bytes(), FRAME_BYTES_MAX).ok(),
         };
@@ -221,12 +221,12 @@ async fn answer_each(
             return node.on_connection_closed(peer, "the peer did not send a valid Kafka request");
         };
         if let Some(total) = wanted.filter(|total| buffer.bytes().len() >= *total) {
-            visitor.spoke(clock::now());
+            connection.on_request(clock::now());
             let frame = buffer.take(total).slice(PREFIX_BYTES..total);
             if let Some(pause) = login.pause_before(&frame) {
                 pause.await;
             }
-            let (out, ends) = answer_one(node, &mut login, told, &frame).await;
+            let (out, ends) = handle_frame(node, &mut login, state, &frame).await;
             if let (Some(why), None) = (login.rejection(), &ends) {
                 node.on_login_failed(peer, login.attempt(), why);
             }
@@ -245,7 +245,7 @@ async fn answer_each(
             }
             continue;
         }
-        node.visitors.receives(visitor, wanted.unwrap_or(0), clock::now());
+        node.connections.on_partial_request(connection, wanted.unwrap_or(0), clock::now());
         buffer.make_room(wanted.unwrap_or(0), &mut pool);
         let received = timer::before(login.deadline(), stream.receive(&mut buffer, 0)).await;
         if !matches!(received, Some(Ok(1..))) {
@@ -254,14 +254,14 @@ async fn answer_each(
     }
 }
 
-/// What to send for a frame; beside it why the connection is to end then, if it is.
-async fn answer_one(
+/// Handles one frame. Returns the bytes to send and, if the connection must then close, the reason.
+async fn handle_frame(
     node: &Rc<Node>,
     login: &mut Login,
-    told: &Told,
+    state: &ConnectionState,
     frame: &[u8],
 ) -> (Vec<u8>, Option<String>) {
-    // Only those are known here that the settings name.
+    // The controller listener authenticates only the SCRAM users from the static configuration.
     let credential =
         |hash, user: &str| node.settings.listener_users.credential(hash, user).cloned();
     let was_authenticating = login.is_authenticating();
@@ -269,16 +269,16 @@ async fn answer_one(
     match login.on_frame(frame, credential) {
         Err(error) => close(error.to_string()),
         Ok(Turn::Passes) => {
-            let (code, who) = (frame.first_chunk::<2>(), login.who());
+            let (code, who) = (frame.first_chunk::<2>(), login.identity());
             let key = code.and_then(|code| ApiKey::of_controllers(i16::from_be_bytes(*code)));
-            let mut of_nodes = key.into_iter().filter(|key| !is_of_clients(*key));
+            let mut of_nodes = key.into_iter().filter(|key| !is_client_api(*key));
             if of_nodes.any(|key| !require(node, who, key, Operation::ClusterAction)) {
                 let who = &who.principal;
                 return close(format!(
                     "{who} lacks ClusterAction; if it is a node, add it to super.users"
                 ));
             }
-            let answered = answer(node, login.who(), told, frame).await;
+            let answered = handle_request(node, login.identity(), state, frame).await;
             answered.map_or_else(|error| close(error.to_string()), |out| (out, None))
         }
         Ok(Turn::Answered(out)) => {
@@ -288,13 +288,13 @@ async fn answer_one(
             (out, None)
         }
         Ok(Turn::Refused(out, why)) => {
-            timer::sleep(node.settings.listener_security.refuses_after).await;
+            timer::sleep(node.settings.listener_security.failed_authentication_delay).await;
             (out, Some(why))
         }
     }
 }
 
-/// Whether somebody is a node of the cluster, and may ask what only those ask.
+/// Whether the principal has ClusterAction, which requests between nodes require.
 fn is_node(node: &Node, who: &Identity) -> bool {
     is_allowed(node, who, Operation::ClusterAction)
 }
@@ -302,7 +302,7 @@ fn is_node(node: &Node, who: &Identity) -> bool {
 /// Authorizes an operation on the cluster. Only the active controller has the ACLs, so the others
 /// allow super users alone.
 fn is_allowed(node: &Node, who: &Identity, operation: Operation) -> bool {
-    let Some(guard) = &node.settings.guard else { return true };
+    let Some(guard) = &node.settings.authorizer else { return true };
     let by_acls = || {
         node.decide(|active| guard.allows_on_cluster(&active.state().secured.acls, who, operation))
     };
@@ -324,11 +324,11 @@ fn read<M: Message>(mut body: Reader<'_>, version: i16) -> Result<M, WireError> 
     M::decode_untrusted(&mut body, version)
 }
 
-/// The whole frame of an answer.
-async fn answer(
+/// Dispatches a request and returns the complete response frame.
+async fn handle_request(
     node: &Rc<Node>,
     who: &Identity,
-    told: &Told,
+    state: &ConnectionState,
     frame: &[u8],
 ) -> Result<Vec<u8>, WireError> {
     let (key, header, body) = RequestHeader::read_at_controller(frame)?;
@@ -338,7 +338,7 @@ async fn answer(
     let mut out = Vec::new();
     if key == ApiKey::ApiVersions {
         let is_known = version <= *version_max;
-        // One from the future is answered in the oldest version (KIP-511).
+        // An unsupported version gets a version 0 response (KIP-511).
         let version = if is_known { version } else { 0 };
         begin_response(&mut out, key, version, header.correlation_id);
         api_versions(node, is_known).encode(&mut out, version);
@@ -351,7 +351,7 @@ async fn answer(
     begin_response(&mut out, key, version, header.correlation_id);
     match key {
         ApiKey::Fetch => {
-            fetches::fetch(node, told, &read(body, version)?).await.encode(&mut out, version);
+            fetches::fetch(node, state, &read(body, version)?).await.encode(&mut out, version);
         }
         ApiKey::FetchSnapshot => {
             fetches::snapshot(node, &read(body, version)?).encode(&mut out, version);
@@ -371,13 +371,13 @@ async fn answer(
             crate::configs::describe(node, who, &read(body, version)?).encode(&mut out, version);
         }
         ApiKey::BrokerHeartbeat => {
-            let asked: BrokerHeartbeatRequest = read(body, version)?;
-            told.broker.set(Some((asked.broker_id, asked.broker_epoch)));
-            decide(node, &asked).await.encode(&mut out, version);
+            let request: BrokerHeartbeatRequest = read(body, version)?;
+            state.broker.set(Some((request.broker_id, request.broker_epoch)));
+            decide(node, &request).await.encode(&mut out, version);
         }
         ApiKey::Envelope => {
-            let asked: EnvelopeRequest = read(body, version)?;
-            envelope(node, &asked).await.encode(&mut out, version);
+            let request: EnvelopeRequest = read(body, version)?;
+            envelope(node, &request).await.encode(&mut out, version);
         }
         _ => decide_any(node, who, key, &header, body, &mut out).await?,
     }
@@ -401,7 +401,7 @@ fn describe_cluster(
     DescribeClusterResponse { error_code, error_message: Some(why), ..Default::default() }
 }
 
-/// Answers what clients may ask, too, by way of their brokers.
+/// Handles the requests that may arrive either directly or in an envelope.
 async fn decide_any(
     node: &Rc<Node>,
     who: &Identity,
@@ -465,39 +465,41 @@ async fn decide_any(
     Ok(())
 }
 
-/// Answers what a client has asked a broker (KIP-590).
-async fn envelope(node: &Rc<Node>, asked: &EnvelopeRequest) -> EnvelopeResponse {
+/// Handles a client request that a broker has forwarded (KIP-590).
+async fn envelope(node: &Rc<Node>, request: &EnvelopeRequest) -> EnvelopeResponse {
     let refused =
         |error: ErrorCode| EnvelopeResponse { error_code: error.code(), ..Default::default() };
     let leader = node.leader();
     if leader.0 != node.settings.node_id {
         return refused(ErrorCode::NotController);
     }
-    let Some(who) = sender_of(asked) else { return refused(ErrorCode::InvalidRequest) };
-    match enclosed(node, &who, &asked.request_data).await {
-        // The broker asks the next one; what is inside would reach the client as an error.
+    let Some(who) = sender_of(request) else { return refused(ErrorCode::InvalidRequest) };
+    match enclosed(node, &who, &request.request_data).await {
+        // The broker retries at the next controller, whereas an error inside the envelope would
+        // reach the client.
         _ if node.leader() != leader || node.is_stopping() => refused(ErrorCode::NotController),
         Ok(response_data) => {
             EnvelopeResponse { response_data: Some(response_data), ..Default::default() }
         }
-        // A broker that has just met this controller lets clients ask in versions of its own. It closes their connection
-        // then, and they look again; were this one closed, it would send the same for ever.
+        // A broker that has just connected may still advertise versions that this controller lacks.
+        // On this error it closes the client's connection, and the client negotiates again. Closing
+        // the broker's connection would make it resend the request indefinitely.
         Err(_) => refused(ErrorCode::UnsupportedVersion),
     }
 }
 
-/// Who asked the broker, as it says.
-fn sender_of(asked: &EnvelopeRequest) -> Option<Identity> {
-    let address = match asked.client_host_address.len() {
-        4 => Some(IpAddr::from(*asked.client_host_address.first_chunk::<4>()?)),
-        16 => Some(IpAddr::from(*asked.client_host_address.first_chunk::<16>()?).to_canonical()),
+/// The original client's identity, as reported by the forwarding broker.
+fn sender_of(request: &EnvelopeRequest) -> Option<Identity> {
+    let address = match request.client_host_address.len() {
+        4 => Some(IpAddr::from(*request.client_host_address.first_chunk::<4>()?)),
+        16 => Some(IpAddr::from(*request.client_host_address.first_chunk::<16>()?).to_canonical()),
         _ => None,
     };
     let host = address.map(|address| address.to_string()).unwrap_or_default();
-    let Some(principal) = &asked.request_principal else {
+    let Some(principal) = &request.request_principal else {
         return Some(Identity { principal: ANONYMOUS.to_owned(), host });
     };
-    // A version, the type, the name.
+    // The encoding is a version, the principal type and the name.
     let mut reader = Reader::new(principal.get(2..)?);
     let kind = reader.string(true).ok()??;
     let name = reader.string(true).ok()??;
@@ -519,7 +521,8 @@ fn api_versions(node: &Node, is_known: bool) -> ApiVersionsResponse {
         max_version: *max_version,
     };
     let error = if is_known { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
-    // Kafka's tools ask the active one for levels; the others know none but that of their own log.
+    // Kafka's tools request feature levels from the active controller. The others report only
+    // `kraft.version`.
     let (levels, _) = node.decide(|active| active.state().features.clone()).unwrap_or_default();
     let feature = |&(name, min_level, max_level): &(&str, i16, i16)| {
         let level = levels.get(name).copied().unwrap_or(i16::from(name == KRAFT_VERSION));
@@ -534,16 +537,16 @@ fn api_versions(node: &Node, is_known: bool) -> ApiVersionsResponse {
     }
 }
 
-async fn vote(node: &Node, asked: &VoteRequest) -> VoteResponse {
+async fn vote(node: &Node, request: &VoteRequest) -> VoteResponse {
     let refused =
         |error: ErrorCode| VoteResponse { error_code: error.code(), ..Default::default() };
-    if let Err(error) = check_cluster(node, asked.cluster_id.as_ref()) {
+    if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
         return refused(error);
     }
-    if asked.voter_id >= 0 && asked.voter_id != node.settings.node_id {
+    if request.voter_id >= 0 && request.voter_id != node.settings.node_id {
         return refused(ErrorCode::InvalidVoterKey);
     }
-    let Some(partition) = asked.topics.iter().flat_map(|topic| &topic.partitions).next() else {
+    let Some(partition) = request.topics.iter().flat_map(|topic| &topic.partitions).next() else {
         return refused(ErrorCode::InvalidRequest);
     };
     let asks_for = partition.voter_directory_id;
@@ -556,7 +559,7 @@ async fn vote(node: &Node, asked: &VoteRequest) -> VoteResponse {
         log: LogEnd { epoch: partition.last_offset_epoch, offset: partition.last_offset },
         is_pre_vote: partition.pre_vote,
     };
-    let Some(answer) = node.vote(|voter, now| voter.on_vote(&wanted, now)) else {
+    let Some(result) = node.with_raft(|voter, now| voter.on_vote(&wanted, now)) else {
         return refused(ErrorCode::LeaderNotAvailable);
     };
     if let Err(error) = node.until_saved().await {
@@ -565,9 +568,9 @@ async fn vote(node: &Node, asked: &VoteRequest) -> VoteResponse {
     let partition = VotedPartition {
         partition_index: METADATA_PARTITION,
         error_code: 0,
-        leader_id: answer.leader.map_or(-1, |id| id.0),
-        leader_epoch: answer.epoch,
-        vote_granted: answer.is_granted,
+        leader_id: result.leader.map_or(-1, |id| id.0),
+        leader_epoch: result.epoch,
+        vote_granted: result.is_granted,
     };
     let topic_name = METADATA_TOPIC.to_owned();
     let topics = vec![VotedTopic { topic_name, partitions: vec![partition] }];
@@ -590,21 +593,21 @@ fn epoch_known(node: &Node) -> Vec<QuorumEpochTopic> {
     vec![QuorumEpochTopic { topic_name, partitions: vec![partition] }]
 }
 
-async fn begin_epoch(node: &Node, asked: &BeginQuorumEpochRequest) -> BeginQuorumEpochResponse {
-    if let Err(error) = check_cluster(node, asked.cluster_id.as_ref()) {
+async fn begin_epoch(node: &Node, request: &BeginQuorumEpochRequest) -> BeginQuorumEpochResponse {
+    if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
         return BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() };
     }
-    if asked.voter_id >= 0 && asked.voter_id != node.settings.node_id {
+    if request.voter_id >= 0 && request.voter_id != node.settings.node_id {
         // This controller has taken over the address of another voter.
         let error_code = ErrorCode::InvalidVoterKey.code();
         return BeginQuorumEpochResponse { error_code, ..Default::default() };
     }
-    if let Some(told) = asked.topics.iter().flat_map(|topic| &topic.partitions).next() {
-        let (leader, epoch) = (NodeId(told.leader_id), told.leader_epoch);
-        if let Some(at) = asked.leader_endpoints.first().filter(|_| epoch >= node.leader().1) {
-            node.hear_at(told.leader_id, at.host.clone(), at.port);
+    if let Some(partition) = request.topics.iter().flat_map(|topic| &topic.partitions).next() {
+        let (leader, epoch) = (NodeId(partition.leader_id), partition.leader_epoch);
+        if let Some(at) = request.leader_endpoints.first().filter(|_| epoch >= node.leader().1) {
+            node.set_advertised_peer(partition.leader_id, at.host.clone(), at.port);
         }
-        node.vote(|voter, now| voter.on_leader(leader, epoch, now));
+        node.with_raft(|voter, now| voter.on_leader(leader, epoch, now));
         if let Err(error) = node.until_saved().await {
             return BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() };
         }
@@ -612,16 +615,16 @@ async fn begin_epoch(node: &Node, asked: &BeginQuorumEpochRequest) -> BeginQuoru
     BeginQuorumEpochResponse { topics: epoch_known(node), ..Default::default() }
 }
 
-fn end_epoch(node: &Node, asked: &EndQuorumEpochRequest) -> EndQuorumEpochResponse {
-    if let Err(error) = check_cluster(node, asked.cluster_id.as_ref()) {
+fn end_epoch(node: &Node, request: &EndQuorumEpochRequest) -> EndQuorumEpochResponse {
+    if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
         return EndQuorumEpochResponse { error_code: error.code(), ..Default::default() };
     }
-    if let Some(told) = asked.topics.iter().flat_map(|topic| &topic.partitions).next() {
-        let named = told.preferred_candidates.iter().map(|one| one.candidate_id);
+    if let Some(partition) = request.topics.iter().flat_map(|topic| &topic.partitions).next() {
+        let named = partition.preferred_candidates.iter().map(|one| one.candidate_id);
         let successors: Vec<NodeId> =
-            named.chain(told.preferred_successors.iter().copied()).map(NodeId).collect();
-        let (leader, epoch) = (NodeId(told.leader_id), told.leader_epoch);
-        node.vote(|voter, now| voter.on_resigned(leader, epoch, &successors, now));
+            named.chain(partition.preferred_successors.iter().copied()).map(NodeId).collect();
+        let (leader, epoch) = (NodeId(partition.leader_id), partition.leader_epoch);
+        node.with_raft(|voter, now| voter.on_resigned(leader, epoch, &successors, now));
     }
     EndQuorumEpochResponse { topics: epoch_known(node), ..Default::default() }
 }

@@ -11,17 +11,19 @@ use raft::LogEnd;
 use runtime::clock;
 use wire::control_records::{ControlRecord, SnapshotFooter, SnapshotHeader};
 
-/// Records of a batch.
-const RECORDS: usize = 1_000;
-/// Of what a snapshot is made after, so much stays in the log: who is a little behind needs no snapshot then.
-const PART_KEPT: usize = 4;
+/// The maximum number of records per snapshot batch.
+const RECORDS_PER_BATCH: usize = 1_000;
+/// The log retains the snapshot threshold divided by this number, so that a slightly lagging
+/// replica needs no snapshot.
+const RETAINED_DIVISOR: usize = 4;
 
-/// Puts a snapshot in the place of the log's beginning if it has grown enough.
-pub(crate) fn make_if_due(node: &Node) -> Result<(), QuorumError> {
+/// Replaces a committed prefix of the log with a snapshot once the log reaches the threshold. It is
+/// postponed if disk space is short or a metadata transaction is open there.
+pub(crate) fn create_if_due(node: &Node) -> Result<(), QuorumError> {
     let after = node.settings.snapshot_after_bytes;
     let made = {
         let log = node.log.borrow();
-        let place = log.place_for_snapshot(node.high_watermark(), after / PART_KEPT);
+        let place = log.latest_snapshot_end(node.high_watermark(), after / RETAINED_DIVISOR);
         let Some(end) = place.filter(|_| log.bytes().len() >= after) else { return Ok(()) };
         let replaced = log.snapshot.as_ref().map_or(0, |old| old.bytes.len()) + log.bytes().len();
         if !reserve::has_room(&node.settings.dir, replaced) {
@@ -35,7 +37,7 @@ pub(crate) fn make_if_due(node: &Node) -> Result<(), QuorumError> {
         }
         Snapshot::new(end, bytes_of(&state, voters, end.epoch))?
     };
-    node.log.borrow_mut().replace_before(made);
+    node.log.borrow_mut().install_snapshot(made);
     node.changed.notify();
     Ok(())
 }
@@ -46,7 +48,7 @@ fn bytes_of(state: &State, voters: [ControlRecord; 2], epoch: i32) -> Vec<u8> {
     let first: Vec<_> = [ControlRecord::SnapshotHeader(header)].into_iter().chain(voters).collect();
     let mut bytes = batches::of_control(&first, LogEnd { epoch, offset: 0 });
     let mut offset = first.len() as i64;
-    for records in state.records().chunks(RECORDS) {
+    for records in state.records().chunks(RECORDS_PER_BATCH) {
         bytes.extend(batches::of_records(records, LogEnd { epoch, offset }));
         offset += records.len() as i64;
     }

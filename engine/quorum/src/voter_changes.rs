@@ -15,10 +15,10 @@ use wire::messages::{
     UpdateRaftVoterResponse,
 };
 
-/// Where requests do not say how long it may take, or longer.
-const WITHIN_MAX: Duration = Duration::from_secs(30);
-/// A controller that is to vote answers within so long, or is not there.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+/// The timeout of a voter change if the request has none, and the limit if it has one.
+const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+/// A new voter must accept a connection within this timeout.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Refusal = (ErrorCode, String);
 
@@ -26,19 +26,21 @@ fn not_leader() -> Refusal {
     (ErrorCode::NotLeaderOrFollower, "another controller is active".to_owned())
 }
 
-/// Gives an answer that rests on who votes and changes nothing, once it is certain that nobody else decides meanwhile.
-async fn confirmed(node: &Node, answer: Result<(), Refusal>) -> Result<(), Refusal> {
+/// Returns `result`, which depends on the voter set but does not change it, once a committed no-op
+/// record proves that this node is still the leader.
+async fn confirmed(node: &Node, result: Result<(), Refusal>) -> Result<(), Refusal> {
     match node.decide(Controller::confirm) {
-        Some(((), end)) if node.until_committed(end).await => answer,
+        Some(((), end)) if node.until_committed(end).await => result,
         _ => Err(not_leader()),
     }
 }
 
-/// Has others vote, as `with` makes of those who do.
+/// Replaces the voter set with the result of `update`. It waits until a change is allowed, and
+/// returns once the new set is committed.
 async fn change(
     node: &Node,
     until: clock::Nanos,
-    with: impl FnOnce(Vec<VoterAt>) -> Result<Vec<VoterAt>, Refusal>,
+    update: impl FnOnce(Vec<VoterAt>) -> Result<Vec<VoterAt>, Refusal>,
 ) -> Result<(), Refusal> {
     let may = || {
         let voter = node.voter.borrow();
@@ -55,7 +57,7 @@ async fn change(
         }
     }
     let (_, voters) = node.voters();
-    let new = match with(voters.clone()) {
+    let new = match update(voters.clone()) {
         Ok(new) if new != voters => new,
         unchanged => return confirmed(node, unchanged.map(drop)).await,
     };
@@ -64,7 +66,7 @@ async fn change(
     }
     let ids: Vec<i32> = new.iter().map(|voter| voter.id).collect();
     node.info(&format!("The voter set changed. voters=\"{ids:?}\""));
-    match node.say_voters(&new) {
+    match node.append_voters(&new) {
         Ok(Some(end)) if node.until_committed(end).await => Ok(()),
         Ok(_) => Err(not_leader()),
         Err(why) => {
@@ -74,14 +76,14 @@ async fn change(
     }
 }
 
-fn told(result: Result<(), Refusal>) -> (i16, Option<String>) {
+fn error_fields(result: Result<(), Refusal>) -> (i16, Option<String>) {
     match result {
         Ok(()) => (ErrorCode::None.code(), None),
         Err((error, why)) => (error.code(), Some(why)),
     }
 }
 
-/// Where a controller says that it is.
+/// Builds a voter entry from a controller's advertised listeners.
 fn voter_at(
     node: &Node,
     id: i32,
@@ -96,30 +98,31 @@ fn voter_at(
     Ok(VoterAt { id, directory_id, host: at.host.clone(), port: at.port })
 }
 
-/// Gives a controller a vote.
-pub(crate) async fn add(node: &Node, asked: &AddRaftVoterRequest) -> AddRaftVoterResponse {
+/// Handles AddRaftVoter.
+pub(crate) async fn add(node: &Node, request: &AddRaftVoterRequest) -> AddRaftVoterResponse {
     let added = async {
-        check_cluster(node, asked.cluster_id.as_ref()).map_err(|error| (error, String::new()))?;
-        let new = voter_at(node, asked.voter_id, asked.voter_directory_id, &asked.listeners)?;
+        check_cluster(node, request.cluster_id.as_ref()).map_err(|error| (error, String::new()))?;
+        let new = voter_at(node, request.voter_id, request.voter_directory_id, &request.listeners)?;
         if new.directory_id == TopicId::ZERO {
             let why = format!("the directory id of controller {} is required", new.id);
             return Err((ErrorCode::InvalidRequest, why));
         }
-        add_voter(node, new, asked.timeout_ms).await
+        add_voter(node, new, request.timeout_ms).await
     };
-    let (error_code, error_message) = told(added.await);
+    let (error_code, error_message) = error_fields(added.await);
     AddRaftVoterResponse { error_code, error_message, ..Default::default() }
 }
 
-/// The voters without the disk that a controller had before, which must be gone.
+/// Returns the voters without the entry for the controller's previous disk. Fails if the controller
+/// is already a voter or that entry is still reachable.
 fn without_former(
     node: &Node,
     new: &VoterAt,
     mut voters: Vec<VoterAt>,
 ) -> Result<Vec<VoterAt>, Refusal> {
     if let Some(place) = voters.iter().position(|voter| voter.id == new.id) {
-        let votes = voters.remove(place).key().is(&new.key());
-        if votes || node.hears(new.id) {
+        let votes = voters.remove(place).key().matches(&new.key());
+        if votes || node.is_reachable(new.id) {
             let what =
                 if votes { "is already a voter" } else { "is running with another directory id" };
             return Err((ErrorCode::DuplicateVoter, format!("controller {} {what}", new.id)));
@@ -129,25 +132,26 @@ fn without_former(
 }
 
 async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Refusal> {
-    let patience = Duration::from_millis(timeout_ms.max(0) as u64).min(WITHIN_MAX);
+    let patience = Duration::from_millis(timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
     let until = clock::now() + patience;
-    let asked_under = node.leader();
-    if asked_under.0 != node.settings.node_id {
+    let leader_at_start = node.leader();
+    if leader_at_start.0 != node.settings.node_id {
         return Err(not_leader());
     }
     if let Err(refusal) = without_former(node, &new, node.voters().1) {
         return confirmed(node, Err(refusal)).await;
     }
-    // Others are to reach it, or it could never lead, and its vote would count for nothing.
-    let reached = within(ANSWERS_WITHIN, Connection::open(&new.address(), &settings(node))).await;
+    // The new voter must be reachable, or it could neither lead nor receive vote requests.
+    let reached = within(CONNECT_TIMEOUT, Connection::open(&new.address(), &settings(node))).await;
     if reached.is_none_or(|reached| reached.is_err()) {
         let why = format!("controller {} is unreachable at {}", new.id, new.address());
         return Err((ErrorCode::RequestTimedOut, why));
     }
-    // With a vote of one who has nothing yet, or is gone, a majority may be nobody. Only who fetches now has a new record.
+    // Adding a voter that lags or has failed could leave the quorum without a majority. Fetching a
+    // new record proves that it is live and caught up.
     let ((), end) = node.decide(Controller::confirm).ok_or_else(not_leader)?;
     let has_all = || {
-        if node.leader() != asked_under {
+        if node.leader() != leader_at_start {
             return Some(Err(not_leader()));
         }
         let seen = node.seen.borrow();
@@ -162,7 +166,8 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
         Err((ErrorCode::RequestTimedOut, why))
     })?;
     if node.voters().1.iter().any(|voter| voter.id == new.id) {
-        // Meanwhile the former disk may be back, or another request may have given the vote.
+        // Check again: the previous disk may have returned, or another request may have added the
+        // voter.
         change(node, until, |voters| without_former(node, &new, voters)).await?;
     }
     let add = |mut voters: Vec<VoterAt>| {
@@ -177,52 +182,56 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
         Ok(voters)
     };
     change(node, until, add).await?;
-    // Nobody hears of the disk that it had before.
+    // Forget the progress of the controller's previous disks.
     let is_before = |(id, disk): &(i32, TopicId)| *id == new.id && *disk != new.directory_id;
     node.seen.borrow_mut().retain(|key, _| key.1 == TopicId::ZERO || !is_before(key));
     Ok(())
 }
 
-/// Takes a controller's vote.
-pub(crate) async fn remove(node: &Node, asked: &RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
-    let gone = key(asked.voter_id, asked.voter_directory_id);
+/// Handles RemoveRaftVoter.
+pub(crate) async fn remove(
+    node: &Node,
+    request: &RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
+    let gone = key(request.voter_id, request.voter_directory_id);
     let remove = |mut voters: Vec<VoterAt>| {
-        let place = voters.iter().position(|voter| voter.key().is(&gone));
+        let place = voters.iter().position(|voter| voter.key().matches(&gone));
         let Some(place) = place else {
             let why =
-                format!("controller {} with this directory id is not a voter", asked.voter_id);
+                format!("controller {} with this directory id is not a voter", request.voter_id);
             return Err((ErrorCode::VoterNotFound, why));
         };
         if voters.len() == 1 {
-            let why = format!("controller {} is the only voter", asked.voter_id);
+            let why = format!("controller {} is the only voter", request.voter_id);
             return Err((ErrorCode::InvalidRequest, why));
         }
         voters.remove(place);
-        // It counts once it is written: without a majority of those who are left it could never be taken back.
+        // The change takes effect when it is appended. Without a live majority of the remaining
+        // voters, it could never be reverted.
         let away: Vec<i32> =
-            voters.iter().filter(|one| !node.is_there(one)).map(|one| one.id).collect();
+            voters.iter().filter(|one| !node.is_following(one)).map(|one| one.id).collect();
         if 2 * away.len() >= voters.len() {
             let why = format!(
                 "removing controller {} would leave no majority, because {away:?} do not respond; \
                  start or remove them first",
-                asked.voter_id
+                request.voter_id
             );
             return Err((ErrorCode::InvalidRequest, why));
         }
         Ok(voters)
     };
-    let removed = match check_cluster(node, asked.cluster_id.as_ref()) {
-        Ok(()) => change(node, clock::now() + WITHIN_MAX, remove).await,
+    let removed = match check_cluster(node, request.cluster_id.as_ref()) {
+        Ok(()) => change(node, clock::now() + TIMEOUT_MAX, remove).await,
         Err(error) => Err((error, String::new())),
     };
-    let (error_code, error_message) = told(removed);
+    let (error_code, error_message) = error_fields(removed);
     RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }
 }
 
-/// A voter is somewhere else now.
+/// Updates a voter's address.
 pub(crate) async fn move_to(node: &Node, new: VoterAt) -> Result<(), Refusal> {
     let update = |mut voters: Vec<VoterAt>| {
-        let known = voters.iter_mut().find(|voter| voter.key().is(&new.key()));
+        let known = voters.iter_mut().find(|voter| voter.key().matches(&new.key()));
         let Some(known) = known else {
             let why = format!("controller {} with this directory id is not a voter", new.id);
             return Err((ErrorCode::VoterNotFound, why));
@@ -230,17 +239,20 @@ pub(crate) async fn move_to(node: &Node, new: VoterAt) -> Result<(), Refusal> {
         *known = new;
         Ok(voters)
     };
-    change(node, clock::now() + WITHIN_MAX, update).await
+    change(node, clock::now() + TIMEOUT_MAX, update).await
 }
 
-/// Takes over where a voter says that it is.
-pub(crate) async fn update(node: &Node, asked: &UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
+/// Handles UpdateRaftVoter.
+pub(crate) async fn update(
+    node: &Node,
+    request: &UpdateRaftVoterRequest,
+) -> UpdateRaftVoterResponse {
     let moved = async {
-        check_cluster(node, asked.cluster_id.as_ref()).map_err(|error| (error, String::new()))?;
-        let new = voter_at(node, asked.voter_id, asked.voter_directory_id, &asked.listeners)?;
+        check_cluster(node, request.cluster_id.as_ref()).map_err(|error| (error, String::new()))?;
+        let new = voter_at(node, request.voter_id, request.voter_directory_id, &request.listeners)?;
         move_to(node, new).await
     };
-    let (error_code, _) = told(moved.await);
+    let (error_code, _) = error_fields(moved.await);
     let (leader_id, leader_epoch) = node.leader();
     let (host, port) = match node.peer(leader_id) {
         Some(leader) => (leader.host, i32::from(leader.port)),
@@ -251,17 +263,19 @@ pub(crate) async fn update(node: &Node, asked: &UpdateRaftVoterRequest) -> Updat
 }
 
 impl Node {
-    /// Whether a voter follows this leader. Just after an election all count as heard, so it must have asked, too.
-    fn is_there(&self, voter: &VoterAt) -> bool {
-        let is_it =
-            |&(id, disk): &(i32, TopicId)| disk != TopicId::ZERO && voter.key().is(&key(id, disk));
-        let has_asked = voter.id == self.settings.node_id || self.seen.borrow().keys().any(is_it);
-        has_asked && self.hears(voter.id)
+    /// Whether a voter is following this leader. All voters count as reachable just after an
+    /// election, so it must also have fetched.
+    fn is_following(&self, voter: &VoterAt) -> bool {
+        let is_it = |&(id, disk): &(i32, TopicId)| {
+            disk != TopicId::ZERO && voter.key().matches(&key(id, disk))
+        };
+        let has_fetched = voter.id == self.settings.node_id || self.seen.borrow().keys().any(is_it);
+        has_fetched && self.is_reachable(voter.id)
     }
 
-    /// Whether this leader hears of a voter.
-    fn hears(&self, id: i32) -> bool {
+    /// Whether this node is the leader and the voter is within the check-quorum timeout.
+    fn is_reachable(&self, id: i32) -> bool {
         let voter = self.voter.borrow();
-        voter.as_ref().is_some_and(|voter| voter.hears(raft::NodeId(id), now_ms()))
+        voter.as_ref().is_some_and(|voter| voter.is_reachable(raft::NodeId(id), now_ms()))
     }
 }

@@ -5,7 +5,7 @@ use crate::discovery::{locate_voters, settings};
 use crate::election_state::fresh_id;
 use crate::error::QuorumError;
 use crate::node::{Node, now_ms};
-use crate::peers::vote_of;
+use crate::peers::send_vote;
 use crate::requests::decide;
 use crate::voter_changes;
 use crate::voters::VoterAt;
@@ -24,17 +24,17 @@ use wire::messages::{
     UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// One that is asked who leads answers soon, or the next one is asked.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
-/// A change that others have to agree on takes longer.
-const CHANGES_WITHIN: Duration = Duration::from_secs(5);
-const TELL_EVERY_MS: u64 = 30_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout of a leader query, after which the next controller is tried.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout of a request that the quorum must commit.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+const LOG_INTERVAL_MS: u64 = 30_000;
 
-/// Asks around who leads while nobody says so, until this controller ends. Voters are told; others, and those whom the voters
-/// do not know any more, are not.
-pub(crate) async fn look_for_leader(node: Rc<Node>) {
-    let patience = Duration::from_millis(node.settings.fetch_timeout_ms / 4).max(LOOK_EVERY);
+/// Queries the other controllers whenever no leader is known, until this controller stops. A leader
+/// announces itself only to voters, so observers and removed voters depend on this.
+pub(crate) async fn discover_leader(node: Rc<Node>) {
+    let patience = Duration::from_millis(node.settings.fetch_timeout_ms / 4).max(POLL_INTERVAL);
     let (mut taken_since, mut led_at) = (None, now_ms());
     while !node.is_stopping() {
         timer::sleep(patience).await;
@@ -55,14 +55,14 @@ pub(crate) async fn look_for_leader(node: Rc<Node>) {
         let mut is_taken = false;
         for server in all {
             if node.leader().0 < 0 && !node.is_stopping() {
-                let told = within(ANSWERS_WITHIN, ask_who_leads(&node, &server)).await;
+                let told = within(QUERY_TIMEOUT, query_leader(&node, &server)).await;
                 is_taken |= told.is_some_and(|told| told == Ok(node.me().id));
             }
         }
         taken_since = is_taken.then(|| taken_since.unwrap_or(now_ms()));
-        // Others may take some time to notice that it was this one, and leads no more.
+        // Wait before warning: peers may still be reporting this node's own earlier leadership.
         if taken_since.is_some_and(|since| now_ms() > since + 4 * node.settings.fetch_timeout_ms) {
-            taken_since = Some(now_ms() + TELL_EVERY_MS);
+            taken_since = Some(now_ms() + LOG_INTERVAL_MS);
             node.warn(&format!(
                 "The active controller has the same id; choose another id for this \
                  controller. node.id={}",
@@ -72,25 +72,28 @@ pub(crate) async fn look_for_leader(node: Rc<Node>) {
     }
 }
 
-/// Returns the id of who leads, by what is told there; -1: nobody.
-async fn ask_who_leads(node: &Node, server: &str) -> Result<i32, QuorumError> {
+/// Queries `server` with a pre-vote, and returns the leader id that it reports, or -1.
+async fn query_leader(node: &Node, server: &str) -> Result<i32, QuorumError> {
     let mut connection = Connection::open(server, &settings(node)).await?;
     let (candidate, epoch) = (node.me().key(), node.leader().1);
-    let asked = Vote { candidate, epoch, log: node.synced.get(), is_pre_vote: true };
-    let told = vote_of(node, &mut connection, (-1, TopicId::ZERO), &asked).await?;
-    // Whoever it was: it is not this node's leader that it tells of.
-    node.vote(|voter, now| voter.on_told(NodeId(-1), told.epoch, told.leader, now));
-    Ok(told.leader.map_or(-1, |leader| leader.0))
+    let request = Vote { candidate, epoch, log: node.synced.get(), is_pre_vote: true };
+    let response = send_vote(node, &mut connection, (-1, TopicId::ZERO), &request).await?;
+    // The responder's id is unknown. Use -1, so that no follower is marked as having acknowledged
+    // the epoch.
+    node.with_raft(|voter, now| {
+        voter.on_peer_epoch(NodeId(-1), response.epoch, response.leader, now)
+    });
+    Ok(response.leader.map_or(-1, |leader| leader.0))
 }
 
-/// Keeps what the log says of this controller true, until it ends.
-pub(crate) async fn keep(node: Rc<Node>) {
+/// Keeps this controller's registration and voter entry up to date, until it stops.
+pub(crate) async fn maintain(node: Rc<Node>) {
     let (mut tell_at, mut registered_in) = (0, -1);
     let incarnation_id = fresh_id();
-    let patience = Duration::from_millis(node.settings.fetch_timeout_ms / 2).max(LOOK_EVERY);
-    let mut pause = LOOK_EVERY;
+    let patience = Duration::from_millis(node.settings.fetch_timeout_ms / 2).max(POLL_INTERVAL);
+    let mut pause = POLL_INTERVAL;
     while !node.is_stopping() {
-        timer::sleep(std::mem::replace(&mut pause, LOOK_EVERY)).await;
+        timer::sleep(std::mem::replace(&mut pause, POLL_INTERVAL)).await;
         let (leader, epoch) = node.leader();
         if leader >= 0 && registered_in != epoch {
             match register(&node, incarnation_id).await {
@@ -99,13 +102,13 @@ pub(crate) async fn keep(node: Rc<Node>) {
             }
         }
         let ((at, voters), me) = (node.voters(), node.me());
-        // It may be taken back, or be long past.
+        // Do not act on a voter set that is uncommitted or may be outdated.
         let is_behind = node.leader().0 != me.id && node.is_behind.get();
         if node.leader().0 < 0 || node.high_watermark() < at || is_behind {
             continue;
         }
         let known = voters.iter().find(|voter| voter.id == me.id);
-        if known.is_none_or(|known| known.key().is(&me.key())) {
+        if known.is_none_or(|known| known.key().matches(&me.key())) {
             node.handle.status.has_caught_up.store(true, Ordering::Relaxed);
         }
         let kept = match known {
@@ -113,9 +116,9 @@ pub(crate) async fn keep(node: Rc<Node>) {
                 remember(&node, voters);
                 continue;
             }
-            Some(known) if known.key().is(&me.key()) => say_where(&node, me).await,
+            Some(known) if known.key().matches(&me.key()) => update_address(&node, me).await,
             Some(_) => replace_former(&node, me, voters).await,
-            None if !node.settings.joins && !is_owed_a_vote(&node, &me) => {
+            None if !node.settings.auto_join && !replaces_former_voter(&node, &me) => {
                 Err(QuorumError::Configuration(format!(
                     "controller {} is an observer; to make it a voter, run \
                  `weir cluster add-controller {}`",
@@ -123,48 +126,53 @@ pub(crate) async fn keep(node: Rc<Node>) {
                     me.address()
                 )))
             }
-            None => ask_for_place(&node, me).await,
+            None => request_add_voter(&node, me).await,
         };
         if let Err(why) = kept {
             pause = patience;
             if now_ms() >= tell_at {
-                tell_at = now_ms() + TELL_EVERY_MS;
+                tell_at = now_ms() + LOG_INTERVAL_MS;
                 node.info(&format!("Voter registration is incomplete: {why}."));
             }
         }
     }
 }
 
-/// Whether the node's last vote was that of another disk, as far as this disk has seen it.
-fn is_owed_a_vote(node: &Node, me: &VoterAt) -> bool {
+/// Whether this node should replace its previous disk as a voter: the state file lists it with
+/// another directory id, and the current disk is not its latest voter entry.
+fn replaces_former_voter(node: &Node, me: &VoterAt) -> bool {
     let is_former = |voter: &VoterAt| voter.id == me.id && voter.directory_id != me.directory_id;
-    // It may have got the vote and lost it again since it has looked.
-    let is_paid = node.log.borrow().last_vote_of(me.id) == Some(me.directory_id);
-    node.identity.borrow().voters.iter().any(is_former) && !is_paid
+    // The current disk may have been added and removed again since the state file was written.
+    let was_added = node.log.borrow().last_voter_directory_of(me.id) == Some(me.directory_id);
+    node.identity.borrow().voters.iter().any(is_former) && !was_added
 }
 
-/// The former disk's vote is taken first, and the change may end there: then only this disk knows that the place is its own.
+/// Replaces the previous disk's voter entry. The leader removes that entry first and may fail
+/// before it adds the new one, so the old voter set is persisted beforehand as evidence that this
+/// node should be a voter.
 async fn replace_former(node: &Node, me: VoterAt, voters: Vec<VoterAt>) -> Result<(), QuorumError> {
     remember(node, voters);
     node.until_saved().await.map_err(|_| {
         QuorumError::Interrupted("this controller stopped before it became a voter".to_owned())
     })?;
-    ask_for_place(node, me).await
+    request_add_voter(node, me).await
 }
 
-/// Whoever has a vote and loses it with the next disk is to know.
+/// Stores the voter set in the state file, so that the node remembers its membership if its entry
+/// or its log is lost.
 fn remember(node: &Node, voters: Vec<VoterAt>) {
     let mut identity = node.identity.borrow_mut();
     if identity.voters != voters {
         identity.voters = voters;
-        // It is to be written with the next promise, which is due now.
+        // Force a write of the state file.
         node.saved.set(None);
         drop(identity);
         node.changed.notify();
     }
 }
 
-/// Tells the active controller where this one is, and what it can do (KIP-919).
+/// Registers this controller's endpoint and supported features with the active controller
+/// (KIP-919).
 async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), QuorumError> {
     let me = node.me();
     let listener = RegisteredListener {
@@ -185,11 +193,11 @@ async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), Quorum
         listeners: vec![listener],
         features: FEATURES.iter().map(feature).collect(),
     };
-    let told: ControllerRegistrationResponse = match node.leader().0 == me.id {
+    let response: ControllerRegistrationResponse = match node.leader().0 == me.id {
         true => decide(node, &request).await,
-        false => connect(node).await?.ask(&request).await?,
+        false => connect(node).await?.request(&request).await?,
     };
-    refused(told.error_code, told.error_message, "this controller is not registered")
+    refused(response.error_code, response.error_message, "this controller is not registered")
 }
 
 async fn connect(node: &Node) -> Result<Connection, QuorumError> {
@@ -197,7 +205,7 @@ async fn connect(node: &Node) -> Result<Connection, QuorumError> {
     let peer = node
         .peer(leader)
         .ok_or_else(|| QuorumError::Interrupted("no other controller is active".to_owned()))?;
-    let settings = client::Settings { answer_within: Some(CHANGES_WITHIN), ..settings(node) };
+    let settings = client::Settings { request_timeout: Some(CHANGE_TIMEOUT), ..settings(node) };
     Ok(Connection::open(&peer.address(), &settings).await?)
 }
 
@@ -206,7 +214,7 @@ fn listener(node: &Node, me: &VoterAt) -> Vec<ControllerListener> {
     vec![ControllerListener { name, host, port: me.port }]
 }
 
-async fn say_where(node: &Rc<Node>, me: VoterAt) -> Result<(), QuorumError> {
+async fn update_address(node: &Rc<Node>, me: VoterAt) -> Result<(), QuorumError> {
     let (leader, current_leader_epoch) = node.leader();
     if leader == me.id {
         return voter_changes::move_to(node, me)
@@ -221,20 +229,24 @@ async fn say_where(node: &Rc<Node>, me: VoterAt) -> Result<(), QuorumError> {
         listeners: listener(node, &me),
         k_raft_version_feature: KRaftLevels { max_supported_version: 1, ..Default::default() },
     };
-    let told: UpdateRaftVoterResponse = connect(node).await?.ask(&request).await?;
-    refused(told.error_code, None, "the quorum did not accept this controller's new address")
+    let response: UpdateRaftVoterResponse = connect(node).await?.request(&request).await?;
+    refused(response.error_code, None, "the quorum did not accept this controller's new address")
 }
 
-async fn ask_for_place(node: &Node, me: VoterAt) -> Result<(), QuorumError> {
+async fn request_add_voter(node: &Node, me: VoterAt) -> Result<(), QuorumError> {
     let request = AddRaftVoterRequest {
         cluster_id: Some(node.cluster_id()),
-        timeout_ms: CHANGES_WITHIN.as_millis() as i32,
+        timeout_ms: CHANGE_TIMEOUT.as_millis() as i32,
         voter_id: me.id,
         voter_directory_id: me.directory_id,
         listeners: listener(node, &me),
     };
-    let told: AddRaftVoterResponse = connect(node).await?.ask(&request).await?;
-    refused(told.error_code, told.error_message, "this controller cannot become a voter yet")
+    let response: AddRaftVoterResponse = connect(node).await?.request(&request).await?;
+    refused(
+        response.error_code,
+        response.error_message,
+        "this controller cannot become a voter yet",
+    )
 }
 
 fn refused(error: i16, why: Option<String>, what: &str) -> Result<(), QuorumError> {

@@ -11,16 +11,16 @@ use wire::control_records::{
 /// A voter's identity and endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct VoterAt {
-    /// Its `node.id`.
+    /// The voter's `node.id`.
     pub(crate) id: i32,
-    /// The disk that its promises are on; zero: not known.
+    /// The id of the directory that holds the voter's log and election state, or zero if unknown.
     #[serde(default, with = "as_text")]
     pub(crate) directory_id: TopicId,
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
-/// An id as Kafka's tools print it.
+/// Serializes an id in the text form that Kafka's tools print.
 pub(crate) mod as_text {
     use model::TopicId;
     use serde::{Deserialize, Deserializer, Serializer, de};
@@ -36,7 +36,7 @@ pub(crate) mod as_text {
     }
 }
 
-/// As `consensus` knows a controller.
+/// Builds the replica key by which `raft` identifies a controller.
 pub(crate) fn key(id: i32, directory_id: TopicId) -> ReplicaKey {
     ReplicaKey { id: NodeId(id), directory_id: u128::from_be_bytes(directory_id.0) }
 }
@@ -45,7 +45,7 @@ pub(crate) fn keys(voters: &[VoterAt]) -> Vec<ReplicaKey> {
     voters.iter().map(VoterAt::key).collect()
 }
 
-/// HOST:PORT.
+/// Formats HOST:PORT, with brackets around an IPv6 address.
 pub(crate) fn address_of(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -60,7 +60,7 @@ impl VoterAt {
     }
 }
 
-/// The record that names them all; `listener` is how their listeners are called.
+/// Builds the voters record. `listener` is the name of every voter's endpoint.
 pub(crate) fn record(voters: &[VoterAt], listener: &str) -> ControlRecord {
     let voter = |voter: &VoterAt| VoterRecord {
         voter_id: voter.id,
@@ -76,20 +76,20 @@ pub(crate) fn record(voters: &[VoterAt], listener: &str) -> ControlRecord {
     ControlRecord::Voters(Voters { voters, ..Voters::default() })
 }
 
-/// Says that voters are known by such records.
+/// Builds the record for `kraft.version=1`, under which voters records define the quorum.
 pub(crate) fn version() -> ControlRecord {
     ControlRecord::KRaftVersion(KRaftVersion { k_raft_version: 1, ..Default::default() })
 }
 
-/// Who votes from a batch on, if it says so.
+/// Returns the voter set from the batch's last voters record, if it has one.
 ///
 /// # Errors
-/// It cannot be read.
-pub(crate) fn said_by(batch: RecordBatch<'_>) -> Result<Option<Vec<VoterAt>>, QuorumError> {
+/// A record cannot be decoded.
+pub(crate) fn voters_in(batch: RecordBatch<'_>) -> Result<Option<Vec<VoterAt>>, QuorumError> {
     if !batch.is_control() {
         return Ok(None);
     }
-    let mut said = None;
+    let mut latest = None;
     for (key, value) in metadata::log::records(batch).map_err(QuorumError::Corrupt)? {
         let read = Voters::read_from(&key, &value);
         let Some(read) = read.map_err(|error| {
@@ -103,7 +103,7 @@ pub(crate) fn said_by(batch: RecordBatch<'_>) -> Result<Option<Vec<VoterAt>>, Qu
                 voter.endpoints.into_iter().next().unwrap_or_default();
             VoterAt { id: voter.voter_id, directory_id: voter.voter_directory_id, host, port }
         };
-        said = Some(read.voters.into_iter().map(voter).collect());
+        latest = Some(read.voters.into_iter().map(voter).collect());
     }
-    Ok(said)
+    Ok(latest)
 }

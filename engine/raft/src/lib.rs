@@ -9,6 +9,6 @@ mod types;
 mod voter;
 
 pub use types::{
-    Ask, ElectionState, LogEnd, NodeId, ReplicaKey, Settings, VoteRequest, VoteResult,
+    ElectionState, LogEnd, NodeId, OutboundRequest, ReplicaKey, Settings, VoteRequest, VoteResult,
 };
 pub use voter::Voter;

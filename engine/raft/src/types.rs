@@ -14,16 +14,16 @@ impl std::fmt::Display for NodeId {
 /// has lost the record of its votes (KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
-    /// The node.
+    /// The node id.
     pub id: NodeId,
-    /// The disk's id; 0: not known.
+    /// The id of the metadata log directory, or 0 if unknown.
     pub directory_id: u128,
 }
 
 impl ReplicaKey {
-    /// Whether both mean the same, as far as is known.
+    /// Whether both keys identify the same replica. An unknown directory id matches any other.
     #[must_use]
-    pub fn is(&self, other: &Self) -> bool {
+    pub fn matches(&self, other: &Self) -> bool {
         let is_known = self.directory_id != 0 && other.directory_id != 0;
         self.id == other.id && (!is_known || self.directory_id == other.directory_id)
     }
@@ -33,9 +33,9 @@ impl ReplicaKey {
 /// log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogEnd {
-    /// In which the last record was written.
+    /// The leader epoch of the last record.
     pub epoch: i32,
-    /// Behind it.
+    /// The offset after the last record.
     pub offset: i64,
 }
 
@@ -43,52 +43,52 @@ pub struct LogEnd {
 /// sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ElectionState {
-    /// The latest epoch that it has heard of.
+    /// The highest epoch that the voter has seen.
     pub epoch: i32,
-    /// For whom it has voted in it.
+    /// The candidate that received this voter's vote in `epoch`.
     pub voted_for: Option<ReplicaKey>,
 }
 
 /// A node's identity and Raft timeouts.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node.
+    /// This node's replica key.
     pub me: ReplicaKey,
-    /// An election that has no end by then begins anew.
+    /// The base timeout after which an undecided election is abandoned and retried.
     pub election_timeout_ms: u64,
-    /// A leader that has not answered for so long is taken for gone.
+    /// A follower considers the leader lost if no fetch response arrives within this timeout.
     pub fetch_timeout_ms: u64,
 }
 
 /// A candidate's request for a vote or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// Who wants to lead.
+    /// The replica that requests the vote.
     pub candidate: ReplicaKey,
-    /// In which epoch; before it is sure of a majority, the one that it is in.
+    /// The epoch that the candidate wants to lead. In a pre-vote, the candidate's current epoch.
     pub epoch: i32,
-    /// Where its log ends.
+    /// The last epoch and end offset of the candidate's log.
     pub log: LogEnd,
-    /// Whether it only asks if it would get the vote (KIP-996): nobody's epoch rises for that.
+    /// Whether this is a pre-vote (KIP-996), which changes neither the voter's epoch nor its vote.
     pub is_pre_vote: bool,
 }
 
 /// A voter's response to a `VoteRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteResult {
-    /// The candidate has the vote.
+    /// Whether the voter granted its vote.
     pub is_granted: bool,
-    /// The epoch in which the voter is.
+    /// The voter's current epoch.
     pub epoch: i32,
-    /// Who leads in it, as far as the voter knows.
+    /// The leader of that epoch, if the voter knows it.
     pub leader: Option<NodeId>,
 }
 
 /// A request that is due to another voter. The caller repeats it until that voter responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
-    /// For its vote.
+pub enum OutboundRequest {
+    /// A Vote request.
     Vote(VoteRequest),
-    /// That this node leads in this epoch.
-    Follow(i32),
+    /// A BeginQuorumEpoch request, which announces that this node leads the given epoch.
+    BeginQuorumEpoch(i32),
 }

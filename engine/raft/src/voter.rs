@@ -6,11 +6,12 @@
 
 use crate::role::{Follower, LeaderState, Role};
 use crate::types::{
-    Ask, ElectionState, LogEnd, NodeId, ReplicaKey, Settings, VoteRequest, VoteResult,
+    ElectionState, LogEnd, NodeId, OutboundRequest, ReplicaKey, Settings, VoteRequest, VoteResult,
 };
 
-/// An election makes one more epoch. Who claims to be so many ahead is none of the cluster, and nobody could be elected
-/// behind the last one that there is.
+/// The largest epoch increase that a node accepts from a peer. An election adds only one epoch, so
+/// a larger jump does not come from this cluster, and adopting the last possible epoch would
+/// prevent all further elections.
 const EPOCHS_AHEAD_MAX: i32 = 1 << 16;
 
 /// One node's Raft state machine. It votes at most once per epoch, provided that the caller
@@ -18,31 +19,34 @@ const EPOCHS_AHEAD_MAX: i32 = 1 << 16;
 #[derive(Clone, Debug)]
 pub struct Voter {
     settings: Settings,
-    /// All who vote, by the last record of its log that says so.
+    /// The voter set from the latest voters record in the log, committed or not.
     voters: Vec<ReplicaKey>,
-    /// Behind that record.
-    voters_at: i64,
-    /// Whether this node voted before it.
-    has_voted: bool,
-    kept: ElectionState,
+    /// The offset after that voters record.
+    voters_end_offset: i64,
+    /// Whether this node was in the voter set before that record.
+    was_voter: bool,
+    election_state: ElectionState,
     role: Role,
-    /// Where its own log ends, as far as it is on the disk.
+    /// The end of the fsynced part of the local log.
     log: LogEnd,
-    /// All before it is committed; -1: not known.
+    /// The offset below which all records are committed, or -1 if unknown. It never decreases.
     high_watermark: i64,
-    /// So that two candidates do not keep each other from being elected for ever.
-    chance: u64,
-    /// The epoch whose leader fell silent: until then others who say that there is one may not have noticed.
-    lost_in: Option<(i32, u64)>,
+    /// The xorshift state for randomized timeouts, which keep candidates from splitting the vote
+    /// repeatedly.
+    random_state: u64,
+    /// The epoch whose leader timed out, and a deadline. Until the deadline, the node ignores peers
+    /// that report a leader for that epoch, because they may not have noticed the failure. Contact
+    /// with the leader itself clears this.
+    lost_leader: Option<(i32, u64)>,
 }
 
 impl Voter {
-    /// A voter that begins with what it kept, and with its log.
+    /// Creates an unattached node from its persisted election state and the end of its log.
     #[must_use]
     pub fn new(
         settings: Settings,
         voters: Vec<ReplicaKey>,
-        kept: ElectionState,
+        election_state: ElectionState,
         log: LogEnd,
         now_ms: u64,
         seed: u64,
@@ -52,31 +56,32 @@ impl Voter {
         let mut voter = Self {
             settings,
             voters,
-            voters_at: 0,
-            has_voted: false,
-            kept,
+            voters_end_offset: 0,
+            was_voter: false,
+            election_state,
             role,
             log,
             high_watermark,
-            chance,
-            lost_in,
+            random_state: chance,
+            lost_leader: lost_in,
         };
-        if !voter.is_alone() {
-            // Whoever leads says so before long.
-            voter.role = Role::Unattached { until_ms: now_ms + voter.a_while() };
+        if !voter.is_only_voter() {
+            // Wait before starting an election, so that an existing leader can announce itself.
+            voter.role = Role::Unattached { until_ms: now_ms + voter.random_backoff_ms() };
         }
         voter
     }
 
-    /// Its log says since this offset who votes: that counts from now on, committed or not. Changes may be taken back, as
-    /// all that is not committed. `has_voted`: this node voted before that.
-    pub fn set_voters(&mut self, voters: Vec<ReplicaKey>, at: i64, has_voted: bool, now_ms: u64) {
-        (self.voters, self.voters_at, self.has_voted) = (voters, at, has_voted);
+    /// Installs the voter set of the record that ends at offset `at`. The set takes effect
+    /// immediately, committed or not, and a truncation can revert it. `was_voter` says whether this
+    /// node was in the previous set.
+    pub fn set_voters(&mut self, voters: Vec<ReplicaKey>, at: i64, was_voter: bool, now_ms: u64) {
+        (self.voters, self.voters_end_offset, self.was_voter) = (voters, at, was_voter);
         let others = self.others();
         if let Role::Leader(leading) = &mut self.role {
             let known = std::mem::take(&mut leading.followers);
             let follower = |other: ReplicaKey| {
-                let before = known.get(&other.id).filter(|before| before.key.is(&other));
+                let before = known.get(&other.id).filter(|before| before.key.matches(&other));
                 (other.id, before.copied().unwrap_or(Follower::new(other, now_ms)))
             };
             leading.followers = others.into_iter().map(follower).collect();
@@ -84,54 +89,59 @@ impl Voter {
         }
     }
 
-    /// Whether it may say now that others vote: one change after the other, and the first once something of its own epoch is
-    /// committed. So any two majorities that count at the same time have a voter in common.
+    /// Whether this leader may append a voter change. It must have committed both a record of its
+    /// own epoch and the previous change. This guarantees that any two majorities in effect at the
+    /// same time share a voter.
     #[must_use]
     pub fn may_change_voters(&self) -> bool {
         let Role::Leader(leading) = &self.role else { return false };
-        self.high_watermark > leading.began_at && self.high_watermark >= self.voters_at
+        self.high_watermark > leading.epoch_start_offset
+            && self.high_watermark >= self.voters_end_offset
     }
 
-    /// Whether this leader hears of a voter. Of itself it does.
+    /// Whether this node is the leader and `voter` has fetched within the check-quorum timeout. The
+    /// leader itself always counts as reachable.
     #[must_use]
-    pub fn hears(&self, voter: NodeId, now_ms: u64) -> bool {
+    pub fn is_reachable(&self, voter: NodeId, now_ms: u64) -> bool {
         let Role::Leader(leading) = &self.role else { return false };
         if voter == self.settings.me.id {
             return true;
         }
-        let heard = leading.followers.get(&voter).map(|follower| follower.heard_ms);
-        heard.is_some_and(|heard| heard + self.lost_after() >= now_ms)
+        let heard = leading.followers.get(&voter).map(|follower| follower.last_fetch_ms);
+        heard.is_some_and(|heard| heard + self.check_quorum_timeout_ms() >= now_ms)
     }
 
-    /// Whether this node votes.
+    /// Whether this node is in the current voter set.
     #[must_use]
     pub fn is_voter(&self) -> bool {
-        self.voters.iter().any(|voter| voter.is(&self.settings.me))
+        self.voters.iter().any(|voter| voter.matches(&self.settings.me))
     }
 
-    /// Whether it may lead. Who is to vote no more may be the only one that has the record which says so.
-    fn may_stand(&self) -> bool {
-        self.is_voter() || (self.has_voted && self.high_watermark < self.voters_at)
+    /// Whether this node may start an election. A removed voter may do so until its removal is
+    /// committed, because it may be the only node that has the removal record.
+    fn may_be_candidate(&self) -> bool {
+        self.is_voter() || (self.was_voter && self.high_watermark < self.voters_end_offset)
     }
 
     fn others(&self) -> Vec<ReplicaKey> {
         let me = &self.settings.me;
-        self.voters.iter().filter(|voter| !voter.is(me)).copied().collect()
+        self.voters.iter().filter(|voter| !voter.matches(me)).copied().collect()
     }
 
-    /// What is to be on the disk before any answer or ask that was made since it changed.
+    /// The state that the caller must fsync before it sends any request or response created since
+    /// the state last changed.
     #[must_use]
-    pub fn kept(&self) -> ElectionState {
-        self.kept
+    pub fn election_state(&self) -> ElectionState {
+        self.election_state
     }
 
-    /// The latest epoch that it knows of.
+    /// The highest epoch that this node has seen.
     #[must_use]
     pub fn epoch(&self) -> i32 {
-        self.kept.epoch
+        self.election_state.epoch
     }
 
-    /// Who leads in that epoch, as far as it knows.
+    /// The leader of the current epoch, if known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
@@ -141,19 +151,19 @@ impl Voter {
         }
     }
 
-    /// Whether it leads.
+    /// Whether this node is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// All before this offset is committed; -1: not known.
+    /// The offset below which all records are committed, or -1 if unknown.
     #[must_use]
     pub fn high_watermark(&self) -> i64 {
         self.high_watermark
     }
 
-    /// When `on_time` is due next.
+    /// The time at which `on_time` must next be called.
     #[must_use]
     pub fn next_ms(&self) -> u64 {
         match &self.role {
@@ -161,13 +171,14 @@ impl Voter {
             | Role::Candidate { until_ms, .. }
             | Role::Follower { until_ms, .. } => *until_ms,
             Role::Leader(leading) => {
-                let heard = self.majority_of(leading.followers.values().map(|one| one.heard_ms));
-                heard.map_or(u64::MAX, |heard| heard + self.lost_after())
+                let heard =
+                    self.majority_of(leading.followers.values().map(|one| one.last_fetch_ms));
+                heard.map_or(u64::MAX, |heard| heard + self.check_quorum_timeout_ms())
             }
         }
     }
 
-    fn is_alone(&self) -> bool {
+    fn is_only_voter(&self) -> bool {
         self.voters.len() == 1 && self.is_voter()
     }
 
@@ -175,7 +186,9 @@ impl Voter {
         self.voters.len() / 2 + 1
     }
 
-    /// The value that a majority has reached, this node taken for one that has; `None`: it suffices alone.
+    /// Returns the highest value that a majority has reached, given the other voters' values. This
+    /// node counts as having reached it if it is a voter. Returns `None` if this node alone is a
+    /// majority.
     fn majority_of<T: Ord + Copy>(&self, others: impl Iterator<Item = T>) -> Option<T> {
         let mut others: Vec<T> = others.collect();
         others.sort_unstable_by(|a, b| b.cmp(a));
@@ -183,204 +196,223 @@ impl Voter {
         needed.checked_sub(1).map(|place| others[place])
     }
 
-    /// A leader that no majority has asked for so long is none any more (KAFKA-15489).
-    fn lost_after(&self) -> u64 {
+    /// A leader steps down if a majority has not fetched within this timeout (KAFKA-15489).
+    fn check_quorum_timeout_ms(&self) -> u64 {
         self.settings.fetch_timeout_ms * 3 / 2
     }
 
-    /// Some time that is another one at each voter.
-    fn a_while(&mut self) -> u64 {
-        self.chance ^= self.chance << 13;
-        self.chance ^= self.chance >> 7;
-        self.chance ^= self.chance << 17;
+    /// Returns a random delay between half the election timeout and the full timeout.
+    fn random_backoff_ms(&mut self) -> u64 {
+        self.random_state ^= self.random_state << 13;
+        self.random_state ^= self.random_state >> 7;
+        self.random_state ^= self.random_state << 17;
         let longest = self.settings.election_timeout_ms.max(2);
-        longest / 2 + self.chance % (longest / 2)
+        longest / 2 + self.random_state % (longest / 2)
     }
 
-    /// Does what is due.
+    /// Handles an expired timeout: starts an election, abandons one, or steps down as leader.
     pub fn on_time(&mut self, now_ms: u64) {
         if now_ms < self.next_ms() {
             return;
         }
         if matches!(self.role, Role::Follower { .. }) {
             let until_ms = now_ms + 2 * self.settings.fetch_timeout_ms;
-            self.lost_in = Some((self.kept.epoch, until_ms));
+            self.lost_leader = Some((self.election_state.epoch, until_ms));
         }
         match self.role {
-            // Also one whose leader is silent: on trial this harms nobody.
-            Role::Unattached { .. } | Role::Follower { .. } if self.may_stand() => {
-                if self.is_alone() {
-                    self.stand(now_ms);
+            // A follower whose leader timed out also starts here. A pre-vote cannot disrupt a live
+            // leader.
+            Role::Unattached { .. } | Role::Follower { .. } if self.may_be_candidate() => {
+                if self.is_only_voter() {
+                    self.start_election(now_ms);
                 } else {
-                    self.ask(true, now_ms);
+                    self.request_votes(true, now_ms);
                 }
             }
-            _ => self.role = Role::Unattached { until_ms: now_ms + self.a_while() },
+            _ => self.role = Role::Unattached { until_ms: now_ms + self.random_backoff_ms() },
         }
     }
 
-    /// Asks everybody for their votes.
-    fn ask(&mut self, is_pre_vote: bool, now_ms: u64) {
-        let until_ms = now_ms + self.settings.election_timeout_ms + self.a_while();
+    /// Becomes a candidate that requests votes or pre-votes. Its own vote counts only if it is a
+    /// voter.
+    fn request_votes(&mut self, is_pre_vote: bool, now_ms: u64) {
+        let until_ms = now_ms + self.settings.election_timeout_ms + self.random_backoff_ms();
         let own = self.is_voter().then_some((self.settings.me.id, true));
         let answers = own.into_iter().collect();
-        self.role = Role::Candidate { is_pre_vote, until_ms, answers };
+        self.role = Role::Candidate { is_pre_vote, until_ms, votes: answers };
     }
 
-    /// Becomes a candidate in an epoch of its own.
-    fn stand(&mut self, now_ms: u64) {
-        self.kept.epoch += 1;
-        self.kept.voted_for = Some(self.settings.me);
-        self.ask(false, now_ms);
-        if self.is_alone() {
-            self.lead(now_ms);
+    /// Increments the epoch, votes for itself and requests binding votes.
+    fn start_election(&mut self, now_ms: u64) {
+        self.election_state.epoch += 1;
+        self.election_state.voted_for = Some(self.settings.me);
+        self.request_votes(false, now_ms);
+        if self.is_only_voter() {
+            self.become_leader(now_ms);
         }
     }
 
-    fn lead(&mut self, now_ms: u64) {
+    fn become_leader(&mut self, now_ms: u64) {
         let others = self.others().into_iter();
         let followers = others.map(|one| (one.id, Follower::new(one, now_ms))).collect();
-        self.role = Role::Leader(LeaderState { began_at: self.log.offset, followers });
+        self.role = Role::Leader(LeaderState { epoch_start_offset: self.log.offset, followers });
     }
 
-    /// What it writes in its epoch begins there: its log may end behind what the disk has.
-    pub fn lead_from(&mut self, offset: i64) {
+    /// Raises the offset at which this leader's epoch starts. The log may contain records beyond
+    /// the fsynced end that was known at the election.
+    pub fn set_epoch_start_offset(&mut self, offset: i64) {
         if let Role::Leader(leading) = &mut self.role {
-            leading.began_at = leading.began_at.max(offset);
+            leading.epoch_start_offset = leading.epoch_start_offset.max(offset);
         }
     }
 
-    /// Stops leading, because it cannot or is to stop.
+    /// Steps down if this node is the leader, because it cannot continue or is shutting down.
     pub fn resign(&mut self, now_ms: u64) {
         if self.is_leader() {
-            // Others first.
-            let until_ms = now_ms + self.settings.fetch_timeout_ms + self.a_while();
+            // Wait longer than the other voters, so that one of them is elected.
+            let until_ms = now_ms + self.settings.fetch_timeout_ms + self.random_backoff_ms();
             self.role = Role::Unattached { until_ms };
         }
     }
 
-    /// Takes over what another node knows: a later epoch, or who leads in this one.
-    fn learn(&mut self, epoch: i32, leader: Option<NodeId>, now_ms: u64) {
-        if !self.may_be(epoch) {
+    /// Adopts a higher epoch, or the leader of the current epoch, from a peer's message.
+    fn observe_epoch(&mut self, epoch: i32, leader: Option<NodeId>, now_ms: u64) {
+        if !self.is_plausible_epoch(epoch) {
             return;
         }
-        if epoch > self.kept.epoch {
-            self.kept = ElectionState { epoch, voted_for: None };
-            self.role = Role::Unattached { until_ms: now_ms + self.a_while() };
+        if epoch > self.election_state.epoch {
+            self.election_state = ElectionState { epoch, voted_for: None };
+            self.role = Role::Unattached { until_ms: now_ms + self.random_backoff_ms() };
         }
-        // One that is not known to vote may have been added since this log ends.
+        // Accept a leader outside the known voter set: it may have been added after the end of this
+        // log.
         let is_other = |id: &NodeId| *id != self.settings.me.id;
         let waits = matches!(self.role, Role::Unattached { .. } | Role::Candidate { .. });
         if let Some(leader) = leader.filter(is_other)
-            && epoch == self.kept.epoch
-            && !self.lost_in.is_some_and(|(lost, until_ms)| lost == epoch && now_ms < until_ms)
+            && epoch == self.election_state.epoch
+            && !self.lost_leader.is_some_and(|(lost, until_ms)| lost == epoch && now_ms < until_ms)
             && waits
         {
-            let until_ms = now_ms + self.settings.fetch_timeout_ms + self.a_while() / 2;
+            let until_ms = now_ms + self.settings.fetch_timeout_ms + self.random_backoff_ms() / 2;
             self.role = Role::Follower { leader, until_ms };
         }
     }
 
-    fn may_be(&self, epoch: i32) -> bool {
-        // A new node knows nothing yet.
-        let known = if self.kept.epoch == 0 { i32::MAX / 2 } else { self.kept.epoch };
+    fn is_plausible_epoch(&self, epoch: i32) -> bool {
+        // A new node has no epoch to compare with, so it accepts a much wider range.
+        let known =
+            if self.election_state.epoch == 0 { i32::MAX / 2 } else { self.election_state.epoch };
         epoch <= known.saturating_add(EPOCHS_AHEAD_MAX)
     }
 
-    /// The leader itself says that it leads.
-    fn hear(&mut self, leader: NodeId, epoch: i32, now_ms: u64) {
-        self.lost_in = self.lost_in.filter(|(lost, _)| *lost != epoch);
-        self.learn(epoch, Some(leader), now_ms);
+    /// Handles a message from the leader itself, which overrides an earlier timeout in that epoch.
+    fn observe_leader(&mut self, leader: NodeId, epoch: i32, now_ms: u64) {
+        self.lost_leader = self.lost_leader.filter(|(lost, _)| *lost != epoch);
+        self.observe_epoch(epoch, Some(leader), now_ms);
     }
 
-    /// What is to be asked of another voter now.
+    /// Returns the request that is currently due to `voter`, if any.
     #[must_use]
-    pub fn ask_of(&self, voter: NodeId, now_ms: u64) -> Option<Ask> {
+    pub fn request_for(&self, voter: NodeId, now_ms: u64) -> Option<OutboundRequest> {
         let vote = |is_pre_vote| {
-            let (candidate, epoch, log) = (self.settings.me, self.kept.epoch, self.log);
-            Some(Ask::Vote(VoteRequest { candidate, epoch, log, is_pre_vote }))
+            let (candidate, epoch, log) = (self.settings.me, self.election_state.epoch, self.log);
+            Some(OutboundRequest::Vote(VoteRequest { candidate, epoch, log, is_pre_vote }))
         };
         match &self.role {
-            Role::Candidate { is_pre_vote, answers, .. } if !answers.contains_key(&voter) => {
+            Role::Candidate { is_pre_vote, votes: answers, .. }
+                if !answers.contains_key(&voter) =>
+            {
                 vote(*is_pre_vote)
             }
             Role::Leader(leading) => {
-                // One that is silent may have lost sight of its leader.
+                // Announce the epoch again to a voter that stopped fetching: it may have lost track
+                // of the leader.
                 let is_due = |one: &&Follower| {
-                    !one.is_told || now_ms > one.heard_ms + self.settings.fetch_timeout_ms
+                    !one.has_acknowledged
+                        || now_ms > one.last_fetch_ms + self.settings.fetch_timeout_ms
                 };
                 let due = leading.followers.get(&voter).filter(is_due);
-                due.map(|_| Ask::Follow(self.kept.epoch))
+                due.map(|_| OutboundRequest::BeginQuorumEpoch(self.election_state.epoch))
             }
             _ => None,
         }
     }
 
-    /// Another voter wants to lead.
-    pub fn on_vote(&mut self, asked: &VoteRequest, now_ms: u64) -> VoteResult {
-        // The candidate may vote by a log that is longer than this one.
-        if !asked.is_pre_vote {
-            self.learn(asked.epoch, None, now_ms);
+    /// Handles a Vote request. The vote is granted only if the candidate's log is at least as up to
+    /// date as the local log.
+    pub fn on_vote(&mut self, request: &VoteRequest, now_ms: u64) -> VoteResult {
+        // The candidate need not be in the local voter set: its longer log may contain a newer set.
+        if !request.is_pre_vote {
+            self.observe_epoch(request.epoch, None, now_ms);
         }
-        let is_open = match self.kept.voted_for {
-            _ if asked.is_pre_vote => self.leader().is_none() && asked.epoch >= self.kept.epoch,
-            Some(other) => other.is(&asked.candidate) && asked.epoch == self.kept.epoch,
-            None => self.leader().is_none() && asked.epoch == self.kept.epoch,
+        let is_open = match self.election_state.voted_for {
+            _ if request.is_pre_vote => {
+                self.leader().is_none() && request.epoch >= self.election_state.epoch
+            }
+            Some(other) => {
+                other.matches(&request.candidate) && request.epoch == self.election_state.epoch
+            }
+            None => self.leader().is_none() && request.epoch == self.election_state.epoch,
         };
-        let is_granted = is_open && asked.log >= self.log;
-        if is_granted && !asked.is_pre_vote && self.kept.voted_for.is_none() {
-            self.kept.voted_for = Some(asked.candidate);
-            let until_ms = now_ms + self.settings.election_timeout_ms + self.a_while();
+        let is_granted = is_open && request.log >= self.log;
+        if is_granted && !request.is_pre_vote && self.election_state.voted_for.is_none() {
+            self.election_state.voted_for = Some(request.candidate);
+            let until_ms = now_ms + self.settings.election_timeout_ms + self.random_backoff_ms();
             self.role = Role::Unattached { until_ms };
         }
-        VoteResult { is_granted, epoch: self.kept.epoch, leader: self.leader() }
+        VoteResult { is_granted, epoch: self.election_state.epoch, leader: self.leader() }
     }
 
-    /// A voter has answered.
-    pub fn on_vote_answer(
+    /// Handles the response of voter `from` to a Vote request.
+    pub fn on_vote_response(
         &mut self,
         from: NodeId,
-        asked: &VoteRequest,
-        answer: &VoteResult,
+        request: &VoteRequest,
+        response: &VoteResult,
         now_ms: u64,
     ) {
-        self.learn(answer.epoch, answer.leader, now_ms);
+        self.observe_epoch(response.epoch, response.leader, now_ms);
         let (majority, count) = (self.majority(), self.voters.len());
         let is_voter = self.voters.iter().any(|voter| voter.id == from);
-        let Role::Candidate { is_pre_vote, answers, .. } = &mut self.role else { return };
-        if !is_voter || asked.epoch != self.kept.epoch || asked.is_pre_vote != *is_pre_vote {
+        let Role::Candidate { is_pre_vote, votes: answers, .. } = &mut self.role else { return };
+        if !is_voter
+            || request.epoch != self.election_state.epoch
+            || request.is_pre_vote != *is_pre_vote
+        {
             return;
         }
-        answers.insert(from, answer.is_granted);
+        answers.insert(from, response.is_granted);
         let granted = answers.values().filter(|is_granted| **is_granted).count();
         let refused = answers.len() - granted;
         if granted >= majority {
-            if *is_pre_vote { self.stand(now_ms) } else { self.lead(now_ms) }
+            if *is_pre_vote { self.start_election(now_ms) } else { self.become_leader(now_ms) }
         } else if refused > count - majority {
-            self.role = Role::Unattached { until_ms: now_ms + self.a_while() };
+            self.role = Role::Unattached { until_ms: now_ms + self.random_backoff_ms() };
         }
     }
 
-    /// A node says that it leads. Whether that can be.
+    /// Handles BeginQuorumEpoch. Returns whether this node now accepts `leader` as the leader of
+    /// `epoch`.
     pub fn on_leader(&mut self, leader: NodeId, epoch: i32, now_ms: u64) -> bool {
-        self.hear(leader, epoch, now_ms);
-        epoch == self.kept.epoch && self.leader() == Some(leader)
+        self.observe_leader(leader, epoch, now_ms);
+        epoch == self.election_state.epoch && self.leader() == Some(leader)
     }
 
-    /// The leader goes: the first of its successors need not wait.
+    /// Handles EndQuorumEpoch. The first preferred successor starts an election immediately, and
+    /// the other nodes back off.
     pub fn on_resigned(&mut self, leader: NodeId, epoch: i32, successors: &[NodeId], now_ms: u64) {
-        let is_leader = epoch == self.kept.epoch && self.leader() == Some(leader);
+        let is_leader = epoch == self.election_state.epoch && self.leader() == Some(leader);
         if is_leader && leader != self.settings.me.id {
             let is_first = successors.first() == Some(&self.settings.me.id);
-            let until_ms = if is_first { now_ms } else { now_ms + self.a_while() };
+            let until_ms = if is_first { now_ms } else { now_ms + self.random_backoff_ms() };
             self.role = Role::Unattached { until_ms };
         }
     }
 
-    /// The leader's process is not there: an election need not wait for its silence to last. If others still hear it, they
-    /// refuse a trial.
-    pub fn on_gone(&mut self, gone: NodeId, now_ms: u64) {
-        let soon = now_ms + self.a_while() / 8;
+    /// Shortens the fetch timeout when the leader's process is known to have exited. If the other
+    /// voters can still reach the leader, they reject the pre-vote.
+    pub fn on_peer_exited(&mut self, gone: NodeId, now_ms: u64) {
+        let soon = now_ms + self.random_backoff_ms() / 8;
         if let Role::Follower { leader, until_ms } = &mut self.role
             && *leader == gone
         {
@@ -388,58 +420,74 @@ impl Voter {
         }
     }
 
-    /// Another node has said in which epoch it is, and who leads there. If it is this one, a voter knows now.
-    pub fn on_told(&mut self, voter: NodeId, epoch: i32, leader: Option<NodeId>, now_ms: u64) {
-        self.learn(epoch, leader, now_ms);
+    /// Handles a peer's report of its epoch and leader. If this node leads that epoch, the peer has
+    /// acknowledged it.
+    pub fn on_peer_epoch(
+        &mut self,
+        voter: NodeId,
+        epoch: i32,
+        leader: Option<NodeId>,
+        now_ms: u64,
+    ) {
+        self.observe_epoch(epoch, leader, now_ms);
         if let Role::Leader(leading) = &mut self.role
-            && epoch == self.kept.epoch
+            && epoch == self.election_state.epoch
             && let Some(follower) = leading.followers.get_mut(&voter)
         {
-            follower.is_told = true;
+            follower.has_acknowledged = true;
         }
     }
 
-    /// Somebody fetches from this leader, and has all before `end` for good: its log does not part from this one there. It
-    /// counts if it votes.
-    pub fn on_fetch(&mut self, who: ReplicaKey, end: i64, now_ms: u64) {
+    /// Records on the leader that a replica has fsynced all records below `end`. The caller must
+    /// have checked that the replica's log does not diverge. Only voters count towards the high
+    /// watermark.
+    pub fn on_fetch(&mut self, replica: ReplicaKey, end: i64, now_ms: u64) {
         let Role::Leader(leading) = &mut self.role else { return };
-        let follower = leading.followers.get_mut(&who.id);
-        if let Some(follower) = follower.filter(|follower| follower.key.is(&who)) {
-            (follower.end, follower.heard_ms, follower.is_told) = (Some(end), now_ms, true);
+        let follower = leading.followers.get_mut(&replica.id);
+        if let Some(follower) = follower.filter(|follower| follower.key.matches(&replica)) {
+            (follower.end, follower.last_fetch_ms, follower.has_acknowledged) =
+                (Some(end), now_ms, true);
             self.advance();
         }
     }
 
-    /// A follower's fetch was answered by the leader; -1: it does not know what is committed.
+    /// Handles a successful fetch response: resets the fetch timeout and adopts the leader's high
+    /// watermark (-1 if unknown), up to the fsynced end of the local log.
     pub fn on_fetched(&mut self, leader: NodeId, epoch: i32, high_watermark: i64, now_ms: u64) {
-        self.hear(leader, epoch, now_ms);
-        let until = now_ms + self.settings.fetch_timeout_ms + self.a_while() / 2;
+        self.observe_leader(leader, epoch, now_ms);
+        let until = now_ms + self.settings.fetch_timeout_ms + self.random_backoff_ms() / 2;
         let Role::Follower { leader: known, until_ms } = &mut self.role else { return };
-        if epoch != self.kept.epoch || *known != leader {
+        if epoch != self.election_state.epoch || *known != leader {
             return;
         }
         *until_ms = until;
         self.high_watermark = self.high_watermark.max(high_watermark.min(self.log.offset));
     }
 
-    /// So much of the own log is on the disk now.
+    /// Records the new fsynced end of the local log, after an fsync or a truncation.
     pub fn on_log(&mut self, end: LogEnd) {
-        // Others may have had it before this disk.
+        // The high watermark can exceed the local end if the followers fsynced first, so check it
+        // only on truncation.
         let is_shorter = end.offset < self.log.offset;
-        assert!(!is_shorter || end.offset >= self.high_watermark, "what is committed stays");
+        assert!(
+            !is_shorter || end.offset >= self.high_watermark,
+            "committed records are never truncated"
+        );
         self.log = end;
         self.advance();
     }
 
-    /// Finds what a majority has.
+    /// Advances the leader's high watermark to the offset that a majority has fsynced, if that
+    /// includes a record of the current epoch.
     fn advance(&mut self) {
         let Role::Leader(leading) = &self.role else { return };
         let mut ends: Vec<i64> = leading.followers.values().filter_map(|one| one.end).collect();
-        // The leader is one voter among others: its disk may be the slowest. One that goes has no vote.
+        // The leader counts like any other voter, and its disk may be the slowest. A removed leader
+        // does not count.
         ends.extend(self.is_voter().then_some(self.log.offset));
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let Some(reached) = ends.get(self.majority() - 1).copied() else { return };
-        if reached > leading.began_at {
+        if reached > leading.epoch_start_offset {
             self.high_watermark = self.high_watermark.max(reached);
         }
     }
@@ -449,9 +497,10 @@ impl Voter {
 mod tests {
     use super::*;
 
-    /// As in figure 8 of the Raft paper: what a majority has of an epoch before may yet be overwritten.
+    /// Figure 8 of the Raft paper: a record of an earlier epoch can be overwritten even if a
+    /// majority has it.
     #[test]
-    fn what_others_began_is_committed_with_something_new() {
+    fn earlier_epoch_records_commit_only_with_a_record_of_the_current_epoch() {
         let [me, other, third] = [1, 2, 3].map(|id| ReplicaKey { id: NodeId(id), directory_id: 7 });
         let settings = Settings { me, election_timeout_ms: 100, fetch_timeout_ms: 200 };
         let kept = ElectionState { epoch: 2, ..ElectionState::default() };
@@ -459,12 +508,12 @@ mod tests {
         let mut voter = Voter::new(settings, vec![me, other, third], kept, log, 0, 7);
         voter.on_time(voter.next_ms());
         for is_pre_vote in [true, false] {
-            let Some(Ask::Vote(asked)) = voter.ask_of(other.id, 0) else {
-                panic!("it wants to lead")
+            let Some(OutboundRequest::Vote(asked)) = voter.request_for(other.id, 0) else {
+                panic!("the node is a candidate")
             };
             assert_eq!(asked.is_pre_vote, is_pre_vote);
             let answer = VoteResult { is_granted: true, epoch: asked.epoch, leader: None };
-            voter.on_vote_answer(other.id, &asked, &answer, 0);
+            voter.on_vote_response(other.id, &asked, &answer, 0);
         }
         assert!(voter.is_leader() && voter.epoch() == 3);
         voter.on_fetch(other, 5, 0);
@@ -474,14 +523,17 @@ mod tests {
         assert_eq!(voter.high_watermark(), -1);
         voter.on_fetch(other, 6, 0);
         assert_eq!(voter.high_watermark(), 6);
-        assert!(voter.hears(me.id, 9_999) && voter.hears(other.id, 100));
-        assert!(!voter.hears(other.id, 9_999), "another disk may take its place");
-        // The others may be faster than the leader's own disk.
+        assert!(voter.is_reachable(me.id, 9_999) && voter.is_reachable(other.id, 100));
+        assert!(
+            !voter.is_reachable(other.id, 9_999),
+            "a voter that stopped fetching is unreachable"
+        );
+        // The followers may fsync before the leader does.
         voter.on_fetch(other, 9, 0);
         voter.on_fetch(third, 9, 0);
         assert_eq!(voter.high_watermark(), 9);
         voter.on_log(LogEnd { epoch: 3, offset: 7 });
-        // Whoever asks for the last epoch that there is wants no cluster at all.
+        // A request with the last possible epoch is ignored, because no election could follow it.
         let last = VoteRequest {
             candidate: other,
             epoch: i32::MAX,

@@ -1,13 +1,14 @@
-//! Quorums whose messages are late, lost and repeated, whose nodes stop and lose their disks, and whose voters change: at most
-//! one node leads an epoch, and what was committed stays.
+//! Simulates quorums with delayed, lost and duplicated messages, crashes, disk losses and voter
+//! changes. Checks that each epoch has at most one leader and that committed entries never change.
 
 use raft::{
-    Ask, ElectionState, LogEnd, NodeId, ReplicaKey, Settings, VoteRequest, VoteResult, Voter,
+    ElectionState, LogEnd, NodeId, OutboundRequest, ReplicaKey, Settings, VoteRequest, VoteResult,
+    Voter,
 };
 use std::collections::BTreeMap;
 
-/// Steps of a run in which things go wrong, and of the quiet time behind it.
-const TROUBLED_MS: u64 = 20_000;
+/// The duration of a run's faulty phase. A fault-free phase of `QUIET_MS` follows.
+const FAULTY_MS: u64 = 20_000;
 const QUIET_MS: u64 = 8_000;
 
 struct Random(u64);
@@ -19,30 +20,30 @@ impl Random {
     }
 }
 
-/// One entry of a log.
+/// A log entry.
 #[derive(Clone, Debug, PartialEq)]
 struct Entry {
     epoch: i32,
-    /// Who votes from here on.
+    /// The new voter set, if this entry changes it.
     voters: Option<Vec<ReplicaKey>>,
 }
 
 #[derive(Clone)]
 enum Packet {
-    /// For the vote of this disk.
+    /// A Vote request, addressed to one replica key.
     Vote(ReplicaKey, VoteRequest),
-    Voted(VoteRequest, VoteResult),
-    Follow(i32),
-    Told(i32, Option<NodeId>),
-    /// Who leads?
-    Seek,
+    VoteResponse(VoteRequest, VoteResult),
+    BeginQuorumEpoch(i32),
+    CurrentLeader(i32, Option<NodeId>),
+    /// A request for the current leader.
+    FindLeader,
     Fetch {
         number: u64,
         epoch: i32,
         end: LogEnd,
-        who: ReplicaKey,
+        replica: ReplicaKey,
     },
-    /// Entries from an offset on, or where the logs part.
+    /// A fetch response with the entries from an offset. A diverging log gets `Diverging` instead.
     Fetched {
         number: u64,
         epoch: i32,
@@ -50,7 +51,7 @@ enum Packet {
         from: usize,
         entries: Vec<Entry>,
     },
-    Parts {
+    Diverging {
         number: u64,
         epoch: i32,
         end: usize,
@@ -61,28 +62,28 @@ struct Node {
     voter: Voter,
     disk: u128,
     log: Vec<Entry>,
-    /// Who voted before the log said anything.
+    /// The voter set that applies while the log has no voters entry.
     first_voters: Vec<ReplicaKey>,
-    /// How far others were when they fetched from it.
+    /// The last fetch offset of each replica that fetched from this node.
     seen: BTreeMap<ReplicaKey, usize>,
-    /// The epoch in which it has begun to lead.
+    /// The last epoch in which this node appended as leader.
     leads: i32,
     fetched_ms: u64,
-    /// The fetch whose answer counts.
+    /// The number of the outstanding fetch. Responses to other fetches are ignored.
     fetch: u64,
 }
 
 struct Run {
     random: Random,
     nodes: Vec<Node>,
-    /// When it arrives, from whom, to whom.
+    /// The packets in flight: arrival time, sender, receiver and content.
     packets: Vec<(u64, usize, usize, Packet)>,
     now_ms: u64,
     committed: Vec<Entry>,
     leaders: BTreeMap<i32, usize>,
-    /// So often the voters have changed.
+    /// The number of voter changes so far.
     changes: usize,
-    /// They change once in so many steps of a leader.
+    /// A leader attempts a voter change once in this many steps, on average.
     changes_every: u64,
     is_quiet: bool,
 }
@@ -96,7 +97,7 @@ impl Node {
         ReplicaKey { id: id(me), directory_id: self.disk }
     }
 
-    /// Who votes by its log up to a place, and since where.
+    /// Returns the voter set according to the log below `end`, and the offset after its entry.
     fn voters_at(&self, end: usize) -> (Vec<ReplicaKey>, usize) {
         let last = self.log[..end].iter().enumerate().rev().find_map(|(at, entry)| {
             let voters = entry.voters.clone()?;
@@ -109,7 +110,7 @@ impl Node {
         self.voters_at(self.log.len())
     }
 
-    /// Its log has changed, and is on the disk.
+    /// Reports the changed log to the state machine as fsynced.
     fn log_changed(&mut self, me: usize, now_ms: u64) {
         let (voters, at) = self.voters();
         let (before, _) = self.voters_at(at.saturating_sub(1));
@@ -141,7 +142,7 @@ impl Run {
         };
         let first: Vec<_> =
             (0..count).map(|node| ReplicaKey { id: id(node), directory_id: 1 }).collect();
-        // Others may come later.
+        // The extra nodes start as observers and can become voters later.
         for node in 0..count + run.random.below(3) as usize {
             let voter = run.voter(node, 1, &first, ElectionState::default(), &[]);
             run.nodes.push(Node {
@@ -185,7 +186,8 @@ impl Run {
         }
     }
 
-    /// Whether the others have all that counts, and can elect one of them, whoever of those who vote somewhere is asked.
+    /// Whether node `lost` can lose its disk safely: in every node's voter set, the remaining
+    /// voters form a majority, and those that lack committed entries do not.
     fn can_lose(&self, lost: usize) -> bool {
         self.nodes.iter().all(|view| {
             let (voters, _) = view.voters();
@@ -202,11 +204,11 @@ impl Run {
         })
     }
 
-    /// Stops a node at once; it begins anew with what it kept, or with nothing.
+    /// Crashes a node and restarts it with its persisted state, or with an empty disk.
     fn stop(&mut self, at: usize) {
         let is_wiped = self.random.below(3) == 0 && self.can_lose(at);
         let now = self.now_ms;
-        let mut kept = self.nodes[at].voter.kept();
+        let mut kept = self.nodes[at].voter.election_state();
         if is_wiped {
             let first_voters = self.nodes[(at + 1) % self.nodes.len()].voters().0;
             let node = &mut self.nodes[at];
@@ -221,7 +223,8 @@ impl Run {
         (self.nodes[at].leads, self.nodes[at].fetch) = (0, 0);
     }
 
-    /// Who is to vote by the leader's next entry, if that is to change: a disk that is gone has no vote, others come and go.
+    /// Returns the voter set for the leader's next entry, if it should change. A lost disk is
+    /// removed first. Otherwise a caught-up observer is added, or a random voter is removed.
     fn change(&mut self, me: usize) -> Option<Vec<ReplicaKey>> {
         let node = &self.nodes[me];
         let (mut voters, _) = node.voters();
@@ -294,21 +297,23 @@ impl Run {
             }
             let node = &mut self.nodes[me];
             if !node.voter.is_voter() && node.voter.may_change_voters() {
-                // It has no vote any more, and all that had to be is committed.
+                // The leader's own removal is committed, so it resigns.
                 node.voter.resign(now);
             }
         }
         self.check(me);
         if now % 10 == me as u64 {
             for peer in (0..count).filter(|peer| *peer != me) {
-                match self.nodes[me].voter.ask_of(id(peer), now) {
-                    Some(Ask::Vote(asked)) => {
+                match self.nodes[me].voter.request_for(id(peer), now) {
+                    Some(OutboundRequest::Vote(asked)) => {
                         let (voters, _) = self.nodes[me].voters();
                         if let Some(voter) = voters.into_iter().find(|one| one.id == id(peer)) {
                             self.send(me, peer, Packet::Vote(voter, asked));
                         }
                     }
-                    Some(Ask::Follow(epoch)) => self.send(me, peer, Packet::Follow(epoch)),
+                    Some(OutboundRequest::BeginQuorumEpoch(epoch)) => {
+                        self.send(me, peer, Packet::BeginQuorumEpoch(epoch))
+                    }
                     None => {}
                 }
             }
@@ -316,7 +321,7 @@ impl Run {
         let node = &self.nodes[me];
         if node.voter.leader().is_none() && now % 50 == me as u64 {
             let any = self.random.below(count as u64) as usize;
-            self.send(me, any, Packet::Seek);
+            self.send(me, any, Packet::FindLeader);
         }
         let node = &self.nodes[me];
         if let Some(leader) = node.voter.leader().filter(|leader| *leader != id(me))
@@ -326,12 +331,12 @@ impl Run {
             self.nodes[me].fetched_ms = now;
             self.nodes[me].fetch = now;
             let who = self.nodes[me].key(me);
-            let fetch = Packet::Fetch { number: now, epoch, end, who };
+            let fetch = Packet::Fetch { number: now, epoch, end, replica: who };
             self.send(me, leader.0 as usize, fetch);
         }
     }
 
-    /// What is committed is the same everywhere, and for good.
+    /// Checks that the node's committed entries match all that were committed before.
     fn check(&mut self, me: usize) {
         let node = &self.nodes[me];
         let high_watermark = node.voter.high_watermark().max(0) as usize;
@@ -347,40 +352,45 @@ impl Run {
         let answer = match packet {
             Packet::Vote(voter, _) if voter != self.nodes[me].key(me) => None,
             Packet::Vote(_, asked) => {
-                Some(Packet::Voted(asked, self.nodes[me].voter.on_vote(&asked, now)))
+                Some(Packet::VoteResponse(asked, self.nodes[me].voter.on_vote(&asked, now)))
             }
-            Packet::Voted(asked, answer) => {
-                self.nodes[me].voter.on_vote_answer(id(from), &asked, &answer, now);
+            Packet::VoteResponse(asked, answer) => {
+                self.nodes[me].voter.on_vote_response(id(from), &asked, &answer, now);
                 None
             }
-            Packet::Follow(epoch) => {
+            Packet::BeginQuorumEpoch(epoch) => {
                 let voter = &mut self.nodes[me].voter;
                 voter.on_leader(id(from), epoch, now);
-                Some(Packet::Told(voter.epoch(), voter.leader()))
+                Some(Packet::CurrentLeader(voter.epoch(), voter.leader()))
             }
-            Packet::Seek => {
+            Packet::FindLeader => {
                 let voter = &self.nodes[me].voter;
-                Some(Packet::Told(voter.epoch(), voter.leader()))
+                Some(Packet::CurrentLeader(voter.epoch(), voter.leader()))
             }
-            Packet::Told(epoch, leader) => {
-                self.nodes[me].voter.on_told(id(from), epoch, leader, now);
+            Packet::CurrentLeader(epoch, leader) => {
+                self.nodes[me].voter.on_peer_epoch(id(from), epoch, leader, now);
                 None
             }
-            Packet::Fetch { number, epoch, end, who } => self.serve(who, me, number, epoch, end),
+            Packet::Fetch { number, epoch, end, replica: who } => {
+                self.serve(who, me, number, epoch, end)
+            }
             Packet::Fetched { number, epoch, high_watermark, from: at, entries } => {
                 let node = &mut self.nodes[me];
                 if node.voter.epoch() == epoch && std::mem::take(&mut node.fetch) == number {
-                    assert_eq!(node.log.len(), at, "the log changed behind a fetch");
+                    assert_eq!(node.log.len(), at, "the log changed during a fetch");
                     node.log.extend(entries);
                     node.log_changed(me, now);
                     node.voter.on_fetched(id(from), epoch, high_watermark, now);
                 }
                 None
             }
-            Packet::Parts { number, epoch, end } => {
+            Packet::Diverging { number, epoch, end } => {
                 let node = &mut self.nodes[me];
                 if node.voter.epoch() == epoch && std::mem::take(&mut node.fetch) == number {
-                    assert!(end as i64 >= node.voter.high_watermark(), "committed entries are cut");
+                    assert!(
+                        end as i64 >= node.voter.high_watermark(),
+                        "committed entries are truncated"
+                    );
                     node.log.truncate(end);
                     node.log_changed(me, now);
                 }
@@ -403,13 +413,13 @@ impl Run {
         let now = self.now_ms;
         let node = &mut self.nodes[me];
         if !node.voter.is_leader() || node.voter.epoch() != epoch {
-            return Some(Packet::Told(node.voter.epoch(), node.voter.leader()));
+            return Some(Packet::CurrentLeader(node.voter.epoch(), node.voter.leader()));
         }
         let same = node.log.iter().take_while(|entry| entry.epoch <= end.epoch).count();
         let largest = end_of(&node.log[..same]).epoch;
         let at = end.offset as usize;
         if largest != end.epoch || same < at {
-            return Some(Packet::Parts { number, epoch, end: same.min(at.saturating_sub(1)) });
+            return Some(Packet::Diverging { number, epoch, end: same.min(at.saturating_sub(1)) });
         }
         node.seen.insert(from, at);
         node.voter.on_fetch(from, end.offset, now);
@@ -421,23 +431,23 @@ impl Run {
 
 fn run(seed: u64) -> usize {
     let mut run = Run::new(seed);
-    while run.now_ms < TROUBLED_MS {
+    while run.now_ms < FAULTY_MS {
         run.tick();
     }
     run.is_quiet = true;
     let committed = run.committed.len();
-    while run.now_ms < TROUBLED_MS + QUIET_MS {
+    while run.now_ms < FAULTY_MS + QUIET_MS {
         run.tick();
     }
     let voters: Vec<_> = run.nodes.iter().map(|node| &node.voter).collect();
     assert!(run.committed.len() > committed, "nothing is committed any more: {voters:#?}");
     let behind = run.nodes.iter().filter(|node| !node.voter.is_voter()).count();
-    assert_eq!(behind, 0, "whoever has all gets a vote: {voters:#?}");
+    assert_eq!(behind, 0, "every caught-up observer becomes a voter: {voters:#?}");
     run.changes
 }
 
 #[test]
-fn one_node_leads_and_what_is_committed_stays() {
+fn faulty_quorum_has_one_leader_per_epoch_and_keeps_committed_entries() {
     let number = |name: &str, default: u64| {
         std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
     };

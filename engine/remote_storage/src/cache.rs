@@ -153,7 +153,7 @@ impl Download {
     /// Waits for memory, in the order of arrival.
     pub async fn reserve(&mut self, chunk: &Chunk) {
         let (cache, turn) = (&self.cache, self.cache.queue.take(()));
-        turn.come().await;
+        turn.wait().await;
         let mut waiting = None;
         loop {
             self.charge = cache.charge(chunk, Progress::Started);

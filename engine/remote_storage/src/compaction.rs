@@ -9,11 +9,11 @@ const OFFSETS_MAX: i64 = i32::MAX as i64;
 /// The settings and facts that decide whether a partition is compacted.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactionPolicy {
-    /// `min.cleanable.dirty.ratio`.
+    /// The topic's `min.cleanable.dirty.ratio`.
     pub dirty_ratio_min: f64,
-    /// `min.compaction.lag.ms`.
+    /// The topic's `min.compaction.lag.ms`.
     pub lag_ms_min: i64,
-    /// `max.compaction.lag.ms`.
+    /// The topic's `max.compaction.lag.ms`.
     pub lag_ms_max: i64,
     /// The time that tombstones and markers stay after their horizon, for a replica outside the ISR.
     pub grace_ms: i64,

@@ -85,7 +85,7 @@ pub struct Head {
 }
 
 impl Entry {
-    /// Its first offset.
+    /// The first offset of the object.
     #[must_use]
     pub fn base(&self) -> Offset {
         self.name.base

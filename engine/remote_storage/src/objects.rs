@@ -210,7 +210,7 @@ impl Archive {
         for (chunk, bytes) in chunks.iter().zip(parts) {
             let is_intact = chunk.matches(&bytes);
             verified.push(is_intact.then_some(bytes).ok_or_else(|| Failure::Corrupt(key.clone())));
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         Ok(verified)
     }

@@ -1,27 +1,28 @@
-//! Counts heap allocations: for tests that hold a path to allocating nothing, or to no more than it may.
+//! Counts heap allocations, for tests that check that a code path allocates nothing or stays within
+//! a limit.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The system's allocator, counted. Use it as `#[global_allocator]` of a test.
+/// The system allocator with counters. A test installs it as its `#[global_allocator]`.
 pub struct Counting;
 
 static COUNT: AtomicU64 = AtomicU64::new(0);
 
-/// Allocations of all threads so far; 0 unless `Counting` is installed.
+/// The number of allocations by all threads so far, or 0 if `Counting` is not installed.
 #[must_use]
 pub fn count() -> u64 {
     COUNT.load(Ordering::Relaxed)
 }
 
 thread_local! {
-    /// Bytes that this thread has taken and not given back, and the most there were.
+    /// The bytes that this thread has allocated and not freed, and the peak of that number.
     static HELD: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
-/// Runs `work`, and says how many bytes of heap its thread held at most beyond those it held before.
+/// Runs `work`. Also returns the peak heap usage of this thread above its usage before the call.
 pub fn peak_bytes_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let (before, _) = HELD.get();
     HELD.set((before, before));
@@ -30,42 +31,46 @@ pub fn peak_bytes_of<T>(work: impl FnOnce() -> T) -> (T, usize) {
     (done, (peak - before) as usize)
 }
 
-fn note(bytes: isize) {
-    // A thread that ends has none any more.
+fn record_usage(bytes: isize) {
+    // The thread-local may already be destroyed while a thread exits.
     let _ = HELD.try_with(|held| {
         let (now, peak) = held.get();
         held.set((now + bytes, peak.max(now + bytes)));
     });
 }
 
-// SAFETY: every call is handed on to the system's allocator unchanged.
+// SAFETY: every call is forwarded unchanged to the system allocator, which upholds the contract of
+// `GlobalAlloc`.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         COUNT.fetch_add(1, Ordering::Relaxed);
-        note(layout.size() as isize);
-        // SAFETY: the caller keeps the contract, and it is the same.
+        record_usage(layout.size() as isize);
+        // SAFETY: the caller upholds the contract of `alloc`, which is the same for `System`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         COUNT.fetch_add(1, Ordering::Relaxed);
-        note(layout.size() as isize);
-        // SAFETY: as above.
+        record_usage(layout.size() as isize);
+        // SAFETY: the caller upholds the contract of `alloc_zeroed`, which is the same for
+        // `System`.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         COUNT.fetch_add(1, Ordering::Relaxed);
-        // Both are there while the bytes are moved.
-        note(bytes as isize);
-        note(-(layout.size() as isize));
-        // SAFETY: as above.
+        // Both the old and the new block exist while the bytes are moved.
+        record_usage(bytes as isize);
+        record_usage(-(layout.size() as isize));
+        // SAFETY: the caller upholds the contract of `realloc`, and the block came from `System`,
+        // as all blocks of this allocator do.
         unsafe { System.realloc(start, layout, bytes) }
     }
 
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        note(-(layout.size() as isize));
-        // SAFETY: as above.
+        record_usage(-(layout.size() as isize));
+        // SAFETY: the caller upholds the contract of `dealloc`, and the block came from `System`,
+        // as all blocks of this allocator do.
         unsafe { System.dealloc(start, layout) };
     }
 }

@@ -1,10 +1,10 @@
-//! Places where answers are awaited within a thread: each is given once, to whoever still waits for it.
+//! Reusable one-shot slots in which the tasks of one thread wait for responses.
 
 use std::cell::RefCell;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-/// Names one use of a place. A later use of the same place has another name.
+/// Identifies one use of a slot. A later use of the same slot has a different ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AnswerId(pub u64);
 
@@ -22,20 +22,22 @@ impl AnswerId {
     }
 }
 
-/// Answers that tasks of one thread wait for. Places are used again, so that waiting allocates nothing.
+/// The responses that the tasks of one thread wait for. Slots are reused, so waiting allocates
+/// nothing.
 pub struct Answers<T> {
-    places: RefCell<Vec<Place<T>>>,
+    slots: RefCell<Vec<Slot<T>>>,
     free: RefCell<Vec<usize>>,
 }
 
-struct Place<T> {
+struct Slot<T> {
     generation: u32,
     is_open: bool,
     answer: Option<T>,
     waker: Option<Waker>,
 }
 
-/// Resolves with the answer; dropped before, nobody waits any more.
+/// A future that resolves to the response. Dropping it frees the slot, and a later response is
+/// discarded.
 pub struct Awaited<'a, T> {
     answers: &'a Answers<T>,
     id: AnswerId,
@@ -43,49 +45,50 @@ pub struct Awaited<'a, T> {
 
 impl<T> Default for Answers<T> {
     fn default() -> Self {
-        Self { places: RefCell::default(), free: RefCell::default() }
+        Self { slots: RefCell::default(), free: RefCell::default() }
     }
 }
 
 impl<T> Answers<T> {
-    /// Begins to wait for an answer, which goes to `Awaited::id`.
+    /// Starts to wait for a response, which must be delivered to `Awaited::id`.
     pub fn open(&self) -> Awaited<'_, T> {
-        let mut places = self.places.borrow_mut();
+        let mut slots = self.slots.borrow_mut();
         let index = self.free.borrow_mut().pop().unwrap_or_else(|| {
-            places.push(Place { generation: 0, is_open: false, answer: None, waker: None });
-            places.len() - 1
+            slots.push(Slot { generation: 0, is_open: false, answer: None, waker: None });
+            slots.len() - 1
         });
-        let place = &mut places[index];
-        assert!(!place.is_open && place.answer.is_none(), "a place comes empty");
-        place.is_open = true;
-        Awaited { answers: self, id: AnswerId::of(index, place.generation) }
+        let slot = &mut slots[index];
+        assert!(!slot.is_open && slot.answer.is_none(), "a free slot is empty");
+        slot.is_open = true;
+        Awaited { answers: self, id: AnswerId::of(index, slot.generation) }
     }
 
-    /// Gives an answer. False: whoever waited for it has gone, or was given one before.
-    pub fn give(&self, id: AnswerId, answer: T) -> bool {
-        let mut places = self.places.borrow_mut();
-        let Some(place) = places.get_mut(id.index()) else { return false };
-        if !place.is_open || place.generation != id.generation() || place.answer.is_some() {
+    /// Delivers a response. Returns false if the waiter was dropped or its slot already holds a
+    /// response.
+    pub fn deliver(&self, id: AnswerId, answer: T) -> bool {
+        let mut slots = self.slots.borrow_mut();
+        let Some(slot) = slots.get_mut(id.index()) else { return false };
+        if !slot.is_open || slot.generation != id.generation() || slot.answer.is_some() {
             return false;
         }
-        place.answer = Some(answer);
-        if let Some(waker) = place.waker.take() {
+        slot.answer = Some(answer);
+        if let Some(waker) = slot.waker.take() {
             waker.wake();
         }
         true
     }
 
-    /// Those that wait and were given nothing yet.
+    /// The IDs of the open slots that hold no response.
     #[must_use]
     pub fn open_ids(&self) -> Vec<AnswerId> {
-        let places = self.places.borrow();
-        let open = places.iter().enumerate().filter(|(_, p)| p.is_open && p.answer.is_none());
+        let slots = self.slots.borrow();
+        let open = slots.iter().enumerate().filter(|(_, p)| p.is_open && p.answer.is_none());
         open.map(|(index, place)| AnswerId::of(index, place.generation)).collect()
     }
 }
 
 impl<T> Awaited<'_, T> {
-    /// Whom the answer is to be given to.
+    /// The ID to which the response must be delivered.
     #[must_use]
     pub fn id(&self) -> AnswerId {
         self.id
@@ -96,14 +99,18 @@ impl<T> Future for Awaited<'_, T> {
     type Output = T;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let mut places = self.answers.places.borrow_mut();
-        let place = &mut places[self.id.index()];
-        assert_eq!(place.generation, self.id.generation(), "a place is ours until dropped");
-        match place.answer.take() {
+        let mut slots = self.answers.slots.borrow_mut();
+        let slot = &mut slots[self.id.index()];
+        assert_eq!(
+            slot.generation,
+            self.id.generation(),
+            "the slot is reserved until the future is dropped"
+        );
+        match slot.answer.take() {
             Some(answer) => Poll::Ready(answer),
             None => {
-                if !place.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
-                    place.waker = Some(cx.waker().clone());
+                if !slot.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+                    slot.waker = Some(cx.waker().clone());
                 }
                 Poll::Pending
             }
@@ -113,14 +120,15 @@ impl<T> Future for Awaited<'_, T> {
 
 impl<T> Drop for Awaited<'_, T> {
     fn drop(&mut self) {
-        let mut places = self.answers.places.borrow_mut();
-        let place = &mut places[self.id.index()];
-        place.generation = place.generation.wrapping_add(1);
-        (place.is_open, place.waker) = (false, None);
-        let answer = place.answer.take();
-        drop(places);
+        let mut slots = self.answers.slots.borrow_mut();
+        let slot = &mut slots[self.id.index()];
+        slot.generation = slot.generation.wrapping_add(1);
+        (slot.is_open, slot.waker) = (false, None);
+        let answer = slot.answer.take();
+        drop(slots);
         self.answers.free.borrow_mut().push(self.id.index());
-        // Only now: what it does when it goes may open another.
+        // The response is dropped after the borrows end, because its destructor may open another
+        // slot.
         drop(answer);
     }
 }
@@ -135,27 +143,27 @@ mod tests {
     }
 
     #[test]
-    fn each_answer_goes_to_whoever_waits_for_it() {
+    fn each_response_is_delivered_to_its_waiter() {
         let answers = Answers::default();
         let (mut a, mut b) = (pin!(answers.open()), pin!(answers.open()));
         assert!(poll(a.as_mut()).is_pending());
         assert_eq!(answers.open_ids(), [a.id(), b.id()]);
-        assert!(answers.give(b.id(), "b") && answers.give(a.id(), "a"));
-        assert!(!answers.give(a.id(), "again"), "an answer is given once");
+        assert!(answers.deliver(b.id(), "b") && answers.deliver(a.id(), "a"));
+        assert!(!answers.deliver(a.id(), "again"), "a response is delivered only once");
         assert!(answers.open_ids().is_empty());
         assert_eq!((poll(a.as_mut()), poll(b.as_mut())), (Poll::Ready("a"), Poll::Ready("b")));
     }
 
     #[test]
-    fn who_has_gone_is_given_nothing_and_neither_is_who_came_after() {
+    fn response_for_dropped_waiter_does_not_reach_next_user_of_slot() {
         let answers = Answers::default();
         let gone = answers.open().id();
-        assert!(!answers.give(gone, 1));
+        assert!(!answers.deliver(gone, 1));
         let mut next = pin!(answers.open());
-        assert_eq!(next.id().index(), gone.index(), "the place is used again");
-        assert!(!answers.give(gone, 2), "an answer that comes late");
+        assert_eq!(next.id().index(), gone.index(), "the slot is reused");
+        assert!(!answers.deliver(gone, 2), "a late response is discarded");
         assert!(poll(next.as_mut()).is_pending());
-        assert!(answers.give(next.id(), 3));
+        assert!(answers.deliver(next.id(), 3));
         assert_eq!(poll(next.as_mut()), Poll::Ready(3));
     }
 }

@@ -1,3 +1,3 @@
-//! What `doorbell` is made of: a test puts a model of memory in its place.
+//! The atomics that `doorbell` uses. Its test replaces this module with Loom's memory model.
 
 pub(crate) use std::sync::atomic::{AtomicBool, Ordering, fence};

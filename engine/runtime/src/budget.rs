@@ -1,4 +1,4 @@
-//! A budget that tasks of one thread share: of memory, of open files.
+//! A limit on a resource, such as memory or open files, that the tasks of one thread share.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -6,34 +6,34 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-/// So much of something. Who asks for more than is left waits, in order; nobody waits for more than half of
-/// all there is.
+/// A counting semaphore whose waiters are served in FIFO order. A request for more than half of the
+/// budget is granted as soon as half is free, so the total held can exceed the limit.
 pub struct Budget {
     max: Cell<usize>,
     held: Cell<usize>,
-    waiting: RefCell<VecDeque<Waiting>>,
+    waiting: RefCell<VecDeque<Waiter>>,
     next: Cell<u64>,
 }
 
-struct Waiting {
+struct Waiter {
     number: u64,
     waker: Option<Waker>,
 }
 
-/// What one has of it; given back when dropped.
+/// An amount taken from a `Budget`. Dropping it returns the amount.
 pub struct Held {
     budget: Rc<Budget>,
     amount: usize,
 }
 
-/// A place in the queue, also of someone who goes away.
-struct Place<'a> {
+/// Removes a waiter from the queue on drop, also if the wait is cancelled.
+struct WaiterGuard<'a> {
     budget: &'a Budget,
     number: u64,
 }
 
 impl Budget {
-    /// A budget of `max`.
+    /// Creates a budget with the limit `max`.
     #[must_use]
     pub fn new(max: usize) -> Rc<Self> {
         Rc::new(Self {
@@ -44,19 +44,19 @@ impl Budget {
         })
     }
 
-    /// Changes how much there is.
+    /// Changes the limit.
     pub fn set_max(&self, max: usize) {
         self.max.set(max);
         self.wake_next();
     }
 
-    /// Whether one who asks for so much now need not wait.
+    /// Whether `take(amount)` would return without waiting.
     #[must_use]
     pub fn has_room(&self, amount: usize) -> bool {
         !self.has_waiters() && self.fits(amount)
     }
 
-    /// Whether anyone waits.
+    /// Whether any task is waiting.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
         !self.waiting.borrow().is_empty()
@@ -66,12 +66,12 @@ impl Budget {
         self.held.get() + amount.min(self.max.get() / 2) <= self.max.get()
     }
 
-    /// Waits until there is room for so much.
+    /// Takes `amount`, waiting until the earlier waiters are served and enough is free.
     pub async fn take(self: &Rc<Self>, amount: usize) -> Held {
         if !self.has_room(amount) {
             let number = self.next.replace(self.next.get() + 1);
-            self.waiting.borrow_mut().push_back(Waiting { number, waker: None });
-            let place = Place { budget: self, number };
+            self.waiting.borrow_mut().push_back(Waiter { number, waker: None });
+            let place = WaiterGuard { budget: self, number };
             poll_fn(|cx| {
                 let mut waiting = self.waiting.borrow_mut();
                 let is_next = waiting.front().is_some_and(|first| first.number == number);
@@ -79,7 +79,8 @@ impl Budget {
                     return Poll::Ready(());
                 }
                 let mine = waiting.iter_mut().find(|waiting| waiting.number == number);
-                mine.expect("until dropped").waker = Some(cx.waker().clone());
+                mine.expect("a waiter stays queued until its guard is dropped").waker =
+                    Some(cx.waker().clone());
                 Poll::Pending
             })
             .await;
@@ -91,7 +92,7 @@ impl Budget {
         Held { budget: Rc::clone(self), amount }
     }
 
-    /// Takes so much if it is there, without waiting.
+    /// Takes `amount` if all of it is free. This never waits, and ignores the queue.
     #[must_use]
     pub fn try_take(self: &Rc<Self>, amount: usize) -> Option<Held> {
         if self.held.get() + amount > self.max.get() {
@@ -101,13 +102,13 @@ impl Budget {
         Some(Held { budget: Rc::clone(self), amount })
     }
 
-    /// How much of it is held.
+    /// The total amount currently held.
     #[must_use]
     pub fn held(&self) -> usize {
         self.held.get()
     }
 
-    /// Whether anyone holds of it or is to be given of it.
+    /// Whether any task holds or waits for a part of the budget.
     #[must_use]
     pub fn is_used(&self) -> bool {
         self.held.get() > 0 || self.has_waiters()
@@ -121,7 +122,7 @@ impl Budget {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.budget.waiting.borrow_mut().retain(|waiting| waiting.number != self.number);
         self.budget.wake_next();
@@ -149,13 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_waits_in_order_and_a_large_one_gets_its_turn() {
+    fn waiters_are_served_in_order_and_oversized_request_is_granted() {
         let budget = Budget::new(100);
         let first = is_ready(pin!(budget.take(60))).unwrap();
         let mut large = pin!(budget.take(500));
         assert!(is_ready(large.as_mut()).is_none());
         let mut small = pin!(budget.take(1));
-        assert!(is_ready(small.as_mut()).is_none(), "it would fit, but came later");
+        assert!(is_ready(small.as_mut()).is_none(), "a small request waits behind an earlier one");
         {
             let mut gone = pin!(budget.take(7));
             assert!(is_ready(gone.as_mut()).is_none());
@@ -166,7 +167,7 @@ mod tests {
         assert!(is_ready(small.as_mut()).is_none());
         drop(large);
         let small = is_ready(small.as_mut()).unwrap();
-        assert!(is_ready(pin!(budget.take(99))).is_some(), "who went away is in nobody's way");
+        assert!(is_ready(pin!(budget.take(99))).is_some(), "a cancelled waiter is removed");
         assert!(budget.try_take(100).is_none());
         let rest = budget.try_take(99).unwrap();
         assert_eq!(budget.held(), 100);

@@ -1,12 +1,12 @@
-//! Page-aligned memory that the kernel, this thread and other threads can share without copies.
+//! Page-aligned memory that the kernel, this thread and other threads can share without copying.
 //!
-//! A `Chunk` is written front to back by its one `ChunkWriter`; what was written is immutable and
-//! may be shared as `SharedBytes`, also across threads. `DiskRange` names bytes for a disk write
-//! and may include unwritten padding, so it cannot be read by safe code.
+//! A `Chunk` is written front to back by its single `ChunkWriter`. Written bytes are immutable and
+//! may be shared as `SharedBytes`, also across threads. A `DiskRange` selects bytes for a disk
+//! write. It may include padding that the writer can still overwrite, so safe code cannot read it.
 #![allow(unsafe_code)]
 
 pub(crate) use crate::lasting::{ALIGNMENT, HUGE_PAGE_BYTES};
-use crate::lasting::{LABEL_BYTES, LastingMemory, Part, Told};
+use crate::lasting::{ChunkHeader, LABEL_BYTES, Part, TailMemory};
 use crossbeam::queue::SegQueue;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::collections::VecDeque;
@@ -15,84 +15,91 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-/// Huge pages, if the system gives them, from which chunks are cut.
+/// An allocation that is split into chunks. It uses huge pages if the system provides them.
 struct Extent {
     start: NonNull<u8>,
     layout: Layout,
-    /// A part of it went back to the system.
-    is_broken: AtomicBool,
+    /// Set when the first chunk of this extent is returned to the system.
+    is_fragmented: AtomicBool,
 }
 
-// SAFETY: an extent is only an address; whoever uses a part of it owns that part.
+// SAFETY: an extent holds only an address, a layout and an atomic flag, and never accesses its
+// memory. Each part of the memory is owned by the chunk that uses it.
 unsafe impl Send for Extent {}
-// SAFETY: as above.
+// SAFETY: a shared reference exposes only the immutable address and layout and an atomic flag. Each
+// part of the memory is owned by the chunk that uses it.
 unsafe impl Sync for Extent {}
 
 impl Extent {
     fn new(bytes: usize) -> Self {
         assert!(bytes > 0 && bytes.is_multiple_of(HUGE_PAGE_BYTES), "whole huge pages");
         let layout = Layout::from_size_align(bytes, HUGE_PAGE_BYTES).expect("far below isize::MAX");
-        // SAFETY: the layout has a size above zero.
+        // SAFETY: the layout has a nonzero size, as asserted above.
         let start = unsafe { alloc(layout) };
         let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
-        // SAFETY: the range is ours and whole pages. A refusal only means small pages.
+        // SAFETY: the range was just allocated and consists of whole pages. If the call fails, the
+        // extent merely uses small pages.
         unsafe { libc::madvise(start.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE) };
-        Self { start, layout, is_broken: AtomicBool::new(false) }
+        Self { start, layout, is_fragmented: AtomicBool::new(false) }
     }
 }
 
 impl Drop for Extent {
     fn drop(&mut self) {
-        // SAFETY: allocated in `new` with the same layout; no chunk of it is left.
+        // SAFETY: `new` allocated the memory with this layout. Every chunk holds an `Arc` of its
+        // extent, so no chunk still uses the memory.
         unsafe { dealloc(self.start.as_ptr(), self.layout) };
     }
 }
 
-/// A fixed piece of page-aligned memory.
+/// A page-aligned block of memory with a fixed capacity.
 pub(crate) struct Chunk {
     start: NonNull<u8>,
     capacity: usize,
     source: Source,
 }
 
-/// Where a chunk's memory is from.
+/// The origin of a chunk's memory, which determines how it is freed.
 enum Source {
     Allocator,
-    /// The system itself, where it goes back to at once: an allocator may keep what is freed.
+    /// An anonymous mapping, which is unmapped on drop. An allocator might keep freed memory.
     System,
     /// A mapping like `System` that returns to a pool, if that still exists.
     Spare(Weak<SegQueue<Chunk>>),
-    /// Cut from this.
+    /// A part of this extent.
     Extent {
-        keeps: Arc<Extent>,
+        extent_ref: Arc<Extent>,
     },
-    /// Cut from memory that outlives the process, from this unit on.
+    /// A part of the shared-memory tail cache that starts at `unit`.
     Lasting {
-        memory: Arc<LastingMemory>,
-        told: NonNull<Told>,
+        memory: Arc<TailMemory>,
+        header: NonNull<ChunkHeader>,
         unit: usize,
     },
 }
 
-/// From here on chunks are the system's.
+/// Chunks of at least this size are mapped directly instead of allocated.
 const MAPPED_BYTES_MIN: usize = 256 * 1024;
 
-// SAFETY: the bytes below a writer's `filled` never change while any `SharedBytes` exists, and
-// those above are touched only through the one `ChunkWriter` (or by the kernel on its behalf).
+// SAFETY: the bytes below a writer's `filled` never change while any `SharedBytes` exists. The
+// bytes above it are accessed only through the single `ChunkWriter`, or by the kernel on its
+// behalf.
 unsafe impl Send for Chunk {}
-// SAFETY: as above; shared access is to immutable bytes only.
+// SAFETY: shared access reads only bytes below the writer's `filled`, which are immutable while
+// they are shared. Only the single `ChunkWriter`, or the kernel on its behalf, writes above it.
 unsafe impl Sync for Chunk {}
 
 impl Chunk {
     pub(crate) fn new(capacity: usize) -> Self {
-        assert!(capacity > 0, "a chunk has bytes");
-        assert!(capacity <= i32::MAX as usize, "a chunk's places fit 32 bits");
+        assert!(capacity > 0, "a chunk is not empty");
+        assert!(capacity <= i32::MAX as usize, "positions in a chunk fit in 32 bits");
         let capacity = capacity.next_multiple_of(ALIGNMENT);
         let layout = Self::layout(capacity);
         if capacity >= MAPPED_BYTES_MIN {
             let (protection, flags) =
                 (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
-            // SAFETY: asks for fresh memory anywhere.
+            // SAFETY: this creates a new anonymous mapping at an address that the kernel chooses,
+            // so it replaces no existing memory.
             let start =
                 unsafe { libc::mmap(std::ptr::null_mut(), capacity, protection, flags, -1, 0) };
             if start == libc::MAP_FAILED {
@@ -101,9 +108,10 @@ impl Chunk {
             let start = NonNull::new(start.cast()).expect("a mapping is not at zero");
             return Self { start, capacity, source: Source::System };
         }
-        // Not zeroed: that would map every page, and an idle connection uses one of its chunk's 272.
-        // SAFETY: the layout has a size above zero. Only bytes below a writer's `filled` are read, and
-        // `disk_range` zeroes what it names above.
+        // The memory is not zeroed: that would fault in every page, and an idle connection uses
+        // only one page of its chunk.
+        // SAFETY: the layout has a nonzero size. Uninitialized bytes are never read: reads stay
+        // below a writer's `filled`, and `disk_range` zeroes the part of its range above that.
         let start = unsafe { alloc(layout) };
         let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
         Self { start, capacity, source: Source::Allocator }
@@ -113,17 +121,18 @@ impl Chunk {
         Layout::from_size_align(capacity, ALIGNMENT).expect("capacity is far below isize::MAX")
     }
 
-    /// Makes the kernel map every page now, so that the first real use does not pay for it.
-    fn touch(&mut self) {
+    /// Faults in every page now, so that the first real use does not pay for it.
+    fn prefault(&mut self) {
         for at in (0..self.capacity).step_by(ALIGNMENT) {
-            // SAFETY: `at` is inside the chunk, and `&mut self` excludes every other user.
+            // SAFETY: `at` is inside the chunk, and `&mut self` excludes all other access.
             unsafe { self.start.as_ptr().add(at).write_volatile(0) };
         }
     }
 
     fn at(&self, position: usize) -> *mut u8 {
         debug_assert!(position <= self.capacity);
-        // SAFETY: callers stay within the capacity.
+        // SAFETY: callers pass a position of at most the capacity, so the pointer is inside the
+        // chunk or one past its end.
         unsafe { self.start.as_ptr().add(position) }
     }
 }
@@ -132,10 +141,10 @@ impl Drop for Chunk {
     fn drop(&mut self) {
         let start = self.start.as_ptr();
         match self.source {
-            // SAFETY: allocated in `new` with the same layout, and this is the last owner.
+            // SAFETY: `new` allocated the memory with this layout, and this is its last owner.
             Source::Allocator => unsafe { dealloc(start, Self::layout(self.capacity)) },
             Source::System => {
-                // SAFETY: mapped in `new` with this size, and this is the last owner.
+                // SAFETY: `new` mapped the memory with this size, and this is its last owner.
                 unsafe { libc::munmap(start.cast(), self.capacity) };
             }
             Source::Spare(ref pool) => {
@@ -147,16 +156,19 @@ impl Drop for Chunk {
                 }
             }
             Source::Lasting { ref memory, unit, .. } => memory.give_back(unit, self.capacity),
-            // The extent may live on for others: this part of its memory goes back to the system now, and is not
-            // filled up again to make a huge page of what is left. That is said of the whole extent: said of parts
-            // it would make a mapping of each, of which a process may have 65,530.
-            Source::Extent { ref keeps } => {
-                if !keeps.is_broken.swap(true, Ordering::Relaxed) {
+            // Other chunks may keep the extent alive, so this chunk's pages are returned to the
+            // system now. `MADV_NOHUGEPAGE` stops the kernel from refilling them to form a huge
+            // page. That advice covers the whole extent, because advising parts would split it into
+            // separate mappings, and a process may have only 65,530.
+            Source::Extent { extent_ref: ref keeps } => {
+                if !keeps.is_fragmented.swap(true, Ordering::Relaxed) {
                     let (extent, advice) = (keeps.start.as_ptr(), libc::MADV_NOHUGEPAGE);
-                    // SAFETY: whole pages of the extent; what is in them stays.
+                    // SAFETY: the range is the whole pages of the live extent, and this advice does
+                    // not change their contents.
                     unsafe { libc::madvise(extent.cast(), keeps.layout.size(), advice) };
                 }
-                // SAFETY: whole pages that only this chunk used, and nobody reads them any more.
+                // SAFETY: the range consists of whole pages that only this chunk used. The chunk is
+                // being dropped, so no reader of the discarded contents remains.
                 unsafe { libc::madvise(start.cast(), self.capacity, libc::MADV_DONTNEED) };
             }
         }
@@ -166,33 +178,37 @@ impl Drop for Chunk {
 /// The one writer of a chunk. Invariant: `filled <= capacity`.
 pub struct ChunkWriter {
     chunk: Arc<Chunk>,
-    /// What the chunk says, once more here: an append to one of thousands of logs then touches only the
-    /// bytes it writes, not the line of memory that counts the chunk's readers.
+    /// A copy of the chunk's address. An append to one of thousands of logs then touches only the
+    /// bytes that it writes, and not the cache line with the chunk's reference count.
     start: NonNull<u8>,
-    /// What the next process is told of it, if it outlives this one.
-    told: Option<NonNull<Told>>,
+    /// The header that the next process reads, if the chunk is in shared memory.
+    header: Option<NonNull<ChunkHeader>>,
     capacity: u32,
     filled: u32,
 }
 
-/// Copies of at least so many bytes go past the processor's caches.
+/// Copies of at least this many bytes bypass the CPU caches.
 const PAST_CACHE_BYTES_MIN: usize = 8 * 1024;
 
-/// Copies `len` bytes that do not overlap. A long copy is streamed: its target, memory that was last
-/// used many megabytes ago, is not read into the cache first just to be overwritten. (Produce in
-/// bulk: the broker's own CPU per GB, without the kernel's, fell from 0.70 to 0.53, medians of five
-/// interleaved runs; with readers at the tail there was no loss.)
+/// Copies `len` bytes between ranges that do not overlap. A long copy uses non-temporal stores, so
+/// that its cold target is not read into the cache only to be overwritten.
+///
+/// Under bulk produce load this cut the broker's user CPU per GB from 0.70 to 0.53 (medians of five
+/// interleaved runs), with no loss for consumers at the log end.
 ///
 /// # Safety
-/// As `copy_nonoverlapping`.
+/// As for `copy_nonoverlapping`: `from` is valid for reads and `to` for writes of `len` bytes, and
+/// the two ranges do not overlap.
 unsafe fn copy_past_cache(from: *const u8, to: *mut u8, len: usize) {
     #[cfg(target_arch = "x86_64")]
     if len >= PAST_CACHE_BYTES_MIN {
         use std::arch::x86_64::{__m128i, _mm_loadu_si128, _mm_sfence, _mm_stream_si128};
         const LINE: usize = 64;
-        // SAFETY: the caller's ranges are split into a head that aligns the target, whole lines, and
-        // a tail; each access lies inside them, and streamed stores are aligned to 16 bytes. The
-        // fence orders them before whatever publishes the bytes.
+        // SAFETY: the caller guarantees two valid, disjoint ranges of `len` bytes. They are split
+        // into a head that aligns the target (shorter than a line, and so than `len`), whole cache
+        // lines, and a tail, so every access is in bounds. The loads need no alignment, and the
+        // non-temporal stores are aligned to 16 bytes. The fence orders those stores before any
+        // later store that publishes the bytes.
         unsafe {
             let head = to.align_offset(LINE);
             std::ptr::copy_nonoverlapping(from, to, head);
@@ -211,123 +227,134 @@ unsafe fn copy_past_cache(from: *const u8, to: *mut u8, len: usize) {
         }
         return;
     }
-    // SAFETY: the caller's word.
+    // SAFETY: the caller guarantees two valid, disjoint ranges of `len` bytes.
     unsafe { std::ptr::copy_nonoverlapping(from, to, len) };
 }
 
 impl ChunkWriter {
-    /// A chunk of at least `capacity` bytes that belongs to no pool.
+    /// Creates a chunk of at least `capacity` bytes that belongs to no pool.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
-        Self::begin(Arc::new(Chunk::new(capacity)))
+        Self::from_chunk(Arc::new(Chunk::new(capacity)))
     }
 
-    /// The same, for who fills all of it at once: in huge pages, where it is that large and the system has some.
+    /// Like `with_capacity`, for a caller that fills the whole chunk at once. A large chunk uses
+    /// huge pages if the system provides them.
     #[must_use]
     pub fn to_fill(capacity: usize) -> Self {
         let chunk = Chunk::new(capacity);
         if matches!(chunk.source, Source::System) {
-            // SAFETY: the range is ours and whole pages. A refusal only means small pages.
+            // SAFETY: the range is this chunk's own mapping and consists of whole pages. If the
+            // call fails, the chunk merely uses small pages.
             unsafe {
                 libc::madvise(chunk.start.as_ptr().cast(), chunk.capacity, libc::MADV_HUGEPAGE)
             };
         }
-        Self::begin(Arc::new(chunk))
+        Self::from_chunk(Arc::new(chunk))
     }
 
     /// Writes a mapped chunk, which its last owner hands to `pool`.
     pub(crate) fn returning(mut chunk: Chunk, pool: Weak<SegQueue<Chunk>>) -> Self {
         assert!(matches!(chunk.source, Source::System), "only mappings return to a pool");
         chunk.source = Source::Spare(pool);
-        Self::begin(Arc::new(chunk))
+        Self::from_chunk(Arc::new(chunk))
     }
 
-    /// Writes a chunk from its start; nobody else may have it.
-    fn begin(chunk: Arc<Chunk>) -> Self {
+    /// Starts writing at position 0. The caller must hold the only reference to `chunk`.
+    fn from_chunk(chunk: Arc<Chunk>) -> Self {
         let (start, capacity) = (chunk.start, chunk.capacity as u32);
-        let told = match chunk.source {
-            Source::Lasting { told, .. } => Some(told),
+        let header = match chunk.source {
+            Source::Lasting { header: told, .. } => Some(told),
             _ => None,
         };
-        let writer = Self { chunk, start, told, capacity, filled: 0 };
-        // Before its bytes change.
-        writer.tell(0);
+        let writer = Self { chunk, start, header, capacity, filled: 0 };
+        // The published length is reset before any byte changes, so that the next process never
+        // reads new bytes under the old label.
+        writer.publish(0);
         writer
     }
 
-    /// Whether its memory outlives the process.
+    /// Whether the chunk is in shared memory, which survives a crash of the process.
     #[must_use]
-    pub fn lasts(&self) -> bool {
-        self.told.is_some()
+    pub fn is_in_shared_memory(&self) -> bool {
+        self.header.is_some()
     }
 
-    /// How many of its bytes the next process may count on.
+    /// The number of bytes that are published to the next process.
     #[must_use]
-    pub fn told(&self) -> usize {
-        // SAFETY: the memory lives as long as the chunk.
-        self.told.map_or(0, |told| unsafe { told.as_ref() }.bytes())
+    pub fn published_bytes(&self) -> usize {
+        // SAFETY: the header is in the shared-memory mapping, which the chunk keeps alive, and
+        // `self` holds the chunk.
+        self.header.map_or(0, |told| unsafe { told.as_ref() }.bytes())
     }
 
-    /// The next process may count on so many of its bytes, if its memory outlives this one.
-    pub fn tell(&self, bytes: usize) {
-        assert!(bytes <= self.filled(), "only what is written is told");
-        if let Some(told) = self.told {
-            // SAFETY: as above.
-            unsafe { told.as_ref() }.set_bytes(bytes);
+    /// Publishes the first `bytes` bytes, so that the next process can recover them after a crash.
+    /// This has no effect unless the chunk is in shared memory.
+    pub fn publish(&self, bytes: usize) {
+        assert!(bytes <= self.filled(), "only written bytes are published");
+        if let Some(header) = self.header {
+            // SAFETY: the header is in the shared-memory mapping, which the chunk keeps alive, and
+            // `self` holds the chunk.
+            unsafe { header.as_ref() }.set_bytes(bytes);
         }
     }
 
-    /// Leaves to the next process what it was told: this one never uses that memory again.
-    fn leave(&self) {
+    /// Preserves the published bytes for the next process. This process never reuses the memory.
+    fn preserve(&self) {
         if let Source::Lasting { memory, unit, .. } = &self.chunk.source {
-            memory.leave(*unit, self.capacity());
+            memory.preserve(*unit, self.capacity());
         }
     }
 
-    /// Says to the next process what it holds; it counts on nothing until it is told how many bytes.
+    /// Sets the label that describes the contents to the next process. The published length is 0
+    /// until the next `publish`.
     pub fn set_label(&mut self, label: &[u8; LABEL_BYTES]) {
-        if let Some(told) = self.told {
-            // SAFETY: as above, and the chunk is this writer's.
-            unsafe { Told::set_label(told.as_ptr(), label) };
+        if let Some(header) = self.header {
+            // SAFETY: the header is in the shared-memory mapping, which the chunk keeps alive.
+            // `self` is the chunk's only writer and is borrowed mutably.
+            unsafe { ChunkHeader::set_label(header.as_ptr(), label) };
         }
     }
 
     fn at(&self, position: usize) -> *mut u8 {
         debug_assert!(position <= self.capacity());
-        // SAFETY: callers stay within the capacity, and the chunk lives as long as `self`.
+        // SAFETY: callers pass a position of at most the capacity, and the chunk lives as long as
+        // `self`.
         unsafe { self.start.as_ptr().add(position) }
     }
 
-    /// Bytes written so far.
+    /// The number of bytes written so far.
     #[must_use]
     pub fn filled(&self) -> usize {
         self.filled as usize
     }
 
-    /// Bytes it can hold.
+    /// The size of the chunk in bytes.
     #[must_use]
     pub fn capacity(&self) -> usize {
         self.capacity as usize
     }
 
-    /// Bytes it can still take.
+    /// The number of bytes that can still be appended.
     #[must_use]
     pub fn remaining(&self) -> usize {
         (self.capacity - self.filled) as usize
     }
 
-    /// What was written so far.
+    /// The bytes written so far.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
-        // SAFETY: bytes below `filled` are initialised and immutable while `self` is borrowed.
+        // SAFETY: the bytes below `filled` are initialized, and they do not change while `self` is
+        // borrowed.
         unsafe { std::slice::from_raw_parts(self.at(0), self.filled()) }
     }
 
-    /// Takes as much of `bytes` as fits; returns how much that was.
+    /// Appends as much of `bytes` as fits, and returns the number of bytes appended.
     pub fn append(&mut self, bytes: &[u8]) -> usize {
         let taken = bytes.len().min(self.remaining());
-        // SAFETY: the target is inside the chunk and above `filled`, where only this writer writes;
-        // `bytes` cannot overlap it, because shared bytes lie below `filled`.
+        // SAFETY: `taken` is at most `remaining`, so the target is inside the chunk. It is above
+        // `filled`, where only this writer writes. `bytes` cannot overlap it, because shared bytes
+        // lie below `filled`.
         unsafe { copy_past_cache(bytes.as_ptr(), self.at(self.filled()), taken) };
         self.filled += taken as u32;
         taken
@@ -335,16 +362,20 @@ impl ChunkWriter {
 
     /// Appends bytes that will be read at once, and therefore stay in the CPU cache. They must fit.
     pub fn append_cached(&mut self, bytes: &[u8]) {
-        assert!(bytes.len() <= self.remaining(), "the caller has made room");
-        // SAFETY: as in `append`.
+        assert!(bytes.len() <= self.remaining(), "the bytes fit in the chunk");
+        // SAFETY: the assertion keeps the target inside the chunk. It is above `filled`, where only
+        // this writer writes. `bytes` cannot overlap it, because shared bytes lie below `filled`.
         unsafe { self.at(self.filled()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
         self.filled += bytes.len() as u32;
     }
 
-    /// Shares written bytes.
+    /// Shares a range of the written bytes without copying them.
     #[must_use]
     pub fn share(&self, range: Range<usize>) -> SharedBytes {
-        assert!(range.start <= range.end && range.end <= self.filled(), "only written bytes");
+        assert!(
+            range.start <= range.end && range.end <= self.filled(),
+            "only written bytes are shared"
+        );
         SharedBytes {
             chunk: Arc::clone(&self.chunk),
             start: range.start as u32,
@@ -352,11 +383,12 @@ impl ChunkWriter {
         }
     }
 
-    /// Names `range` for a disk write. Bytes above `filled` are zeroed first: they are padding.
+    /// Selects `range` for a disk write. Any part above `filled` is padding and is zeroed first.
     pub fn disk_range(&mut self, range: Range<usize>) -> DiskRange {
         assert!(range.start <= range.end && range.end <= self.capacity());
         if range.end > self.filled() {
-            // SAFETY: inside the chunk and above `filled`, where only this writer writes.
+            // SAFETY: the assertion keeps the padding inside the chunk. It is above `filled`, where
+            // only this writer writes.
             unsafe {
                 let padding = range.end - self.filled();
                 std::ptr::write_bytes(self.at(self.filled()), 0, padding);
@@ -365,19 +397,20 @@ impl ChunkWriter {
         DiskRange { chunk: Arc::clone(&self.chunk), start: range.start, len: range.len() }
     }
 
-    /// Where the kernel may write, and how much: everything above `filled`, at most `len_max`.
+    /// The address and length of the unwritten space that the kernel may fill, at most `len_max`
+    /// bytes.
     pub(crate) fn spare(&mut self, len_max: usize) -> (*mut u8, usize) {
         (self.at(self.filled()), self.remaining().min(len_max))
     }
 
-    /// Counts `bytes` that the kernel wrote at `spare`.
+    /// Marks `bytes` bytes as written, after the kernel wrote them to the space from `spare`.
     pub(crate) fn advance(&mut self, bytes: usize) {
         assert!(bytes <= self.remaining(), "the kernel wrote within the spare");
         self.filled += bytes as u32;
     }
 }
 
-/// Immutable bytes of a chunk; cheap to clone and to send to another thread.
+/// An immutable range of a chunk. It is cheap to clone and to send to another thread.
 #[derive(Clone)]
 pub struct SharedBytes {
     chunk: Arc<Chunk>,
@@ -386,7 +419,7 @@ pub struct SharedBytes {
 }
 
 impl SharedBytes {
-    /// A copy of `bytes` in a chunk of its own: for control paths and tests.
+    /// Copies `bytes` into a new chunk. This is meant for control paths and tests.
     #[must_use]
     pub fn copy_of(bytes: &[u8]) -> Self {
         let mut writer = ChunkWriter::with_capacity(bytes.len().max(1));
@@ -394,13 +427,13 @@ impl SharedBytes {
         writer.share(0..bytes.len())
     }
 
-    /// Of the memory that is kept as long as these are.
+    /// The size of the chunk that these bytes keep alive.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.chunk.capacity
     }
 
-    /// A part of these bytes.
+    /// A subrange of these bytes, without a copy.
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Self {
         assert!(range.start <= range.end && range.end <= self.len());
@@ -416,13 +449,14 @@ impl Deref for SharedBytes {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: the range was below `filled` when shared, so it is initialised and immutable, and
-        // the chunk lives as long as `self`.
+        // SAFETY: the range was below `filled` when it was shared, so it is initialized and
+        // immutable. The chunk lives as long as `self`.
         unsafe { std::slice::from_raw_parts(self.chunk.at(self.start as usize), self.len as usize) }
     }
 }
 
-/// Bytes of a chunk on their way to a disk; may end in padding, so safe code cannot read it.
+/// A range of a chunk for a disk write. It may end in padding that the writer can still overwrite,
+/// so safe code cannot read it.
 pub struct DiskRange {
     chunk: Arc<Chunk>,
     start: usize,
@@ -430,7 +464,7 @@ pub struct DiskRange {
 }
 
 impl DiskRange {
-    /// How many bytes.
+    /// The length in bytes.
     #[must_use]
     #[allow(clippy::len_without_is_empty)]
     pub fn len(&self) -> usize {
@@ -441,79 +475,81 @@ impl DiskRange {
         self.chunk.at(self.start)
     }
 
-    /// Drops the first `bytes`, which are written.
+    /// Removes the first `bytes` bytes from the range after they were written to disk.
     pub(crate) fn skip(&mut self, bytes: usize) {
         assert!(bytes <= self.len);
         self.start += bytes;
         self.len -= bytes;
     }
 
-    /// A copy of the bytes as they are now, padding included.
+    /// Copies the current bytes, including the padding.
     pub(crate) fn snapshot(&self) -> Vec<u8> {
-        // SAFETY: inside a chunk; every byte was written, or zeroed when the range was named. Only
-        // the simulated disk calls this, on the writer's own thread, while no append runs.
+        // SAFETY: the range is inside a chunk that `self` keeps alive. Every byte is initialized:
+        // it was written, or `disk_range` zeroed it. No write races with the copy, because only the
+        // simulated disk calls this, on the writer's own thread, while no append runs.
         unsafe { std::slice::from_raw_parts(self.start_ptr(), self.len).to_vec() }
     }
 }
 
-/// Chunks of one size that are used again: no allocation once warm. Belongs to one thread; its
-/// chunks may be read by others, and come back when the last reader lets go.
+/// A pool of equally sized chunks that allocates nothing once it is warm. The pool belongs to one
+/// thread. Other threads may read its chunks, and a retired chunk is reused after its last reader
+/// has dropped it.
 pub struct ChunkPool {
     chunk_bytes: usize,
     chunks_max: usize,
-    chunks_made: usize,
+    chunks_allocated: usize,
     retired: VecDeque<Arc<Chunk>>,
-    /// Whether chunks are cut from extents; else each stands alone.
-    cuts: bool,
-    /// The extent that the next chunk is cut from, and where.
+    /// Whether chunks are parts of huge-page extents rather than separate allocations.
+    uses_extents: bool,
+    /// The extent from which the next chunk is taken, and the position in it.
     extent: Option<(Arc<Extent>, usize)>,
-    /// What chunks are cut from as long as there is room.
-    lasting: Option<Arc<LastingMemory>>,
+    /// The shared memory from which chunks are taken while it has space.
+    lasting: Option<Arc<TailMemory>>,
 }
 
 impl ChunkPool {
-    /// A pool of at most `chunks_max` chunks of `chunk_bytes`, of which `chunks_ready` are made
-    /// and touched now.
+    /// Creates a pool of at most `chunks_max` chunks of `chunk_bytes` each. `chunks_ready` of them
+    /// are allocated and faulted in now.
     #[must_use]
     pub fn new(chunk_bytes: usize, chunks_max: usize, chunks_ready: usize) -> Self {
-        Self::ready(chunk_bytes, chunks_max, chunks_ready, false, None)
+        Self::with_options(chunk_bytes, chunks_max, chunks_ready, false, None)
     }
 
-    /// As `new` without a limit, but the chunks are cut from memory that outlives the process, while there is room.
+    /// Creates an unlimited pool that takes its chunks from shared memory while that has space.
     #[must_use]
-    pub fn of_lasting(chunk_bytes: usize, memory: &Arc<LastingMemory>) -> Self {
-        Self::ready(chunk_bytes, usize::MAX, 0, false, Some(Arc::clone(memory)))
+    pub fn in_shared_memory(chunk_bytes: usize, memory: &Arc<TailMemory>) -> Self {
+        Self::with_options(chunk_bytes, usize::MAX, 0, false, Some(Arc::clone(memory)))
     }
 
-    /// As `new`, but the chunks are cut from huge pages, where the system gives them to those who ask
+    /// Like `new`, but the chunks use huge pages if the system provides them on request
     /// (`/sys/kernel/mm/transparent_hugepage/enabled` is `madvise` or `always`).
     #[must_use]
     pub fn of_huge_pages(chunk_bytes: usize, chunks_max: usize, chunks_ready: usize) -> Self {
         assert!(chunk_bytes <= HUGE_PAGE_BYTES);
-        Self::ready(chunk_bytes, chunks_max, chunks_ready, true, None)
+        Self::with_options(chunk_bytes, chunks_max, chunks_ready, true, None)
     }
 
-    fn ready(
+    fn with_options(
         chunk_bytes: usize,
         chunks_max: usize,
         chunks_ready: usize,
-        cuts: bool,
-        lasting: Option<Arc<LastingMemory>>,
+        uses_extents: bool,
+        lasting: Option<Arc<TailMemory>>,
     ) -> Self {
         let ready = chunks_ready.min(chunks_max);
         let retired = VecDeque::with_capacity(chunks_max.min(ready.max(64)));
         let mut pool = Self {
             chunk_bytes,
             chunks_max,
-            chunks_made: ready,
+            chunks_allocated: ready,
             retired,
             extent: None,
-            cuts,
+            uses_extents,
             lasting,
         };
         for _ in 0..ready {
             let mut chunk = pool.make_chunk();
-            chunk.touch();
+            chunk.prefault();
             pool.retired.push_back(Arc::new(chunk));
         }
         pool
@@ -521,12 +557,12 @@ impl ChunkPool {
 
     fn make_chunk(&mut self) -> Chunk {
         if let Some(memory) = &self.lasting
-            && let Some(Part { start, told, unit }) = memory.take(self.chunk_bytes)
+            && let Some(Part { start, header: told, unit }) = memory.take(self.chunk_bytes)
         {
-            let source = Source::Lasting { memory: Arc::clone(memory), told, unit };
+            let source = Source::Lasting { memory: Arc::clone(memory), header: told, unit };
             return Chunk { start, capacity: self.chunk_bytes, source };
         }
-        if !self.cuts {
+        if !self.uses_extents {
             return Chunk::new(self.chunk_bytes);
         }
         let capacity = self.chunk_bytes.next_multiple_of(ALIGNMENT);
@@ -536,86 +572,91 @@ impl ChunkPool {
             Some((extent, at)) if at + capacity <= extent_bytes => (extent, at),
             _ => (Arc::new(Extent::new(extent_bytes)), 0),
         };
-        // SAFETY: inside the extent.
+        // SAFETY: `at + capacity` is at most the size of the extent, so the pointer is inside its
+        // allocation.
         let start = unsafe { extent.start.add(at) };
         self.extent = Some((Arc::clone(&extent), at + capacity));
-        Chunk { start, capacity, source: Source::Extent { keeps: extent } }
+        Chunk { start, capacity, source: Source::Extent { extent_ref: extent } }
     }
 
-    /// An empty chunk; `None` when all are in use.
+    /// Returns an empty chunk, or `None` if the pool is at its limit and finds none to reuse.
     pub fn take(&mut self) -> Option<ChunkWriter> {
         let retired = self.take_retired();
-        retired.or_else(|| (self.chunks_made < self.chunks_max).then(|| self.make()))
+        retired.or_else(|| (self.chunks_allocated < self.chunks_max).then(|| self.allocate()))
     }
 
-    /// A chunk that came back and that nobody reads any more.
+    /// Reuses a retired chunk that has no readers. At most 16 chunks are examined.
     pub fn take_retired(&mut self) -> Option<ChunkWriter> {
         for _ in 0..self.retired.len().min(16) {
             let mut chunk = self.retired.pop_front()?;
             if Arc::get_mut(&mut chunk).is_some() {
-                return Some(ChunkWriter::begin(chunk));
+                return Some(ChunkWriter::from_chunk(chunk));
             }
             self.retired.push_back(chunk);
         }
         None
     }
 
-    /// A new chunk, whatever the limit.
-    pub fn make(&mut self) -> ChunkWriter {
-        self.chunks_made += 1;
-        ChunkWriter::begin(Arc::new(self.make_chunk()))
+    /// Allocates a new chunk, ignoring the limit.
+    pub fn allocate(&mut self) -> ChunkWriter {
+        self.chunks_allocated += 1;
+        ChunkWriter::from_chunk(Arc::new(self.make_chunk()))
     }
 
-    /// Gives the memory of a chunk that came back, and that nobody reads any more, to the system; false
-    /// if there is none.
+    /// Frees one retired chunk that has no readers. Returns false if it finds none.
     pub fn release_one(&mut self) -> bool {
         let released = self.take_retired().is_some();
-        self.chunks_made -= usize::from(released);
+        self.chunks_allocated -= usize::from(released);
         released
     }
 
-    /// An empty chunk even when the pool is at its limit: the pool is then larger until chunks come
-    /// back. For callers that have nothing to evict and whose demand is bounded elsewhere.
+    /// Returns an empty chunk even if the pool is at its limit. The pool then exceeds the limit
+    /// until chunks are retired. This is for callers that have nothing to evict and whose demand is
+    /// bounded elsewhere.
     pub fn take_or_grow(&mut self) -> ChunkWriter {
-        self.take().unwrap_or_else(|| self.make())
+        self.take().unwrap_or_else(|| self.allocate())
     }
 
-    /// Gives a chunk back; it is used again once no `SharedBytes` of it is left.
+    /// Returns a chunk to the pool. It is reused once no `SharedBytes` refers to it.
     pub fn retire(&mut self, writer: ChunkWriter) {
         if writer.capacity() != self.chunk_bytes.next_multiple_of(ALIGNMENT) {
             return;
         }
         let mut chunk = writer.chunk;
-        // What had to be made elsewhere goes again, unless someone still reads it.
-        let is_stopgap = self.lasting.is_some() && !matches!(chunk.source, Source::Lasting { .. });
-        if self.chunks_made > self.chunks_max || is_stopgap && Arc::get_mut(&mut chunk).is_some() {
-            self.chunks_made -= 1;
+        // A chunk that was allocated because the shared memory was full is freed, unless it still
+        // has readers.
+        let is_fallback = self.lasting.is_some() && !matches!(chunk.source, Source::Lasting { .. });
+        if self.chunks_allocated > self.chunks_max
+            || is_fallback && Arc::get_mut(&mut chunk).is_some()
+        {
+            self.chunks_allocated -= 1;
         } else {
             self.retired.push_back(chunk);
         }
     }
 
-    /// Gives a chunk up: what the next process was told of it stays true.
-    pub fn leave(&mut self, writer: &ChunkWriter) {
-        writer.leave();
-        self.chunks_made -= usize::from(writer.capacity() == self.chunk_bytes);
+    /// Removes a chunk from the pool permanently, so that its published bytes stay valid for the
+    /// next process.
+    pub fn preserve(&mut self, writer: &ChunkWriter) {
+        writer.preserve();
+        self.chunks_allocated -= usize::from(writer.capacity() == self.chunk_bytes);
     }
 
-    /// Bytes of each chunk, before it is made of whole pages.
+    /// The size of a chunk before it is rounded up to whole pages.
     pub(crate) fn chunk_bytes(&self) -> usize {
         self.chunk_bytes
     }
 
-    /// Chunks that came back and are not in use again.
+    /// The number of retired chunks that have not been reused.
     #[must_use]
     pub fn spare(&self) -> usize {
         self.retired.len()
     }
 
-    /// Bytes of the chunks made and not given to the system.
+    /// The total size of the chunks that the pool has allocated and not released.
     #[must_use]
-    pub fn bytes_made(&self) -> usize {
-        self.chunks_made * self.chunk_bytes
+    pub fn allocated_bytes(&self) -> usize {
+        self.chunks_allocated * self.chunk_bytes
     }
 }
 
@@ -624,7 +665,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_copies_arrive_whole_from_and_to_any_place() {
+    fn long_copies_are_correct_at_any_alignment() {
         let source: Vec<u8> = (0..3 * PAST_CACHE_BYTES_MIN).map(|n| (n % 251) as u8).collect();
         for at in [0, 1, 15, 16, 63, 64, 100] {
             for from in [0, 1, 33, 64] {
@@ -651,16 +692,16 @@ mod tests {
         writer.append(b"hello");
         let shared = writer.share(1..4);
         pool.retire(writer);
-        assert!(pool.take().is_none(), "a reader is left");
-        assert!(!pool.release_one(), "its memory would still be there, and counted nowhere");
-        assert_eq!(pool.bytes_made(), 4096);
+        assert!(pool.take().is_none(), "the chunk still has a reader");
+        assert!(!pool.release_one(), "a chunk with a reader stays in the accounting");
+        assert_eq!(pool.allocated_bytes(), 4096);
         assert_eq!(&*shared, b"ell");
         drop(shared);
         assert_eq!(pool.take().unwrap().filled(), 0);
     }
 
     #[test]
-    fn what_was_cut_from_a_huge_page_goes_back_to_the_system_chunk_by_chunk() {
+    fn huge_page_extent_is_released_chunk_by_chunk() {
         let mut pool = ChunkPool::of_huge_pages(128 * 1024, usize::MAX, 20);
         let mut kept = pool.take().unwrap();
         kept.append(b"stays");
@@ -680,7 +721,7 @@ mod tests {
             kilobytes
         };
         while pool.release_one() {}
-        assert_eq!(pool.bytes_made(), 128 * 1024, "the one in use");
+        assert_eq!(pool.allocated_bytes(), 128 * 1024, "only the chunk in use remains");
         let left = resident();
         assert!((4..=128).contains(&left), "{left} KiB of its huge page are left");
         assert_eq!(kept.bytes(), b"stays");

@@ -1,4 +1,5 @@
-//! Time: monotonic nanoseconds and wall-clock milliseconds, virtual in the twin.
+//! The monotonic clock in nanoseconds and the wall clock in milliseconds. Both are virtual under
+//! simulation.
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
@@ -27,7 +28,7 @@ pub fn unix_ms() -> i64 {
 fn simulated() -> Option<(Nanos, i64)> {
     try_with_core(|core| match &*core.backend.borrow() {
         Backend::Ring(_) | Backend::Epoll(_) => None,
-        Backend::Simulated(twin) => Some((twin.now(), twin.unix_ms())),
+        Backend::Simulated(simulation) => Some((simulation.now(), simulation.unix_ms())),
     })
     .flatten()
 }
@@ -36,14 +37,14 @@ fn monotonic() -> Nanos {
     read(libc::CLOCK_MONOTONIC)
 }
 
-/// CPU time of this thread.
+/// The CPU time that this thread has used.
 pub(crate) fn thread_cpu() -> Nanos {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
 fn read(clock: libc::clockid_t) -> Nanos {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `time` is a valid place for the result.
+    // SAFETY: `time` is a valid `timespec` for the call to write.
     let failed = unsafe { libc::clock_gettime(clock, &raw mut time) };
     assert_eq!(failed, 0, "both clocks exist on every Linux");
     Nanos(time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64)

@@ -11,13 +11,13 @@ pub struct Counters {
     pub submissions: u64,
     /// Calls of `io_uring_enter` or `epoll_wait`.
     pub enters: u64,
-    /// Writes to files, each of one or more pieces.
+    /// Write operations on files, each with one or more buffers.
     pub writes: u64,
-    /// Of what these writes were asked to take.
+    /// The bytes submitted in those writes.
     pub written_bytes: u64,
-    /// Syncs of files, and writes that are synced themselves.
+    /// Fsyncs, including writes with `RWF_DSYNC`.
     pub syncs: u64,
-    /// Writes whose pieces the kernel took only in part.
+    /// Writes that the kernel completed only in part.
     pub short_writes: u64,
     /// Bytes that reads of files have asked to copy into memory.
     pub read_bytes: u64,
@@ -44,7 +44,8 @@ pub(crate) struct IoCounters {
 pub(crate) struct Counter(AtomicU64);
 
 impl Counter {
-    /// By the one thread that writes it: a load and a store, no locked instruction.
+    /// Only the owning thread writes the counter, so a load and a store replace a locked
+    /// instruction.
     pub(crate) fn add(&self, more: u64) {
         self.0.store(self.0.load(Ordering::Relaxed) + more, Ordering::Relaxed);
     }

@@ -1,12 +1,14 @@
-//! The moment in which two threads could miss each other: one is about to sleep, the other has something for it.
+//! Prevents a lost wake-up between a thread that is about to sleep and a thread that has work for
+//! it.
 //!
-//! Whoever is to sleep announces it, then looks once more. Whoever has something puts it there, then rings. With a
-//! fence between both steps on both sides at least one of them sees what the other did; without one neither may, for a
-//! store may become visible after a later load. `tests/doorbell.rs` tries every order.
+//! The sleeper announces that it will sleep and then checks for work again. The sender publishes
+//! the work and then calls `ring`. With a fence between the two steps on both sides, at least one
+//! thread sees the other's store. Without the fences both could miss it, because a store may become
+//! visible after a later load. `tests/doorbell.rs` checks every ordering.
 
 use super::atomics::{AtomicBool, Ordering, fence};
 
-/// Whether someone sleeps, or is about to.
+/// A flag that is set while a thread sleeps or is about to sleep.
 pub(crate) struct Doorbell {
     sleeps: AtomicBool,
 }
@@ -16,17 +18,19 @@ impl Doorbell {
         Self { sleeps: AtomicBool::new(false) }
     }
 
-    /// Says that this thread sleeps unless it finds something after `look_again`; or that it does not.
+    /// Announces that this thread will sleep unless its check after `fence_before_recheck` finds
+    /// work. `false` withdraws the announcement.
     pub(crate) fn announce(&self, sleeps: bool) {
         self.sleeps.store(sleeps, Ordering::SeqCst);
     }
 
-    /// Between what was announced and the last look.
-    pub(crate) fn look_again() {
+    /// Orders the announcement before the final check for work.
+    pub(crate) fn fence_before_recheck() {
         fence(Ordering::SeqCst);
     }
 
-    /// After something was put there: whether the sleeper is to be woken, by this thread alone.
+    /// Called after publishing work. Returns true if the caller must wake the sleeper; only one
+    /// caller gets true for each announcement.
     pub(crate) fn ring(&self) -> bool {
         fence(Ordering::SeqCst);
         self.sleeps.load(Ordering::Relaxed) && self.sleeps.swap(false, Ordering::SeqCst)

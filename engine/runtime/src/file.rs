@@ -1,4 +1,4 @@
-//! Files by position: reads and writes of aligned memory, sync, allocation.
+//! Positional file I/O: reads and writes with aligned buffers, fsync and preallocation.
 #![allow(unsafe_code)]
 
 use crate::buffer::{ChunkWriter, DiskRange};
@@ -7,7 +7,7 @@ use crate::op::{Op, result_of};
 pub use crate::open_options::OpenOptions;
 use crate::ring::RINGS_TRUNCATE;
 use crate::submit::{Submitted, submit, submit_on};
-use crate::thread_core::{Backend, with_core, with_twin};
+use crate::thread_core::{Backend, with_core, with_simulation};
 use std::ffi::CString;
 use std::io;
 use std::os::fd::RawFd;
@@ -15,12 +15,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Of files that are made.
+/// The permissions of created files.
 const MODE: u32 = 0o640;
 
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
-/// An open file of this thread. Dropping it closes it and syncs nothing.
+/// An open file that belongs to this thread. Dropping it closes the file without an fsync.
 pub struct File {
     fd: RawFd,
     direct: bool,
@@ -57,12 +57,12 @@ impl File {
         submit_on(self.descriptor.as_ref(), op)
     }
 
-    /// Opens `path`. Falls back to the page cache where O_DIRECT is refused or needs larger blocks.
+    /// Opens `path`. Falls back to buffered I/O if O_DIRECT is refused or needs larger blocks.
     ///
     /// # Errors
     /// As open(2).
     pub fn open(path: &Path, options: OpenOptions) -> io::Result<Self> {
-        if let Some(opened) = with_twin(|twin| twin.open(path, options)) {
+        if let Some(opened) = with_simulation(|simulation| simulation.open(path, options)) {
             return opened.map(|fd| Self {
                 fd,
                 direct: options.direct,
@@ -76,7 +76,7 @@ impl File {
         let mut flags = libc::O_CLOEXEC;
         flags |= if options.write { libc::O_RDWR } else { libc::O_RDONLY };
         flags |= if options.create { libc::O_CREAT } else { 0 };
-        // SAFETY: `name` is a terminated string that outlives the calls.
+        // SAFETY: `name` is a NUL-terminated string that outlives every call of the closure.
         let open = |flags| unsafe { libc::open(name.as_ptr(), flags, MODE) };
         if options.direct {
             let fd = open(flags | libc::O_DIRECT);
@@ -91,7 +91,8 @@ impl File {
         Ok(Self::opened(fd, false))
     }
 
-    /// Opens `path` to be written, and makes it if it is not there. A disk that stalls holds up only the caller.
+    /// Opens `path` for writing, and creates the file if it does not exist. A stalled disk blocks
+    /// only the calling task.
     ///
     /// # Errors
     /// As open(2).
@@ -99,7 +100,7 @@ impl File {
         Self::create_with(path, direct, 0).await
     }
 
-    /// The same, empty and in the page cache.
+    /// Like `create`, but truncates the file and uses buffered I/O.
     pub(crate) async fn create_empty(path: &Path) -> io::Result<Self> {
         let file = Self::create_with(path, false, libc::O_TRUNC).await?;
         if file.simulated {
@@ -109,7 +110,7 @@ impl File {
     }
 
     async fn create_with(path: &Path, mut direct: bool, flags: i32) -> io::Result<Self> {
-        if with_twin(|_| ()).is_some() {
+        if with_simulation(|_| ()).is_some() {
             return Self::open(path, OpenOptions { create: true, write: true, direct });
         }
         let flags = flags | libc::O_CLOEXEC | libc::O_RDWR | libc::O_CREAT;
@@ -124,17 +125,17 @@ impl File {
         }
     }
 
-    /// Whether it bypasses the page cache.
+    /// Whether I/O on this file bypasses the page cache.
     #[must_use]
     pub fn is_direct(&self) -> bool {
         self.direct
     }
 
-    /// Reads at `position` into the writer's free space until `len` bytes, its end, or the end of
-    /// the file. Returns how many bytes came, and the writer.
+    /// Reads from `position` into the writer's free space, until `len` bytes are read, the writer
+    /// is full or the file ends. Returns the number of bytes read, and the writer.
     ///
     /// # Errors
-    /// As preadv(2); bytes read before the error are in the writer.
+    /// As preadv(2). The writer keeps the bytes that were read before the error.
     pub async fn read_at(
         &self,
         mut into: ChunkWriter,
@@ -150,7 +151,9 @@ impl File {
                 len_max: len - read,
             };
             let (result, op) = self.submit(op).await;
-            let Op::Read { into: returned, .. } = op else { unreachable!("the op comes back") };
+            let Op::Read { into: returned, .. } = op else {
+                unreachable!("a completion returns its operation")
+            };
             into = returned;
             match result_of(result) {
                 Ok(0) => return (Ok(read), into),
@@ -164,13 +167,13 @@ impl File {
         }
     }
 
-    /// Writes all `pieces`, one after another, at `position`. With `dsync` each write is durable
-    /// when it completes (RWF_DSYNC); this says nothing about writes before it.
+    /// Writes all `pieces` contiguously at `position`. With `dsync` (RWF_DSYNC), these bytes are
+    /// durable on return, but earlier writes may not be.
     ///
-    /// A short write is continued; `pieces` comes back empty for reuse.
+    /// A short write is continued. `pieces` is left empty for reuse.
     ///
     /// # Errors
-    /// As pwritev2(2). After an error nothing is known about the bytes in the range.
+    /// As pwritev2(2). After an error the contents of the range are unknown.
     pub async fn write_at(
         &self,
         pieces: &mut Vec<DiskRange>,
@@ -181,7 +184,9 @@ impl File {
             let taken = std::mem::take(pieces);
             let (result, op) =
                 self.submit(Op::Write { fd: self.fd, pieces: taken, position, dsync }).await;
-            let Op::Write { pieces: returned, .. } = op else { unreachable!("the op comes back") };
+            let Op::Write { pieces: returned, .. } = op else {
+                unreachable!("a completion returns its operation")
+            };
             *pieces = returned;
             let written = match result_of(result) {
                 Ok(0) => Err(io::Error::from_raw_os_error(libc::ENOSPC)),
@@ -212,7 +217,7 @@ impl File {
         Ok(())
     }
 
-    /// Makes every completed write durable, and with `data_only` false all metadata too.
+    /// Makes every completed write durable, and also all metadata unless `data_only` is set.
     ///
     /// # Errors
     /// As fsync(2). Never retry: after a failure the kernel may have dropped the data.
@@ -221,14 +226,16 @@ impl File {
         result_of(result).map(drop)
     }
 
-    /// Reserves disk space for a range and extends the file over it; the range reads as zeroes.
+    /// Preallocates disk space for a range and extends the file to cover it. The new space reads as
+    /// zeroes.
     ///
     /// # Errors
-    /// As fallocate(2); ENOSPC when the disk is full.
+    /// As fallocate(2); ENOSPC if the disk is full.
     pub async fn allocate(&self, position: u64, bytes: u64) -> io::Result<()> {
         let (result, _) = self.submit(Op::Allocate { fd: self.fd, position, bytes }).await;
         match result_of(result) {
-            // A file system without fallocate: extend only, and let writes find the space.
+            // The file system does not support fallocate. Only extend the file; writes allocate the
+            // space.
             Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
                 self.set_len(self.len()?.max(position + bytes))
             }
@@ -236,12 +243,14 @@ impl File {
         }
     }
 
-    /// As `set_len`. On epoll, and on io_uring from Linux 6.9 on, a disk that stalls holds up only the caller.
+    /// Like `set_len`. On epoll, and on io_uring since Linux 6.9, a stalled disk blocks only the
+    /// calling task.
     ///
     /// # Errors
     /// As ftruncate(2).
     pub async fn truncate(&self, bytes: u64) -> io::Result<()> {
-        // SAFETY: the descriptor of a real file is open as long as `self` lives.
+        // SAFETY: the closure is called only for a real file, whose descriptor stays open as long
+        // as `self` lives.
         let own = || unsafe { std::os::fd::BorrowedFd::borrow_raw(self.fd) }.try_clone_to_owned();
         let is_on_epoll = with_core(|core| matches!(*core.backend.borrow(), Backend::Epoll(_)));
         if !self.simulated
@@ -254,47 +263,50 @@ impl File {
         self.set_len(bytes)
     }
 
-    /// Cuts or extends the file. A rare call, made in place: it may block for a moment.
+    /// Truncates or extends the file. The call is synchronous and may block the thread briefly, so
+    /// it is meant for rare use.
     ///
     /// # Errors
     /// As ftruncate(2).
     pub fn set_len(&self, bytes: u64) -> io::Result<()> {
         if self.simulated {
-            return with_twin(|twin| twin.set_len(self.fd, bytes)).expect("a simulated file");
+            return with_simulation(|simulation| simulation.set_len(self.fd, bytes))
+                .expect("a simulated file");
         }
-        // SAFETY: the descriptor is open as long as `self` lives.
+        // SAFETY: the descriptor stays open as long as `self` lives.
         if unsafe { libc::ftruncate(self.fd, bytes as libc::off_t) } < 0 {
             return Err(io::Error::last_os_error());
         }
         Ok(())
     }
 
-    /// Says when it was last written, ms since the Unix epoch.
+    /// Sets the modification time, in milliseconds since the Unix epoch.
     ///
     /// # Errors
     /// As futimens(3).
     pub fn set_modified_ms(&self, unix_ms: i64) -> io::Result<()> {
         let times =
             [libc::timespec { tv_sec: unix_ms / 1000, tv_nsec: unix_ms % 1000 * 1_000_000 }; 2];
-        // SAFETY: the descriptor is open, and there are two times.
+        // SAFETY: the descriptor is open, and `times` has the two entries that the call reads.
         if !self.simulated && unsafe { libc::futimens(self.fd, times.as_ptr()) } < 0 {
             return Err(io::Error::last_os_error());
         }
         Ok(())
     }
 
-    /// The file's length in bytes, preallocated space included.
+    /// The length of the file in bytes, including preallocated space.
     ///
     /// # Errors
     /// As fstat(2).
     #[allow(clippy::len_without_is_empty)]
     pub fn len(&self) -> io::Result<u64> {
         if self.simulated {
-            return with_twin(|twin| twin.len(self.fd)).expect("a simulated file");
+            return with_simulation(|simulation| simulation.len(self.fd))
+                .expect("a simulated file");
         }
-        // SAFETY: plain C structure; all zeroes is valid.
+        // SAFETY: `stat` is a plain C structure, for which all zeroes is a valid value.
         let mut stat: libc::stat = unsafe { std::mem::zeroed() };
-        // SAFETY: the descriptor is open and `stat` is a valid place for the result.
+        // SAFETY: the descriptor is open, and `stat` is valid for the call to write.
         if unsafe { libc::fstat(self.fd, &raw mut stat) } < 0 {
             return Err(io::Error::last_os_error());
         }
@@ -309,7 +321,7 @@ impl File {
         self.fd
     }
 
-    /// Takes the advisory lock of the file for this process; false if another process has it.
+    /// Takes the exclusive advisory lock on the file. Returns false if another process holds it.
     ///
     /// # Errors
     /// As flock(2).
@@ -317,7 +329,7 @@ impl File {
         if self.simulated {
             return Ok(true);
         }
-        // SAFETY: the descriptor is open.
+        // SAFETY: the descriptor is open, and the call takes only integers.
         if unsafe { libc::flock(self.fd, libc::LOCK_EX | libc::LOCK_NB) } == 0 {
             return Ok(true);
         }

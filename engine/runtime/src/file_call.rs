@@ -86,7 +86,7 @@ impl FileCall {
                 }
                 Self::Sync { fd, data_only: true } => libc::fdatasync(fd) as isize,
                 Self::Sync { fd, data_only: false } => libc::fsync(fd) as isize,
-                // Mode 0 extends the file, so that later writes never grow it.
+                // Mode 0 also extends the file, so that later writes do not change its length.
                 Self::Allocate { fd, position, bytes } => {
                     libc::fallocate(fd, 0, position, bytes) as isize
                 }
@@ -101,9 +101,10 @@ impl FileCall {
             Self::Write { fd, pieces, count, position, dsync: true }
                 if result == -libc::EOPNOTSUPP || result == -libc::ENOSYS =>
             {
-                // SAFETY: the same memory and descriptor as above.
+                // SAFETY: the caller keeps the memory and the descriptor valid, and `count` is the
+                // length of the `pieces` array.
                 let written = retrying(|| unsafe { libc::pwritev(fd, pieces, count, position) });
-                // SAFETY: the descriptor is open.
+                // SAFETY: the caller keeps the descriptor open.
                 match retrying(|| unsafe { libc::fdatasync(fd) } as isize) {
                     0 => written,
                     // After a failed sync the kernel may have dropped earlier writes, too. That

@@ -1,4 +1,5 @@
-//! Names and directories: rare calls are made in place, what comes with the load goes through the ring.
+//! Operations on paths and directories. Rare calls are synchronous; calls whose number grows with
+//! the load go through the I/O back end.
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
@@ -6,18 +7,19 @@ use crate::buffer::ChunkWriter;
 use crate::file::{BLOCK_BYTES, File, OpenOptions};
 use crate::op::{Op, result_of};
 use crate::submit::submit;
-use crate::thread_core::with_twin;
+use crate::thread_core::with_simulation;
 use std::ffi::CString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-/// Makes a directory and its parents; names last once their directories are synced.
+/// Creates a directory and its parents. Each is durable only after an fsync of its parent.
 ///
 /// # Errors
 /// As mkdir(2).
 pub fn create_dir_all(path: &Path) -> io::Result<()> {
-    with_twin(|twin| twin.create_dir_all(path)).unwrap_or_else(|| std::fs::create_dir_all(path))
+    with_simulation(|simulation| simulation.create_dir_all(path))
+        .unwrap_or_else(|| std::fs::create_dir_all(path))
 }
 
 /// The names in a directory, sorted.
@@ -25,7 +27,7 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
 /// # Errors
 /// As opendir(3).
 pub fn list(path: &Path) -> io::Result<Vec<String>> {
-    if let Some(names) = with_twin(|twin| twin.list(path)) {
+    if let Some(names) = with_simulation(|simulation| simulation.list(path)) {
         return names;
     }
     let mut names = Vec::new();
@@ -36,12 +38,13 @@ pub fn list(path: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Gives a file a new name, replacing what had it.
+/// Renames a file, replacing any file at `to`.
 ///
 /// # Errors
 /// As rename(2).
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    with_twin(|twin| twin.rename(from, to)).unwrap_or_else(|| std::fs::rename(from, to))
+    with_simulation(|simulation| simulation.rename(from, to))
+        .unwrap_or_else(|| std::fs::rename(from, to))
 }
 
 /// Removes a file.
@@ -49,15 +52,16 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// # Errors
 /// As unlink(2).
 pub fn remove_file(path: &Path) -> io::Result<()> {
-    with_twin(|twin| twin.remove_file(path)).unwrap_or_else(|| std::fs::remove_file(path))
+    with_simulation(|simulation| simulation.remove_file(path))
+        .unwrap_or_else(|| std::fs::remove_file(path))
 }
 
-/// As `rename`, without holding up the thread while the disk stalls.
+/// Like `rename`, but a stalled disk does not block the thread.
 ///
 /// # Errors
 /// As rename(2).
-pub async fn put_in_place(from: &Path, to: &Path) -> io::Result<()> {
-    if let Some(result) = with_twin(|twin| twin.rename(from, to)) {
+pub async fn rename_async(from: &Path, to: &Path) -> io::Result<()> {
+    if let Some(result) = with_simulation(|simulation| simulation.rename(from, to)) {
         return result;
     }
     let [from, to] = [from, to].map(|path| CString::new(path.as_os_str().as_bytes()));
@@ -65,12 +69,12 @@ pub async fn put_in_place(from: &Path, to: &Path) -> io::Result<()> {
     result_of(result).map(drop)
 }
 
-/// Removes a file, however large, without holding up the thread.
+/// Removes a file of any size without blocking the thread.
 ///
 /// # Errors
 /// As unlink(2).
 pub async fn remove_large_file(path: &Path) -> io::Result<()> {
-    if let Some(result) = with_twin(|twin| twin.remove_file(path)) {
+    if let Some(result) = with_simulation(|simulation| simulation.remove_file(path)) {
         return result;
     }
     let path = CString::new(path.as_os_str().as_bytes())?;
@@ -83,7 +87,8 @@ pub async fn remove_large_file(path: &Path) -> io::Result<()> {
 /// # Errors
 /// As unlink(2) and rmdir(2).
 pub fn remove_dir_all(path: &Path) -> io::Result<()> {
-    with_twin(|twin| twin.remove_dir_all(path)).unwrap_or_else(|| std::fs::remove_dir_all(path))
+    with_simulation(|simulation| simulation.remove_dir_all(path))
+        .unwrap_or_else(|| std::fs::remove_dir_all(path))
 }
 
 /// Removes an empty directory.
@@ -91,38 +96,40 @@ pub fn remove_dir_all(path: &Path) -> io::Result<()> {
 /// # Errors
 /// As rmdir(2).
 pub fn remove_dir(path: &Path) -> io::Result<()> {
-    with_twin(|twin| twin.remove_dir(path)).unwrap_or_else(|| std::fs::remove_dir(path))
+    with_simulation(|simulation| simulation.remove_dir(path))
+        .unwrap_or_else(|| std::fs::remove_dir(path))
 }
 
-/// Makes one directory, which must not exist; its name lasts once its parent is synced.
+/// Creates one directory, which must not exist. It is durable only after an fsync of its parent.
 ///
 /// # Errors
 /// As mkdir(2).
 pub fn create_dir(path: &Path) -> io::Result<()> {
-    with_twin(|twin| twin.create_dir(path)).unwrap_or_else(|| std::fs::create_dir(path))
+    with_simulation(|simulation| simulation.create_dir(path))
+        .unwrap_or_else(|| std::fs::create_dir(path))
 }
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory, which makes its entries durable.
 ///
 /// # Errors
 /// As open(2) and fsync(2).
 pub async fn sync_dir(path: &Path) -> io::Result<()> {
-    if let Some(result) = with_twin(|twin| twin.sync_dir(path)) {
+    if let Some(result) = with_simulation(|simulation| simulation.sync_dir(path)) {
         match result {
             Some(result) => return result,
-            // The machine has stopped: this never returns.
+            // The simulated machine has stopped, so the call never returns.
             None => std::future::pending::<()>().await,
         }
     }
     File::open(path, OpenOptions::default())?.sync(false).await
 }
 
-/// When a file was last written, ms since the Unix epoch; 0 in the twin.
+/// The modification time of a file in milliseconds since the Unix epoch, or 0 under simulation.
 ///
 /// # Errors
 /// As stat(2).
 pub fn modified_ms(path: &Path) -> io::Result<i64> {
-    if with_twin(|_| ()).is_some() {
+    if with_simulation(|_| ()).is_some() {
         return Ok(0);
     }
     let modified = std::fs::metadata(path)?.modified()?;
@@ -130,28 +137,28 @@ pub fn modified_ms(path: &Path) -> io::Result<i64> {
     Ok(since.as_millis() as i64)
 }
 
-/// Makes everything written so far on the file system that holds `path` durable, names too. Blocks
-/// the thread: for starts.
+/// Makes all data and directory entries durable on the file system that holds `path`. This blocks
+/// the thread, so it is meant for startup.
 ///
 /// # Errors
-/// As syncfs(2), which tells of failed writes since Linux 5.8.
+/// As syncfs(2), which reports failed writes since Linux 5.8.
 pub async fn sync_file_system(path: &Path) -> io::Result<()> {
-    if let Some(result) = with_twin(|twin| twin.sync_everything(path)) {
+    if let Some(result) = with_simulation(|simulation| simulation.sync_everything(path)) {
         match result {
             Some(result) => return result,
-            // The machine has stopped: this never returns.
+            // The simulated machine has stopped, so the call never returns.
             None => std::future::pending::<()>().await,
         }
     }
     let dir = File::open(path, OpenOptions::default())?;
-    // SAFETY: the descriptor is open.
+    // SAFETY: `dir` keeps the descriptor open.
     if unsafe { libc::syncfs(dir.raw_fd()) } < 0 {
         return Err(io::Error::last_os_error());
     }
     Ok(())
 }
 
-/// The whole of a small file.
+/// Reads a whole small file.
 ///
 /// # Errors
 /// As open(2) and read(2).
@@ -163,35 +170,38 @@ pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(writer.bytes().to_vec())
 }
 
-/// Replaces a small file as a whole and durably: either the old or the new bytes survive a power
-/// cut. Writes `path.tmp`, syncs it, renames it, syncs the directory.
+/// Replaces a small file atomically and durably: a power cut leaves either the old or the new
+/// contents. It writes and fsyncs `path.tmp`, renames it, and fsyncs the directory.
 ///
 /// # Errors
-/// As write(2), fsync(2), rename(2).
+/// As write(2), fsync(2) and rename(2).
 pub async fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     write_whole(&temporary, bytes).await?.sync(false).await?;
-    put_in_place(&temporary, path).await?;
+    rename_async(&temporary, path).await?;
     sync_dir(path.parent().unwrap_or(Path::new("."))).await
 }
 
-/// As `replace`, but durable only with the next `sync_file_system`: a power cut before it may leave
-/// anything under the name. For many files at once, of a kind that is known to be whole.
+/// Like `replace`, but the file is durable only after the next `sync_file_system`. A power cut
+/// before that may leave any contents. This is meant for many files at once, whose reader can
+/// detect incomplete contents.
 ///
 /// # Errors
-/// As write(2), rename(2).
+/// As write(2) and rename(2).
 pub async fn replace_before_sync(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     write_whole(&temporary, bytes).await?;
-    put_in_place(&temporary, path).await
+    rename_async(&temporary, path).await
 }
 
-/// Writes a small file over in place, or makes it, durably; its space is used again, so that a full disk does
-/// not matter once it was made. A power cut leaves the old bytes, the new ones or some of both: for what is kept
-/// twice, with a checksum. A name that is new lasts once its directory is synced.
+/// Durably overwrites a small file in place, or creates it. The file's blocks are reused, so this
+/// works on a full disk once the file exists.
+///
+/// A power cut may leave a mix of old and new bytes, so the caller must keep two checksummed
+/// copies. A new file is durable only after an fsync of its directory.
 ///
 /// # Errors
-/// As open(2), write(2), fsync(2).
+/// As open(2), write(2) and fsync(2).
 pub async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let options = OpenOptions { create: true, write: true, direct: false };
     let file = File::open(path, options)?;
@@ -202,8 +212,8 @@ pub async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync(false).await
 }
 
-/// What may succeed later: no space, no place for an open file, no memory.
-const PASSING: [i32; 9] = [
+/// The errors after which a retry may succeed, such as a lack of disk space, descriptors or memory.
+const TRANSIENT_ERRNOS: [i32; 9] = [
     libc::ENOSPC,
     libc::EDQUOT,
     libc::EMFILE,
@@ -215,10 +225,10 @@ const PASSING: [i32; 9] = [
     libc::ECANCELED,
 ];
 
-/// Whether what failed may succeed later, as when a disk is full.
+/// Whether a retry of the failed operation may succeed, as after a full disk.
 #[must_use]
-pub fn may_pass(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|errno| PASSING.contains(&errno))
+pub fn is_transient(error: &io::Error) -> bool {
+    error.raw_os_error().is_some_and(|errno| TRANSIENT_ERRNOS.contains(&errno))
 }
 
 /// Whether an operation failed because the disk is full or the quota is used up.
@@ -227,11 +237,12 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
-/// Writes small files as `replace` does, but all of them before any gets its name: if there is no space for one, or no
-/// place for an open file, nothing was changed. Those that could not be written otherwise come back with why.
+/// Replaces several small files as `replace` does, but writes all temporary files before it renames
+/// any. A lack of disk space or descriptors in that phase therefore changes nothing. Returns the
+/// paths that failed otherwise, each with its error.
 ///
 /// # Errors
-/// One that may pass: nothing was changed.
+/// A transient error. No file was changed.
 pub async fn replace_all(paths: &[PathBuf], bytes: &[u8]) -> io::Result<Vec<(PathBuf, io::Error)>> {
     let (mut written, mut failed) = (Vec::new(), Vec::new());
     for path in paths {
@@ -242,7 +253,7 @@ pub async fn replace_all(paths: &[PathBuf], bytes: &[u8]) -> io::Result<Vec<(Pat
         };
         match result {
             Ok(()) => written.push((temporary, path)),
-            Err(error) if may_pass(&error) => {
+            Err(error) if is_transient(&error) => {
                 let written = written.into_iter().map(|(temporary, _)| temporary);
                 written.chain([temporary]).for_each(|path| drop(remove_file(&path)));
                 return Err(error);
@@ -294,7 +305,7 @@ pub async fn append_at(path: &Path, length: u64, bytes: &[u8]) -> io::Result<boo
     file.sync(true).await.map(|()| true)
 }
 
-/// Makes a file of these bytes alone.
+/// Creates or truncates a file and writes `bytes` to it, without an fsync.
 async fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let file = File::create_empty(path).await?;
     let mut writer = ChunkWriter::with_capacity(bytes.len().max(1));
@@ -306,18 +317,18 @@ async fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Bytes of the file system that holds `path`: all, and those free for this process.
+/// The total size of the file system that holds `path`, and the bytes available to this process.
 ///
 /// # Errors
 /// As statvfs(3).
 pub fn space(path: &Path) -> io::Result<(i64, i64)> {
-    if let Some(space) = with_twin(|twin| twin.space()) {
+    if let Some(space) = with_simulation(|simulation| simulation.space()) {
         return Ok(space);
     }
     let name = CString::new(path.as_os_str().as_bytes()).map_err(io::Error::other)?;
-    // SAFETY: plain C structure; all zeroes is valid.
+    // SAFETY: `statvfs` is a plain C structure, for which all zeroes is a valid value.
     let mut stat: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: `name` is terminated, `stat` a valid place for the result.
+    // SAFETY: `name` is NUL-terminated, and `stat` is valid for the call to write.
     if unsafe { libc::statvfs(name.as_ptr(), &raw mut stat) } < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -326,20 +337,20 @@ pub fn space(path: &Path) -> io::Result<(i64, i64)> {
     Ok((bytes(stat.f_blocks), bytes(stat.f_bavail)))
 }
 
-/// A directory of its own that is removed with everything in it when dropped.
+/// A uniquely named directory that is removed with its contents on drop.
 pub struct TemporaryDir {
     path: PathBuf,
-    /// Locked for as long as its process lives.
+    /// The lock file, which stays locked while the owner lives.
     _in_use: std::fs::File,
 }
 
-/// The end of the name of the file beside a temporary directory that its owner has locked.
+/// The extension of the lock file next to a temporary directory.
 const IN_USE: &str = "in-use";
-/// A younger file may not be locked yet.
+/// The minimum age of a lock file that `sweep` removes. A newer file may not be locked yet.
 const ABANDONED_AFTER_MS: i64 = 60_000;
 
 impl TemporaryDir {
-    /// Makes `prefix-<random>` under `parent`.
+    /// Creates `prefix-<random>` under `parent`.
     ///
     /// # Errors
     /// As mkdir(2).
@@ -353,7 +364,8 @@ impl TemporaryDir {
         Ok(Self { path, _in_use: in_use })
     }
 
-    /// Removes those under `parent` whose processes were killed, calling `before_removal` for each.
+    /// Removes the temporary directories of killed processes under `parent`, calling
+    /// `before_removal` for each.
     pub fn sweep(parent: &Path, prefix: &str, before_removal: impl Fn(&Path)) {
         let now_ms = crate::clock::unix_ms();
         for name in list(parent).unwrap_or_default() {
@@ -374,7 +386,7 @@ impl TemporaryDir {
         }
     }
 
-    /// Where it is.
+    /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -406,7 +418,7 @@ mod tests {
         }
         std::fs::create_dir(parent.path().join("data-mine")).unwrap();
         for name in list(parent.path()).unwrap() {
-            // One of them was made just now.
+            // The "bb" lock file keeps its recent modification time.
             if !name.contains("bb") && name.ends_with(IN_USE) {
                 let mut open = std::fs::OpenOptions::new();
                 let file = open.append(true).open(parent.path().join(name)).unwrap();

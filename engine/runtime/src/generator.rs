@@ -1,4 +1,5 @@
-//! A generator of our own, whose sequence for a seed never changes with a library's version.
+//! A pseudorandom generator. It is implemented here so that no library upgrade changes the sequence
+//! for a seed.
 
 /// xoshiro256** (Blackman, Vigna 2018), seeded by splitmix64.
 #[derive(Clone, Debug)]
@@ -7,7 +8,7 @@ pub struct Random {
 }
 
 impl Random {
-    /// The generator of this seed.
+    /// Creates the generator for `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut z = seed;
@@ -34,18 +35,18 @@ impl Random {
         result
     }
 
-    /// A number from 0 to below `bound`; `bound` is above 0.
+    /// A number in `0..bound`. `bound` must be positive.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "there is a number to choose");
+        assert!(bound > 0, "the bound is positive");
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// True once in `n` times.
+    /// Returns true with probability `1 / n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let word = self.next_u64().to_le_bytes();

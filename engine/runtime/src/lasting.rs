@@ -1,7 +1,9 @@
-//! Memory that outlives the process: a file of a memory file system, from which chunks are cut.
+//! The shared memory of the tail cache: a tmpfs file that is split into chunks and survives a crash
+//! of the process.
 //!
-//! What is *told* of a chunk, a label and how many of its bytes count, is there for the next process if this one is
-//! killed at any instruction. A power cut takes all of it.
+//! Each chunk has a header with a label and a *published* length. If the process is killed at any
+//! instruction, the next process can read the label and the published bytes. A power cut loses
+//! everything.
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
@@ -16,63 +18,65 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 
-/// The size and alignment of what goes to a disk past the page cache.
+/// The size multiple and alignment that direct I/O requires.
 pub(crate) const ALIGNMENT: usize = 4096;
 
-/// What the processor and the kernel can map in one piece, where the system allows it to those who ask.
+/// The size of a transparent huge page.
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// Bytes that say what a chunk holds; their meaning is their writer's.
+/// The size of a chunk's label, which describes its contents. The writer defines the format.
 pub const LABEL_BYTES: usize = 60;
-/// Chunks are cut in multiples of this; each such unit has a place for a label.
+/// Chunks are allocated in units of this size. Each unit has a `ChunkHeader`.
 pub(crate) const UNIT_BYTES: usize = 8 * 1024;
 /// A shard that holds less than this uses no huge page.
 const SMALL_PAGES_BYTES: usize = 1024 * 1024;
 const HEAD_BYTES: usize = 4096;
 const MAGIC: &[u8; 8] = b"WEIRTAIL";
 const VERSION: u32 = 1;
-/// What its files' names begin with.
+/// The prefix of the names of tail cache files.
 pub const NAME: &str = "weir-tail-";
 const BOOT_ID_BYTES: usize = 36;
 const OWNER_AT: usize = 56;
-/// When another process first found it left, in seconds of Unix time; 0: none has.
+/// The position of the time at which another process first found the file orphaned, in Unix
+/// seconds. The value is 0 until then.
 const FOUND_AT: usize = HEAD_BYTES - 4;
 
-/// What is told of a chunk.
+/// The description of a chunk that the next process reads.
 #[repr(C)]
-pub(crate) struct Told {
-    /// How many of its bytes count, big-endian; 0: none, and the label says nothing.
+pub(crate) struct ChunkHeader {
+    /// The published length, big-endian. If it is 0, the label has no meaning.
     bytes: AtomicU32,
     label: [u8; LABEL_BYTES],
 }
 
-impl Told {
+impl ChunkHeader {
     const SIZE: usize = size_of::<Self>();
 
     pub(crate) fn bytes(&self) -> usize {
         u32::from_be(self.bytes.load(Ordering::Relaxed)) as usize
     }
 
-    /// Everything written before is there for whoever reads this.
+    /// Publishes a length. The release store makes all earlier writes visible to a reader of it.
     pub(crate) fn set_bytes(&self, bytes: usize) {
         self.bytes.store((bytes as u32).to_be(), Ordering::Release);
     }
 
-    /// Names what the chunk holds. Nothing of it counts until `set_bytes`.
+    /// Resets the published length to 0 and then writes the label.
     ///
     /// # Safety
-    /// `told` is a place of a memory that lives, and its chunk the caller's.
-    pub(crate) unsafe fn set_label(told: *mut Self, label: &[u8; LABEL_BYTES]) {
-        // SAFETY: the caller's word; the number of bytes is written by this thread alone, too.
+    /// `header` points to a header in a live mapping, and the caller owns that header's chunk.
+    pub(crate) unsafe fn set_label(header: *mut Self, label: &[u8; LABEL_BYTES]) {
+        // SAFETY: the caller guarantees a live header and owns its chunk, so this thread is the
+        // only writer of both the label and the length.
         unsafe {
-            (*told).set_bytes(0);
-            (&raw mut (*told).label).write(*label);
+            (*header).set_bytes(0);
+            (&raw mut (*header).label).write(*label);
         }
     }
 }
 
-impl LeftChunk {
-    /// How much of the memory its bytes take.
+impl RecoveredChunk {
+    /// The number of units that the chunk's bytes occupy.
     pub(crate) fn units(&self) -> usize {
         self.bytes.len().div_ceil(UNIT_BYTES)
     }
@@ -80,55 +84,57 @@ impl LeftChunk {
 
 const FREE: u8 = 0;
 const TAKEN: u8 = 1;
-/// As it is for the next process: this one does not use it again.
-const LEFT: u8 = 2;
+/// Preserved for the next process. This process never reuses the unit.
+const PRESERVED: u8 = 2;
 /// Free, and without pages: the file has a hole there.
 const HOLE: u8 = 3;
 
-/// A chunk that a process left.
-pub struct LeftChunk {
+/// A chunk recovered from the shared memory of an earlier process.
+pub struct RecoveredChunk {
     pub(crate) unit: usize,
-    /// What it was told to hold.
+    /// The label that the writer set.
     pub label: [u8; LABEL_BYTES],
-    /// Its bytes that count.
+    /// The published bytes.
     pub bytes: Arc<[u8]>,
 }
 
-/// Memory that outlives the process that made it.
-pub struct LastingMemory {
+/// A shared-memory file that survives a crash of the process that created it.
+pub struct TailMemory {
     map: NonNull<u8>,
     map_bytes: usize,
-    /// Of each unit: whether it is `FREE`, `TAKEN`, `LEFT` or a `HOLE`.
+    /// The state of each unit: `FREE`, `TAKEN`, `PRESERVED` or `HOLE`.
     taken: Vec<AtomicU8>,
-    /// Where the chunks begin.
+    /// The position of the first unit in the mapping.
     units_at: usize,
     path: PathBuf,
     owner: PathBuf,
-    /// Locked for as long as the process lives; none in the twin.
+    /// The file, which stays locked while the process lives. It is `None` under simulation.
     file: Option<File>,
-    /// In the twin: the next process does not find it.
+    /// Set by `remove`. Under simulation, this hides the memory from the next process.
     is_removed: AtomicBool,
     is_full: AtomicBool,
 }
 
-// SAFETY: an address, and flags that are atomic; who takes a part of the memory owns that part.
-unsafe impl Send for LastingMemory {}
-// SAFETY: as above.
-unsafe impl Sync for LastingMemory {}
+// SAFETY: the mapping is not tied to a thread, and all mutable fields are atomic. Each part of the
+// memory is owned by the chunk that took it.
+unsafe impl Send for TailMemory {}
+// SAFETY: shared references change only atomic fields. Each part of the memory is owned by the
+// chunk that took it.
+unsafe impl Sync for TailMemory {}
 
-/// A part of the memory that somebody took.
+/// A range of units that `take` has allocated to a chunk.
 pub(crate) struct Part {
     pub(crate) start: NonNull<u8>,
-    pub(crate) told: NonNull<Told>,
+    pub(crate) header: NonNull<ChunkHeader>,
     pub(crate) unit: usize,
 }
 
-impl LastingMemory {
-    /// Creates a sparse file of `bytes` at `path`, or no file if `is_simulated`, for the broker whose
-    /// data is at `owner`. Pages are allocated when a part is taken.
+impl TailMemory {
+    /// Creates a sparse file of `bytes` at `path`, or no file if `is_simulated`, for the broker
+    /// whose log directory is `owner`. Pages are allocated when a part is taken.
     ///
     /// # Errors
-    /// `path` is on no file system of memory, or that is full; or as open(2).
+    /// `path` is not on a tmpfs, or the tmpfs is full; otherwise as open(2).
     pub(crate) fn create(
         path: PathBuf,
         owner: &Path,
@@ -136,24 +142,27 @@ impl LastingMemory {
         is_simulated: bool,
     ) -> io::Result<Arc<Self>> {
         let units = bytes / UNIT_BYTES;
-        let Shape { units_at, bytes: map_bytes } = Shape::of(units);
+        let FileLayout { units_at, bytes: map_bytes } = FileLayout::of(units);
         let dir = path.parent().unwrap_or(Path::new("/"));
         let file = if is_simulated { None } else { Some(make_file(dir, map_bytes)?) };
         let map = map(file.as_ref(), map_bytes)?;
         let head = head(owner, units);
-        // SAFETY: the head is shorter than the mapping, which nobody else has yet.
+        // SAFETY: the file header is shorter than the mapping. The mapping is new, so nothing else
+        // accesses it and `head` does not overlap it.
         unsafe { std::ptr::copy_nonoverlapping(head.as_ptr(), map.as_ptr(), head.len()) };
         let taken = (0..units).map(|_| AtomicU8::new(HOLE)).collect();
         let owner = owner.to_owned();
         let (is_removed, is_full) = (AtomicBool::new(false), AtomicBool::new(false));
         let memory =
             Self { map, map_bytes, taken, units_at, path, owner, file, is_removed, is_full };
-        // Whoever finds it finds it locked, and its head whole.
-        memory.file.as_ref().map_or(Ok(()), |file| give_name(file, &memory.path))?;
+        // The file is linked last, so other processes only ever see it locked and with a complete
+        // header.
+        memory.file.as_ref().map_or(Ok(()), |file| link_file(file, &memory.path))?;
         Ok(Arc::new(memory))
     }
 
-    /// Removes it: the next process finds nothing. It may be used further.
+    /// Unlinks the file, so that the next process finds nothing. This process can still use the
+    /// memory.
     pub fn remove(&self) {
         self.is_removed.store(true, Ordering::Relaxed);
         if self.file.is_some() {
@@ -161,28 +170,29 @@ impl LastingMemory {
         }
     }
 
-    /// Where it is.
+    /// The path of the file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Where its owner has their data.
+    /// The log directory of the broker that owns the memory.
     pub(crate) fn owner(&self) -> &Path {
         &self.owner
     }
 
-    /// Whether the next process can find it: others may remove its file, as the end of a session does with those of
-    /// its user (`RemoveIPC=` of logind).
+    /// Whether the next process can still find the file. Other programs may remove it, as logind
+    /// does at the end of the user's session (`RemoveIPC=`).
     #[must_use]
-    pub fn is_there(&self) -> bool {
+    pub fn is_linked(&self) -> bool {
         match &self.file {
             Some(file) => file.metadata().is_ok_and(|file| file.nlink() > 0),
             None => !self.is_removed.load(Ordering::Relaxed),
         }
     }
 
-    /// A part of `bytes` that nobody has; `None` if there is none.
+    /// Allocates a free part of `bytes` bytes. Returns `None` if there is none or the tmpfs is
+    /// full.
     pub(crate) fn take(&self, bytes: usize) -> Option<Part> {
         let count = bytes.div_ceil(UNIT_BYTES);
         let is_free = |unit: usize| matches!(self.state(unit), FREE | HOLE);
@@ -193,11 +203,12 @@ impl LastingMemory {
             self.is_full.store(true, Ordering::Relaxed);
             return None;
         }
-        // Only the one thread that owns the pool takes; others at most give back.
+        // Only the thread that owns the pool takes units. Other threads only free them.
         self.taken[unit..unit + count].iter().for_each(|unit| unit.store(TAKEN, Ordering::Relaxed));
-        // SAFETY: inside the mapping, by the number of units.
+        // SAFETY: `unit` is below the number of units for which the mapping was sized, so the
+        // pointer is inside it.
         let start = unsafe { self.map.add(self.units_at + unit * UNIT_BYTES) };
-        Some(Part { start, told: self.told(unit), unit })
+        Some(Part { start, header: self.header(unit), unit })
     }
 
     /// Whether its file system has refused more pages since the last `release_free`.
@@ -222,7 +233,7 @@ impl LastingMemory {
         if let Some(file) = &self.file {
             allocate_in(
                 file,
-                HEAD_BYTES + units.start * Told::SIZE..HEAD_BYTES + end * Told::SIZE,
+                HEAD_BYTES + units.start * ChunkHeader::SIZE..HEAD_BYTES + end * ChunkHeader::SIZE,
             )?;
             allocate_in(file, bytes.clone())?;
             // SAFETY: both ranges are in the mapping, which is aligned to huge pages and ends with
@@ -250,70 +261,76 @@ impl LastingMemory {
             let end = (start..units).find(|unit| self.state(*unit) != FREE).unwrap_or(units);
             self.taken[start..end].iter().for_each(|state| state.store(HOLE, Ordering::Relaxed));
             if let Some(file) = &self.file {
-                let _ = give_units_back(file, units, start, Some(end));
+                let _ = release_units(file, units, start, Some(end));
             }
             start = end + 1;
         }
     }
 
-    /// Gives back a part that nobody uses any more, unless it was left.
+    /// Frees a part that is no longer used, unless it is preserved.
     pub(crate) fn give_back(&self, unit: usize, bytes: usize) {
         for unit in &self.taken[unit..unit + bytes.div_ceil(UNIT_BYTES)] {
             let _ = unit.compare_exchange(TAKEN, FREE, Ordering::Release, Ordering::Relaxed);
         }
     }
 
-    /// Leaves a part to the next process.
-    pub(crate) fn leave(&self, unit: usize, bytes: usize) {
+    /// Preserves a part for the next process.
+    pub(crate) fn preserve(&self, unit: usize, bytes: usize) {
         let units = &self.taken[unit..unit + bytes.div_ceil(UNIT_BYTES)];
-        units.iter().for_each(|unit| unit.store(LEFT, Ordering::Relaxed));
+        units.iter().for_each(|unit| unit.store(PRESERVED, Ordering::Relaxed));
     }
 
-    fn told(&self, unit: usize) -> NonNull<Told> {
-        assert!(unit < self.taken.len(), "a unit of it");
-        // SAFETY: inside the mapping, by the number of units; labels are aligned as the mapping is.
-        unsafe { self.map.add(HEAD_BYTES + unit * Told::SIZE) }.cast()
+    fn header(&self, unit: usize) -> NonNull<ChunkHeader> {
+        assert!(unit < self.taken.len(), "the unit is in range");
+        // SAFETY: the mapping has a header for each unit, and `unit` was checked above. The header
+        // is aligned, because the mapping is page-aligned and the position is a multiple of the
+        // header's size.
+        unsafe { self.map.add(HEAD_BYTES + unit * ChunkHeader::SIZE) }.cast()
     }
 
-    /// The next process may count on nothing of this unit's chunk: for the twin.
+    /// Resets the published length of the chunk at `unit` to 0. Only the simulation uses this.
     pub(crate) fn forget(&self, unit: usize) {
-        // SAFETY: a place of this memory, which lives.
-        unsafe { self.told(unit).as_ref() }.set_bytes(0);
+        // SAFETY: the header is inside the mapping, which lives as long as `self`.
+        unsafe { self.header(unit).as_ref() }.set_bytes(0);
     }
 
-    /// What is told of it now: for the twin, whose memory is no file.
-    pub(crate) fn chunks(&self) -> Vec<LeftChunk> {
+    /// Copies all published chunks. This is for the simulation, whose memory has no file.
+    pub(crate) fn chunks(&self) -> Vec<RecoveredChunk> {
         let chunk = |unit: usize| {
-            // SAFETY: a place of this memory; in the twin there is one thread.
-            let told = unsafe { self.told(unit).as_ref() };
-            let len = told.bytes().min((self.taken.len() - unit) * UNIT_BYTES);
-            // SAFETY: inside the mapping, and written by nobody while it is copied.
+            // SAFETY: the header is inside the mapping, which lives as long as `self`. The
+            // simulation has only one thread, so nothing writes the header meanwhile.
+            let header = unsafe { self.header(unit).as_ref() };
+            let len = header.bytes().min((self.taken.len() - unit) * UNIT_BYTES);
+            // SAFETY: `len` is capped at the end of the last unit, so the range is inside the
+            // mapping. The simulation has only one thread, so nothing writes the bytes while they
+            // are copied.
             let bytes = unsafe {
                 let start = self.map.add(self.units_at + unit * UNIT_BYTES);
                 std::slice::from_raw_parts(start.as_ptr(), len)
             };
-            (len > 0).then(|| LeftChunk { unit, label: told.label, bytes: bytes.into() })
+            (len > 0).then(|| RecoveredChunk { unit, label: header.label, bytes: bytes.into() })
         };
         (0..self.taken.len()).filter_map(chunk).collect()
     }
 }
 
-impl Drop for LastingMemory {
+impl Drop for TailMemory {
     fn drop(&mut self) {
-        // SAFETY: mapped in `create` with this size; no chunk of it is left.
+        // SAFETY: `create` mapped the memory with this size. Every chunk holds an `Arc` of `self`,
+        // so no chunk still uses it.
         unsafe { libc::munmap(self.map.as_ptr().cast(), self.map_bytes) };
     }
 }
 
-/// How long it is, and where its chunks begin.
-struct Shape {
+/// The layout of the file: the position of the first unit, and the total size.
+struct FileLayout {
     units_at: usize,
     bytes: usize,
 }
 
-impl Shape {
+impl FileLayout {
     fn of(units: usize) -> Self {
-        let units_at = (HEAD_BYTES + units * Told::SIZE).next_multiple_of(ALIGNMENT);
+        let units_at = (HEAD_BYTES + units * ChunkHeader::SIZE).next_multiple_of(ALIGNMENT);
         let bytes = (units_at + units * UNIT_BYTES).next_multiple_of(HUGE_PAGE_BYTES);
         Self { units_at, bytes }
     }
@@ -324,23 +341,27 @@ fn map(file: Option<&File>, bytes: usize) -> io::Result<NonNull<u8>> {
     let reserved = bytes + HUGE_PAGE_BYTES;
     let any = std::ptr::null_mut();
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
-    // SAFETY: asks for addresses that are free.
+    // SAFETY: this reserves unused addresses that the kernel chooses, so it replaces no existing
+    // mapping.
     let place = unsafe { libc::mmap(any, reserved, libc::PROT_NONE, flags, -1, 0) };
     if place == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());
     }
     let before = place.addr().next_multiple_of(HUGE_PAGE_BYTES) - place.addr();
-    // SAFETY: there is so much more than is needed.
+    // SAFETY: `before` is less than `HUGE_PAGE_BYTES`, and the reservation has that much extra
+    // space.
     let start = unsafe { place.byte_add(before) };
     let (flags, fd) = match file {
         Some(file) => (libc::MAP_SHARED, file.as_raw_fd()),
         None => (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1),
     };
     let protection = libc::PROT_READ | libc::PROT_WRITE;
-    // SAFETY: takes the place of what was reserved above, and the file is as long.
+    // SAFETY: `MAP_FIXED` replaces only addresses that were reserved above, and the file, if there
+    // is one, is `bytes` long.
     let map = unsafe { libc::mmap(start, bytes, protection, flags | libc::MAP_FIXED, fd, 0) };
     let failed = (map == libc::MAP_FAILED).then(io::Error::last_os_error);
-    // SAFETY: addresses reserved above that nobody uses: all of them, or those around the map.
+    // SAFETY: only unused addresses of the reservation above are unmapped: all of them after a
+    // failure, and otherwise those before and after the new mapping.
     unsafe {
         if let Some(error) = failed {
             libc::munmap(place, reserved);
@@ -354,15 +375,15 @@ fn map(file: Option<&File>, bytes: usize) -> io::Result<NonNull<u8>> {
     Ok(NonNull::new(map.cast()).expect("a mapping is not at zero"))
 }
 
-/// A locked file without a name.
+/// Creates and locks an unnamed file on a tmpfs.
 fn make_file(dir: &Path, bytes: usize) -> io::Result<File> {
     let mut open = std::fs::OpenOptions::new();
-    // Records are nobody else's business.
+    // The file holds records, so only its owner may read it.
     let file = open.read(true).write(true).custom_flags(libc::O_TMPFILE).mode(0o600).open(dir)?;
     file.lock()?;
-    // SAFETY: plain C structure; all zeroes is valid.
+    // SAFETY: `statfs` is a plain C structure, for which all zeroes is a valid value.
     let mut stat: libc::statfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the descriptor is open, `stat` a valid place for the result.
+    // SAFETY: the descriptor is open, and `stat` is valid for the call to write.
     if unsafe { libc::fstatfs(file.as_raw_fd(), &raw mut stat) } < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -376,18 +397,18 @@ fn make_file(dir: &Path, bytes: usize) -> io::Result<File> {
 
 fn allocate_in(file: &File, bytes: Range<usize>) -> io::Result<()> {
     let (start, len) = (bytes.start as libc::off_t, bytes.len() as libc::off_t);
-    // SAFETY: the descriptor is open.
+    // SAFETY: `file` keeps the descriptor open, and the call takes only integers.
     match unsafe { libc::posix_fallocate(file.as_raw_fd(), start, len) } {
         0 => Ok(()),
         errno => Err(io::Error::from_raw_os_error(errno)),
     }
 }
 
-fn give_name(file: &File, path: &Path) -> io::Result<()> {
+fn link_file(file: &File, path: &Path) -> io::Result<()> {
     let from = format!("/proc/self/fd/{}\0", file.as_raw_fd());
     let to = std::ffi::CString::new(path.as_os_str().as_bytes())?;
     let at = libc::AT_FDCWD;
-    // SAFETY: two strings that end.
+    // SAFETY: both paths are NUL-terminated strings that outlive the call.
     let linked =
         unsafe { libc::linkat(at, from.as_ptr().cast(), at, to.as_ptr(), libc::AT_SYMLINK_FOLLOW) };
     if linked < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
@@ -416,14 +437,14 @@ fn head(owner: &Path, units: usize) -> Vec<u8> {
     head
 }
 
-/// What the head of such a file says.
+/// The contents of the header of a tail cache file.
 pub(crate) struct Head {
     pub(crate) units: usize,
     pub(crate) owner: PathBuf,
 }
 
 impl Head {
-    /// `None`: it is not of this boot and version, or damaged.
+    /// Reads the header. Returns `None` if the file is corrupt, or from another boot or version.
     pub(crate) fn read(file: &File) -> io::Result<Option<Self>> {
         let mut head = [0; HEAD_BYTES];
         file.read_exact_at(&mut head, 0)?;
@@ -433,7 +454,7 @@ impl Head {
             && (number(8), number(12)) == (VERSION as usize, UNIT_BYTES)
             && head[20..OWNER_AT] == boot_id();
         let units = number(16);
-        if !is_known || file.metadata()?.len() != Shape::of(units).bytes as u64 {
+        if !is_known || file.metadata()?.len() != FileLayout::of(units).bytes as u64 {
             return Ok(None);
         }
         let owner = head.get(OWNER_AT + 4..OWNER_AT + 4 + number(OWNER_AT)).unwrap_or_default();
@@ -441,28 +462,29 @@ impl Head {
     }
 }
 
-/// Gives back the memory of the units from `start` to `end`; `None`: to the file's end.
-pub(crate) fn give_units_back(
+/// Frees the pages of the units `start..end` by punching a hole. An `end` of `None` means the end
+/// of the file.
+pub(crate) fn release_units(
     file: &File,
     units: usize,
     start: usize,
     end: Option<usize>,
 ) -> io::Result<()> {
-    let Shape { units_at, bytes } = Shape::of(units);
+    let FileLayout { units_at, bytes } = FileLayout::of(units);
     let at = units_at + start * UNIT_BYTES;
     let until = end.map_or(bytes, |end| units_at + end * UNIT_BYTES);
-    assert!(at <= until && until <= bytes, "a part of it");
+    assert!(at <= until && until <= bytes, "the range is inside the file");
     if at == until {
         return Ok(());
     }
     let (at, len) = (at as libc::off_t, (until - at) as libc::off_t);
     let flags = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-    // SAFETY: the descriptor is open.
+    // SAFETY: `file` keeps the descriptor open, and the call takes only integers.
     let result = unsafe { libc::fallocate(file.as_raw_fd(), flags, at, len) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// When such a file was first found without its process: `now_s`, if that is now.
+/// The time at which the file was first found orphaned. The first call records `now_s`.
 pub(crate) fn first_found_s(file: &File, now_s: u32) -> io::Result<u32> {
     let mut noted = [0; 4];
     file.read_exact_at(&mut noted, FOUND_AT as u64)?;
@@ -472,42 +494,44 @@ pub(crate) fn first_found_s(file: &File, now_s: u32) -> io::Result<u32> {
     }
 }
 
-/// The chunks of such a file of which something is told, with a label that `is_label`: no size beside another one is believed.
+/// Reads the published chunks of a file. A chunk's length is trusted only if `is_label` accepts its
+/// label.
 pub(crate) fn chunks_of(
     file: &File,
     units: usize,
     is_label: impl Fn(&[u8; LABEL_BYTES]) -> bool,
-) -> io::Result<Vec<LeftChunk>> {
-    let mut labels = vec![0; units * Told::SIZE];
+) -> io::Result<Vec<RecoveredChunk>> {
+    let mut labels = vec![0; units * ChunkHeader::SIZE];
     file.read_exact_at(&mut labels, HEAD_BYTES as u64)?;
-    let Shape { units_at, .. } = Shape::of(units);
+    let FileLayout { units_at, .. } = FileLayout::of(units);
     let mut chunks = Vec::new();
-    for (unit, told) in labels.chunks_exact(Told::SIZE).enumerate() {
-        let len = u32::from_be_bytes(told[..4].try_into().expect("4 bytes")) as usize;
+    for (unit, header) in labels.chunks_exact(ChunkHeader::SIZE).enumerate() {
+        let len = u32::from_be_bytes(header[..4].try_into().expect("4 bytes")) as usize;
         let len = len.min((units - unit) * UNIT_BYTES);
-        let label = told[4..].try_into().expect("the rest of it");
+        let label = header[4..].try_into().expect("the label fills the rest of the header");
         if len > 0 && is_label(&label) {
             let mut bytes = vec![0; len];
             file.read_exact_at(&mut bytes, (units_at + unit * UNIT_BYTES) as u64)?;
-            chunks.push(LeftChunk { unit, label, bytes: bytes.into() });
+            chunks.push(RecoveredChunk { unit, label, bytes: bytes.into() });
         }
     }
     Ok(chunks)
 }
 
-/// Opens such a file if it is this user's: everybody may put files where such memory is.
+/// Opens a tail cache file only if this user owns it, because any user can create files in the
+/// shared-memory directory.
 pub(crate) fn open_own(path: &Path) -> io::Result<File> {
     let mut open = std::fs::OpenOptions::new();
-    // No link to elsewhere, and no waiting for whoever is to write to a pipe.
+    // Do not follow a symbolic link, and do not block on a FIFO.
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
     let file = open.read(true).write(true).custom_flags(flags).open(path)?;
-    // SAFETY: it only returns a number.
+    // SAFETY: `geteuid` takes no arguments and only returns an integer.
     let user = unsafe { libc::geteuid() };
     let is_own = file.metadata().is_ok_and(|file| file.is_file() && file.uid() == user);
     if is_own { Ok(file) } else { Err(io::Error::other("the path belongs to another user")) }
 }
 
-/// Has nothing of this unit's chunk count any more.
+/// Resets the published length of the chunk at `unit` to 0.
 pub(crate) fn forget_in(file: &File, unit: usize) -> io::Result<()> {
-    file.write_all_at(&[0; 4], (HEAD_BYTES + unit * Told::SIZE) as u64)
+    file.write_all_at(&[0; 4], (HEAD_BYTES + unit * ChunkHeader::SIZE) as u64)
 }

@@ -1,38 +1,39 @@
-//! What a process that was killed left in memory that outlives it.
+//! Creates shared-memory tail cache files, and finds and reads those that a killed process left
+//! behind.
 #![allow(clippy::disallowed_methods)]
 
-use crate::lasting::{self, Head, LABEL_BYTES, LastingMemory, LeftChunk, NAME};
-use crate::thread_core::with_twin;
+use crate::lasting::{self, Head, LABEL_BYTES, NAME, RecoveredChunk, TailMemory};
+use crate::thread_core::with_simulation;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// What cannot be read, as a newer version's, is removed after so long.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// A process that is being killed lets go of its files one after the other: of its data, and after so long at most of
-/// its memory.
-const LET_GO_WITHIN: Duration = Duration::from_secs(1);
+/// An unreadable file, such as one from a newer version, is removed at this age.
+const UNREADABLE_RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// A dying process closes its files one by one. This is the longest wait for its lock on the tail
+/// cache after it has released its log directory.
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One start of a program, among all starts of all.
+/// A random ID that distinguishes one run of a process from all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run(u64);
 
 impl Run {
-    /// One that there has not been.
+    /// Generates a new ID.
     #[must_use]
     pub fn fresh() -> Self {
         Self(crate::random::seed())
     }
 
-    /// Reads what `Display` wrote.
+    /// Parses the `Display` form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         u64::from_str_radix(text, 16).ok().map(Self)
     }
 
-    /// The one that has made such a file, if its name tells.
+    /// The run that created a tail cache file, if the file's name includes it.
     #[must_use]
     pub fn of(memory: &Path) -> Option<Self> {
         Self::parse(memory.file_name()?.to_str()?.strip_prefix(NAME)?.split_once('-')?.0)
@@ -49,54 +50,54 @@ impl std::fmt::Display for Run {
 /// log directory is `owner`. The file's name identifies the `run` that created it.
 ///
 /// # Errors
-/// `dir` is on no file system of memory, or that is full; or as open(2).
+/// `dir` is not on a tmpfs, or the tmpfs is full; otherwise as open(2).
 pub fn make(
     dir: &Path,
     owner: &Path,
     run: Option<Run>,
     bytes: usize,
-) -> io::Result<Arc<LastingMemory>> {
+) -> io::Result<Arc<TailMemory>> {
     let run = run.map_or(String::new(), |run| format!("{run}-"));
     let path = dir.join(format!("{NAME}{run}{:016x}", crate::random::seed()));
-    let is_simulated = with_twin(|_| ()).is_some();
-    let memory = LastingMemory::create(path, &whole(owner), bytes, is_simulated)?;
-    with_twin(|twin| twin.keep_memory(&memory));
+    let is_simulated = with_simulation(|_| ()).is_some();
+    let memory = TailMemory::create(path, &absolute_path(owner), bytes, is_simulated)?;
+    with_simulation(|simulation| simulation.keep_memory(&memory));
     Ok(memory)
 }
 
-/// A path as it holds for processes that work in another directory, too.
-fn whole(path: &Path) -> PathBuf {
+/// Makes a path absolute, so that it is valid for processes with another working directory.
+fn absolute_path(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-/// The memory of a process that was killed.
-pub struct LeftMemory {
-    /// Where it is.
+/// The tail cache file of a killed process.
+pub struct OrphanedMemory {
+    /// The path of the file.
     pub path: PathBuf,
-    /// Where its owner has their data.
+    /// The log directory of the broker that created the file.
     pub owner: PathBuf,
-    source: LeftSource,
+    source: MemorySource,
 }
 
-enum LeftSource {
+enum MemorySource {
     File { file: File, units: usize },
-    Simulated(Arc<LastingMemory>),
+    Simulated(Arc<TailMemory>),
 }
 
-impl LeftMemory {
-    /// What processes of this user that do not live any more left under `dir`; what cannot be read is passed over, and
-    /// removed after a day. Several processes may look at once, each for its own: whoever does has the data at `owner`
-    /// now.
+impl OrphanedMemory {
+    /// Finds the files that dead processes of this user left under `dir`. An unreadable file is
+    /// skipped, and removed once it is a day old. Several processes may search at once. The caller
+    /// must be the current owner of the log directory `owner`.
     #[must_use]
     pub fn find(dir: &Path, owner: &Path) -> Vec<Self> {
-        if let Some(left) = with_twin(|twin| twin.memories()) {
-            let simulated = |memory: Arc<LastingMemory>| Self {
+        if let Some(left) = with_simulation(|simulation| simulation.memories()) {
+            let simulated = |memory: Arc<TailMemory>| Self {
                 path: memory.path().to_owned(),
                 owner: memory.owner().to_owned(),
-                source: LeftSource::Simulated(memory),
+                source: MemorySource::Simulated(memory),
             };
             let is_here =
-                |left: &Arc<LastingMemory>| left.is_there() && left.path().parent() == Some(dir);
+                |left: &Arc<TailMemory>| left.is_linked() && left.path().parent() == Some(dir);
             return left.into_iter().filter(is_here).map(simulated).collect();
         }
         let names = crate::fs::list(dir).unwrap_or_default();
@@ -104,10 +105,10 @@ impl LeftMemory {
         let opened = names.into_iter().filter(is_ours).filter_map(|name| {
             let path = dir.join(name);
             let file = lasting::open_own(&path).ok()?;
-            if !is_left(&file, &whole(owner)) {
+            if !is_orphaned(&file, &absolute_path(owner)) {
                 return None;
             }
-            let is_old = age(&file) > FORGOTTEN_AFTER;
+            let is_old = age(&file) > UNREADABLE_RETENTION;
             let read = Self::read(path.clone(), file);
             if read.is_err() && is_old {
                 let _ = std::fs::remove_file(path);
@@ -117,10 +118,10 @@ impl LeftMemory {
         opened.collect()
     }
 
-    /// The files under `dir` that `find` passes over whatever they hold, each with why.
+    /// The files under `dir` that `find` skips regardless of their chunks, each with the reason.
     #[must_use]
     pub fn unusable(dir: &Path) -> Vec<(PathBuf, io::Error)> {
-        let names = with_twin(|_| Vec::new()).or_else(|| crate::fs::list(dir).ok());
+        let names = with_simulation(|_| Vec::new()).or_else(|| crate::fs::list(dir).ok());
         let names = names.into_iter().flatten().filter(|name| name.starts_with(NAME));
         let why = |path: PathBuf| {
             let read = lasting::open_own(&path).and_then(|file| Self::read(path.clone(), file));
@@ -129,16 +130,16 @@ impl LeftMemory {
         names.map(|name| dir.join(name)).filter_map(why).collect()
     }
 
-    /// Whether its owner has their data there.
+    /// Whether the file belongs to the log directory `owner`.
     #[must_use]
     pub fn is_of(&self, owner: &Path) -> bool {
-        self.owner == whole(owner)
+        self.owner == absolute_path(owner)
     }
 
-    /// What is in a file, also of a process that lives.
+    /// Opens a tail cache file, even one of a running process.
     ///
     /// # Errors
-    /// As open(2) and read(2); it is damaged, of another boot, or of another version.
+    /// As open(2) and read(2), or the file is corrupt or from another boot or version.
     pub fn open(path: &Path) -> io::Result<Self> {
         Self::read(path.to_owned(), File::open(path)?)
     }
@@ -147,73 +148,73 @@ impl LeftMemory {
         let unknown =
             || io::Error::other("the tail cache file is corrupt, or from another boot or version");
         let Head { units, owner } = Head::read(&file)?.ok_or_else(unknown)?;
-        Ok(Self { path, owner, source: LeftSource::File { file, units } })
+        Ok(Self { path, owner, source: MemorySource::File { file, units } })
     }
 
-    /// Its chunks of which something is told, if their label `is_label`: any bytes may be in its place.
+    /// The published chunks whose labels `is_label` accepts. A label may contain arbitrary bytes.
     ///
     /// # Errors
     /// As read(2).
     pub fn chunks(
         &self,
         is_label: impl Fn(&[u8; LABEL_BYTES]) -> bool,
-    ) -> io::Result<Vec<LeftChunk>> {
+    ) -> io::Result<Vec<RecoveredChunk>> {
         match &self.source {
-            LeftSource::Simulated(memory) => {
+            MemorySource::Simulated(memory) => {
                 Ok(memory.chunks().into_iter().filter(|chunk| is_label(&chunk.label)).collect())
             }
-            LeftSource::File { file, units } => lasting::chunks_of(file, *units, is_label),
+            MemorySource::File { file, units } => lasting::chunks_of(file, *units, is_label),
         }
     }
 
-    /// Nothing of this chunk counts any more.
+    /// Discards a chunk by resetting its published length to 0.
     ///
     /// # Errors
     /// As write(2).
-    pub fn forget(&self, chunk: &LeftChunk) -> io::Result<()> {
+    pub fn forget(&self, chunk: &RecoveredChunk) -> io::Result<()> {
         match &self.source {
-            LeftSource::File { file, .. } => lasting::forget_in(file, chunk.unit),
-            LeftSource::Simulated(memory) => {
+            MemorySource::File { file, .. } => lasting::forget_in(file, chunk.unit),
+            MemorySource::Simulated(memory) => {
                 memory.forget(chunk.unit);
                 Ok(())
             }
         }
     }
 
-    /// How long ago this was first asked, by any process. The file's own time is that of its owner's start: what is written
-    /// to a mapping does not move it.
+    /// The time since any process first called this for the file. The file's modification time only
+    /// shows when its owner started, because writes through a mapping do not update it.
     #[must_use]
-    pub fn left_for(&self) -> Duration {
-        let LeftSource::File { file, .. } = &self.source else { return Duration::ZERO };
+    pub fn orphaned_for(&self) -> Duration {
+        let MemorySource::File { file, .. } = &self.source else { return Duration::ZERO };
         let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as u32;
         let found_s = lasting::first_found_s(file, now_s).unwrap_or(now_s);
         Duration::from_secs(now_s.saturating_sub(found_s).into())
     }
 
-    /// Gives back all memory but that of these, which are all chunks of which something is told.
+    /// Frees all units except those of `chunks`, which must be all the published chunks, in order.
     ///
     /// # Errors
     /// As fallocate(2).
-    pub fn shrink(&self, chunks: &[LeftChunk]) -> io::Result<()> {
-        let LeftSource::File { file, units } = &self.source else { return Ok(()) };
+    pub fn shrink(&self, chunks: &[RecoveredChunk]) -> io::Result<()> {
+        let MemorySource::File { file, units } = &self.source else { return Ok(()) };
         let mut free_from = 0;
         for chunk in chunks {
             if free_from < chunk.unit {
-                lasting::give_units_back(file, *units, free_from, Some(chunk.unit))?;
+                lasting::release_units(file, *units, free_from, Some(chunk.unit))?;
             }
             free_from = free_from.max(chunk.unit + chunk.units());
         }
-        lasting::give_units_back(file, *units, free_from, None)
+        lasting::release_units(file, *units, free_from, None)
     }
 
-    /// Removes all of it.
+    /// Removes the file.
     ///
     /// # Errors
     /// As unlink(2).
     pub fn remove(&self) -> io::Result<()> {
         match &self.source {
-            LeftSource::File { .. } => std::fs::remove_file(&self.path),
-            LeftSource::Simulated(memory) => {
+            MemorySource::File { .. } => std::fs::remove_file(&self.path),
+            MemorySource::Simulated(memory) => {
                 memory.remove();
                 Ok(())
             }
@@ -221,10 +222,11 @@ impl LeftMemory {
     }
 }
 
-/// Whether the process that made it lives no more. One that had the data at `owner` does not, or not for long.
-fn is_left(file: &File, owner: &Path) -> bool {
-    let until = Instant::now() + LET_GO_WITHIN;
-    // Shared: what another process that starts now looks at may be ours.
+/// Whether the process that created the file has exited. An earlier process for the log directory
+/// `owner` is dead or dying, so this waits briefly for its lock.
+fn is_orphaned(file: &File, owner: &Path) -> bool {
+    let until = Instant::now() + LOCK_RELEASE_TIMEOUT;
+    // The lock is shared, because another starting process may be examining this broker's file.
     while file.try_lock_shared().is_err() {
         let was_owners = Head::read(file).is_ok_and(|head| head.is_some_and(|h| h.owner == owner));
         if !was_owners || Instant::now() > until {
@@ -254,8 +256,8 @@ mod tests {
         TemporaryDir::new(Path::new("/dev/shm"), "lasting").unwrap()
     }
 
-    fn left(owner: &Path) -> Vec<LeftMemory> {
-        let left = LeftMemory::find(owner, owner);
+    fn left(owner: &Path) -> Vec<OrphanedMemory> {
+        let left = OrphanedMemory::find(owner, owner);
         left.into_iter().filter(|left| left.owner == owner).collect()
     }
 
@@ -265,11 +267,11 @@ mod tests {
         let dir = directory();
         let memory = make(dir.path(), dir.path(), None, 64 << 20).unwrap();
         let kib = || std::fs::metadata(memory.path()).unwrap().blocks() / 2;
-        let mut pool = ChunkPool::of_lasting(128 * 1024, &memory);
+        let mut pool = ChunkPool::in_shared_memory(128 * 1024, &memory);
         // A tmpfs may be mounted to use huge pages for everything.
         let empty = kib();
         assert!(empty <= 2048, "{empty}");
-        let mut chunks: Vec<_> = (0..64).map(|_| pool.make()).collect();
+        let mut chunks: Vec<_> = (0..64).map(|_| pool.allocate()).collect();
         assert!((8192..=12_288).contains(&kib()), "{}", kib());
         let mut kept = chunks.remove(40);
         kept.append(b"stays");
@@ -277,46 +279,46 @@ mod tests {
         memory.release_free();
         assert!(kib() <= empty + 4096, "{}", kib());
         assert_eq!(kept.bytes(), b"stays");
-        assert_eq!(pool.make().append(&[7; 100_000]), 100_000);
+        assert_eq!(pool.allocate().append(&[7; 100_000]), 100_000);
     }
 
     #[test]
-    fn what_was_told_is_there_once_its_process_is_gone() {
+    fn published_bytes_are_recovered_after_owner_exits() {
         let dir = directory();
         let memory = make(dir.path(), dir.path(), None, 1 << 20).unwrap();
-        let mut pool = ChunkPool::of_lasting(128 * 1024, &memory);
-        let mut small = ChunkPool::of_lasting(UNIT_BYTES, &memory);
+        let mut pool = ChunkPool::in_shared_memory(128 * 1024, &memory);
+        let mut small = ChunkPool::in_shared_memory(UNIT_BYTES, &memory);
         let mut writer = pool.take_or_grow();
-        assert!(writer.lasts());
+        assert!(writer.is_in_shared_memory());
         writer.append(b"told, not told");
         writer.set_label(&[7; LABEL_BYTES]);
-        writer.tell(4);
-        let mut rest: Vec<_> = (0..7).map(|_| pool.make()).collect();
-        assert!(!small.make().lasts(), "all of it is in use");
+        writer.publish(4);
+        let mut rest: Vec<_> = (0..7).map(|_| pool.allocate()).collect();
+        assert!(!small.allocate().is_in_shared_memory(), "the shared memory is full");
         pool.retire(rest.remove(0));
         assert!(pool.release_one());
-        let kept = (0..3).map(|_| small.make()).collect::<Vec<_>>();
-        assert!(kept.iter().all(ChunkWriter::lasts), "what one pool gives back another may have");
-        assert!(left(dir.path()).is_empty(), "its process lives");
-        assert!(memory.is_there());
+        let kept = (0..3).map(|_| small.allocate()).collect::<Vec<_>>();
+        assert!(kept.iter().all(ChunkWriter::is_in_shared_memory), "freed units serve other pools");
+        assert!(left(dir.path()).is_empty(), "the owner is still running");
+        assert!(memory.is_linked());
         let path = memory.path().to_owned();
         let owner = dir.path().to_owned();
         let next = std::thread::spawn(move || left(&owner));
         std::thread::sleep(Duration::from_millis(50));
         drop((kept, rest, writer, pool, small, memory));
         let found = next.join().unwrap();
-        assert_eq!(found.len(), 1, "its process lets go of it last");
+        assert_eq!(found.len(), 1, "the search waits for the owner's lock");
         assert_eq!(found[0].path, path);
-        assert_eq!(left(dir.path()).len(), 1, "another process that starts now looks at it, too");
+        assert_eq!(left(dir.path()).len(), 1, "a concurrent search finds the file too");
         let chunks = found[0].chunks(|_| true).unwrap();
         assert_eq!((chunks.len(), &*chunks[0].bytes), (1, &b"told"[..]));
         assert_eq!(chunks[0].label, [7; LABEL_BYTES]);
         assert!(found[0].chunks(|label| label[0] != 7).unwrap().is_empty());
         let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
         file.set_modified(UNIX_EPOCH).unwrap();
-        assert_eq!(found[0].left_for(), Duration::ZERO, "however long its process had lived");
+        assert_eq!(found[0].orphaned_for(), Duration::ZERO, "the file's age does not count");
         file.write_all_at(&1u32.to_be_bytes(), 4092).unwrap();
-        assert!(found[0].left_for() > FORGOTTEN_AFTER);
+        assert!(found[0].orphaned_for() > UNREADABLE_RETENTION);
         let blocks = || std::fs::metadata(&path).unwrap().blocks();
         let before = blocks();
         found[0].shrink(&chunks).unwrap();
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_user_put_there_or_a_link_is_passed_over() {
+    fn symlink_or_file_of_another_user_is_skipped() {
         let dir = directory();
         let memory = make(dir.path(), dir.path(), None, 1 << 20).unwrap();
         let path = memory.path().to_owned();
@@ -338,9 +340,9 @@ mod tests {
         assert_eq!(left(dir.path()).len(), 1);
         let link = dir.path().join(format!("{NAME}link-{}", std::process::id()));
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        assert_eq!(left(dir.path()).len(), 1, "not once more by its link");
+        assert_eq!(left(dir.path()).len(), 1, "the symbolic link is skipped");
         std::fs::remove_file(link).unwrap();
-        // Only root may give files away.
+        // Only root may change the owner of a file.
         if std::os::unix::fs::chown(&path, Some(crate::volume::user_id() + 1), None).is_ok() {
             assert!(left(dir.path()).is_empty());
         }
@@ -348,22 +350,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_damaged_or_of_another_boot_is_passed_over() {
+    fn corrupt_file_or_file_from_another_boot_is_skipped() {
         let dir = directory();
         for (at, bytes) in [(0, &b"x"[..]), (8, &[9; 4]), (16, &[255; 4]), (21, b"?")] {
             let memory = make(dir.path(), dir.path(), None, 1 << 20).unwrap();
-            let mut writer = ChunkPool::of_lasting(UNIT_BYTES, &memory).take_or_grow();
+            let mut writer = ChunkPool::in_shared_memory(UNIT_BYTES, &memory).take_or_grow();
             writer.append(b"bytes");
             writer.set_label(&[7; LABEL_BYTES]);
-            writer.tell(5);
+            writer.publish(5);
             let path = memory.path().to_owned();
             drop((writer, memory));
             let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
             file.write_all_at(bytes, at).unwrap();
             drop(file);
-            assert!(LeftMemory::open(&path).is_err(), "{at}");
+            assert!(OrphanedMemory::open(&path).is_err(), "{at}");
             assert!(left(dir.path()).is_empty(), "{at}");
-            assert!(LeftMemory::unusable(dir.path()).iter().any(|(one, _)| *one == path), "{at}");
+            assert!(
+                OrphanedMemory::unusable(dir.path()).iter().any(|(one, _)| *one == path),
+                "{at}"
+            );
             std::fs::remove_file(path).unwrap();
         }
     }

@@ -1,9 +1,9 @@
-//! Bounded queues between the shards of a process: one per receiver, batched per loop turn.
+//! Bounded queues between the shards of a process: one per receiver, batched per event loop turn.
 //!
-//! A sender asks `has_room` before it takes on work; a full queue is back-pressure, never growth.
-//! Answers may exceed the queue, because each was admitted as a request before: they wait with
-//! their sender and are bounded by the requests in flight. Unless a queue is full, the cost of a
-//! turn does not depend on the number of shards.
+//! A sender checks `has_room` before it accepts more work, so a full queue causes back-pressure and
+//! never grows. Responses may overflow the queue, because each was already admitted as a request.
+//! They wait at the sender and are bounded by the requests in flight. Unless a queue is full, the
+//! cost of a turn does not depend on the number of shards.
 
 use crate::doorbell::Doorbell;
 use crate::epoll::WakeEvent;
@@ -20,11 +20,11 @@ use std::task::{Poll, Waker};
 /// The number of messages that the queue of one shard holds.
 pub const QUEUE_CAPACITY: usize = 2048;
 
-struct Door<M> {
-    /// Its shard waits for its ring.
+struct Inbox<M> {
+    /// Set while the receiving shard sleeps in its event loop.
     bell: Doorbell,
-    /// The descriptor of its ring; in the twin the number of its thread.
-    number: AtomicU64,
+    /// The descriptor of the receiver's io_uring, or its thread ID under simulation.
+    wake_target: AtomicU64,
     /// What wakes its shard on the epoll back end. All shards of a mesh use the same back end.
     event: OnceLock<Arc<WakeEvent>>,
     /// The receiver normally allocates it, so that it is on the receiver's NUMA node.
@@ -34,25 +34,25 @@ struct Door<M> {
     any_sender_waits: Doorbell,
 }
 
-impl<M> Door<M> {
+impl<M> Inbox<M> {
     fn queue(&self) -> &ArrayQueue<M> {
         self.queue.get_or_init(|| ArrayQueue::new(QUEUE_CAPACITY))
     }
 }
 
 struct Mesh<M> {
-    /// Those of the shards, and then that of the guest, if there is one.
-    doors: Vec<Door<M>>,
+    /// The inboxes of the shards, followed by that of the guest, if there is one.
+    inboxes: Vec<Inbox<M>>,
     shards: usize,
 }
 
-/// One shard's place in the mesh, before its thread runs.
+/// One shard's endpoint of the mesh, before its thread has attached to it.
 pub struct MeshSeat<M> {
     mesh: Arc<Mesh<M>>,
     shard: usize,
 }
 
-/// Makes the mesh of `shards` shards.
+/// Creates a mesh of mailboxes for `shards` shards.
 #[must_use]
 pub fn mesh<M: Send + 'static>(shards: usize) -> Vec<MeshSeat<M>> {
     seats(shards, shards)
@@ -68,19 +68,19 @@ pub fn mesh_with_guest<M: Send + 'static>(shards: usize) -> (Vec<MeshSeat<M>>, M
 }
 
 fn seats<M: Send + 'static>(shards: usize, seats: usize) -> Vec<MeshSeat<M>> {
-    let door = |_| Door {
+    let inbox = |_| Inbox {
         bell: Doorbell::new(),
-        number: AtomicU64::new(0),
+        wake_target: AtomicU64::new(0),
         event: OnceLock::new(),
         queue: OnceLock::new(),
         sender_waits: (0..seats).map(|_| Doorbell::new()).collect(),
         any_sender_waits: Doorbell::new(),
     };
-    let mesh = Arc::new(Mesh { doors: (0..seats).map(door).collect(), shards });
+    let mesh = Arc::new(Mesh { inboxes: (0..seats).map(inbox).collect(), shards });
     (0..seats).map(|shard| MeshSeat { mesh: Arc::clone(&mesh), shard }).collect()
 }
 
-/// A shard's mailbox: sends to every other shard, receives from all.
+/// A shard's mailbox, which exchanges messages with every other shard.
 pub struct Mailbox<M> {
     mesh: Arc<Mesh<M>>,
     shard: usize,
@@ -92,11 +92,11 @@ pub struct Mailbox<M> {
 }
 
 impl<M: Send + 'static> MeshSeat<M> {
-    /// Takes the seat on the shard's own thread, within its runtime.
+    /// Attaches the mailbox to the current runtime. This must be called on the shard's own thread.
     #[must_use]
-    pub fn sit(self) -> Rc<Mailbox<M>> {
-        let shards = self.mesh.doors.len();
-        self.mesh.doors[self.shard].queue();
+    pub fn attach(self) -> Rc<Mailbox<M>> {
+        let shards = self.mesh.inboxes.len();
+        self.mesh.inboxes[self.shard].queue();
         let mailbox = Rc::new(Mailbox {
             shard: self.shard,
             spilled: RefCell::new((0..shards).map(|_| VecDeque::new()).collect()),
@@ -109,12 +109,12 @@ impl<M: Send + 'static> MeshSeat<M> {
             let number = match &*core.backend.borrow() {
                 Backend::Ring(ring) => ring.raw_fd() as u64,
                 Backend::Epoll(epoll) => {
-                    let _ = mailbox.mesh.doors[mailbox.shard].event.set(epoll.wake_event());
+                    let _ = mailbox.mesh.inboxes[mailbox.shard].event.set(epoll.wake_event());
                     0
                 }
-                Backend::Simulated(twin) => twin.place().map_or(0, |place| place.core),
+                Backend::Simulated(simulation) => simulation.place().map_or(0, |place| place.core),
             };
-            mailbox.mesh.doors[mailbox.shard].number.store(number, Ordering::SeqCst);
+            mailbox.mesh.inboxes[mailbox.shard].wake_target.store(number, Ordering::SeqCst);
             *core.mesh.borrow_mut() = Some(Rc::<Mailbox<M>>::clone(&mailbox));
         });
         mailbox
@@ -122,13 +122,13 @@ impl<M: Send + 'static> MeshSeat<M> {
 }
 
 impl<M: Send + 'static> Mailbox<M> {
-    /// Which shard this is.
+    /// The index of this shard.
     #[must_use]
     pub fn shard(&self) -> usize {
         self.shard
     }
 
-    /// How many shards there are.
+    /// The number of shards.
     #[must_use]
     pub fn shards(&self) -> usize {
         self.mesh.shards
@@ -145,13 +145,13 @@ impl<M: Send + 'static> Mailbox<M> {
         self.room.until(|| self.has_room().then_some(())).await;
     }
 
-    /// Sends `message` to shard `to` (not this one). Beyond the queue it waits here, in order, and
-    /// goes out with a later turn.
+    /// Sends `message` to another shard. If that shard's queue is full, the message is buffered
+    /// here, in order, and sent in a later turn.
     pub fn send(&self, to: usize, message: M) {
         assert_ne!(to, self.shard, "a shard does not write to itself");
         let mut spilled = self.spilled.borrow_mut();
         let sent = match spilled[to].is_empty() {
-            true => self.mesh.doors[to].queue().push(message),
+            true => self.mesh.inboxes[to].queue().push(message),
             false => Err(message),
         };
         if let Err(message) = sent {
@@ -162,14 +162,16 @@ impl<M: Send + 'static> Mailbox<M> {
     }
 
     fn wake(&self, to: usize) {
-        let door = &self.mesh.doors[to];
-        if door.bell.ring() {
-            let number = door.number.load(Ordering::SeqCst);
+        let inbox = &self.mesh.inboxes[to];
+        if inbox.bell.ring() {
+            let number = inbox.wake_target.load(Ordering::SeqCst);
             with_core(|core| match &mut *core.backend.borrow_mut() {
                 Backend::Ring(ring) => ring.wake_ring(number as i32),
-                Backend::Epoll(epoll) => epoll.wake(door.event.get().expect("it uses epoll, too")),
-                Backend::Simulated(twin) => {
-                    if let Some(place) = twin.place() {
+                Backend::Epoll(epoll) => {
+                    epoll.wake(inbox.event.get().expect("all shards use epoll"))
+                }
+                Backend::Simulated(simulation) => {
+                    if let Some(place) = simulation.place() {
                         place.shared.woken.borrow_mut().push(number);
                     }
                 }
@@ -178,21 +180,21 @@ impl<M: Send + 'static> Mailbox<M> {
     }
 
     fn is_empty(&self) -> bool {
-        self.mesh.doors[self.shard].queue().is_empty()
+        self.mesh.inboxes[self.shard].queue().is_empty()
     }
 
     /// The next message. The messages of one sender arrive in the order in which it sent them.
     pub async fn receive(&self) -> M {
         poll_fn(|cx| {
-            let door = &self.mesh.doors[self.shard];
-            let Some(message) = door.queue().pop() else {
+            let inbox = &self.mesh.inboxes[self.shard];
+            let Some(message) = inbox.queue().pop() else {
                 *self.receiver.borrow_mut() = Some(cx.waker().clone());
                 return Poll::Pending;
             };
-            // There is room now.
-            if door.any_sender_waits.ring() {
-                let seats = 0..self.mesh.doors.len();
-                let senders = seats.filter(|from| door.sender_waits[*from].ring());
+            // The queue has room again, so wake any blocked senders.
+            if inbox.any_sender_waits.ring() {
+                let seats = 0..self.mesh.inboxes.len();
+                let senders = seats.filter(|from| inbox.sender_waits[*from].ring());
                 senders.for_each(|from| self.wake(from));
             }
             Poll::Ready(message)
@@ -204,7 +206,7 @@ impl<M: Send + 'static> Mailbox<M> {
         for (to, spilled) in self.spilled.borrow_mut().iter_mut().enumerate() {
             let before = spilled.len();
             while let Some(message) = spilled.pop_front() {
-                if let Err(message) = self.mesh.doors[to].queue().push(message) {
+                if let Err(message) = self.mesh.inboxes[to].queue().push(message) {
                     spilled.push_front(message);
                     break;
                 }
@@ -233,25 +235,25 @@ impl<M: Send + 'static> MeshEnd for Mailbox<M> {
     }
 
     fn park(&self) -> bool {
-        let door = &self.mesh.doors[self.shard];
-        door.bell.announce(true);
+        let inbox = &self.mesh.inboxes[self.shard];
+        inbox.bell.announce(true);
         let spilled = self.spilled.borrow();
-        let receivers = if self.has_room() { &[][..] } else { &self.mesh.doors };
+        let receivers = if self.has_room() { &[][..] } else { &self.mesh.inboxes };
         let full = receivers.iter().zip(&*spilled).filter(|(_, waiting)| !waiting.is_empty());
         for (receiver, _) in full.clone() {
             receiver.sender_waits[self.shard].announce(true);
             receiver.any_sender_waits.announce(true);
         }
-        Doorbell::look_again();
+        Doorbell::fence_before_recheck();
         if self.is_empty() && full.clone().all(|(receiver, _)| receiver.queue().is_full()) {
             return true;
         }
-        door.bell.announce(false);
+        inbox.bell.announce(false);
         false
     }
 
     fn unpark(&self) {
-        self.mesh.doors[self.shard].bell.announce(false);
+        self.mesh.inboxes[self.shard].bell.announce(false);
         self.deliver();
     }
 }

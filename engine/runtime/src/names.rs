@@ -4,7 +4,7 @@
 //! name panics, because only a real lookup could resolve it.
 
 use crate::blocking::on_thread;
-use crate::thread_core::{with_core, with_twin};
+use crate::thread_core::{with_core, with_simulation};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -74,7 +74,7 @@ fn no_address() -> io::Error {
 
 /// Returns `None` on a real back end.
 fn simulated(host: &str, port: u16) -> Option<io::Result<Vec<SocketAddr>>> {
-    let entry = with_twin(|twin| twin.place()?.shared.names.borrow().get(host).cloned())?;
+    let entry = with_simulation(|twin| twin.place()?.shared.names.borrow().get(host).cloned())?;
     let Some(ips) = entry else {
         panic!("a simulation attempted a real lookup of {host:?}; add it with World::set_name");
     };

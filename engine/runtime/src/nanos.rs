@@ -1,10 +1,10 @@
-//! A moment, in nanoseconds.
+//! Points in time on the monotonic clock.
 
 use std::ops::Add;
 use std::time::Duration;
 
-/// Nanoseconds of the machine's monotonic clock (`CLOCK_MONOTONIC`): comparable between threads
-/// and processes of one machine, not between machines.
+/// A time in nanoseconds on `CLOCK_MONOTONIC`. Values are comparable between the threads and
+/// processes of one machine, but not between machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nanos(pub u64);
 
@@ -16,7 +16,7 @@ pub(crate) struct Deadline {
 }
 
 impl Nanos {
-    /// Nanoseconds from `earlier` to here; 0 if it is later.
+    /// The nanoseconds from `earlier` to `self`, or 0 if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)

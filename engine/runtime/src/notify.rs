@@ -1,32 +1,33 @@
-//! Waiting for a change within a thread.
+//! A condition variable for the tasks of one thread.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Wakes everyone who waits, when something they look at changed.
+/// Wakes waiting tasks when the state that they wait on changes.
 ///
-/// Use: `until(|| condition)`, and `notify()` after each change of what the condition reads.
+/// Wait with `until(|| condition)`, and call `notify()` after every change to the state that the
+/// condition reads.
 #[derive(Default)]
 pub struct Notify {
     waiting: RefCell<Vec<Waker>>,
 }
 
 impl Notify {
-    /// Wakes all who wait now.
+    /// Wakes all waiting tasks.
     pub fn notify(&self) {
         for waker in self.waiting.borrow_mut().drain(..) {
             waker.wake();
         }
     }
 
-    /// Whether anyone waits now.
+    /// Whether any task is waiting.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
         !self.waiting.borrow().is_empty()
     }
 
-    /// Waits until `condition` gives a value; it is looked at now and after each `notify`.
+    /// Waits until `condition` returns a value. It is evaluated now and after each `notify`.
     pub async fn until<T>(&self, mut condition: impl FnMut() -> Option<T>) -> T {
         poll_fn(|cx| match condition() {
             Some(value) => Poll::Ready(value),

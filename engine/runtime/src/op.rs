@@ -1,7 +1,7 @@
-//! Operations in flight and the slots that own their memory until the last completion.
+//! I/O operations in flight, and the slots that own their buffers until they complete.
 //!
-//! Dropping the future of an operation only orphans its slot: the kernel may still write to the
-//! buffer, so the buffer stays in the slot until the completion arrives.
+//! Dropping the future of an operation only orphans its slot. The kernel may still write to the
+//! buffer, so the slot keeps it until the completion arrives.
 #![allow(unsafe_code)]
 
 use crate::buffer::{ChunkWriter, DiskRange, SharedBytes};
@@ -13,17 +13,17 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::task::Waker;
 
-/// One asynchronous operation with everything it needs to own.
+/// An asynchronous operation, with the buffers and paths that it owns.
 pub(crate) enum Op {
     None,
-    /// Reads at `position` to the end of the writer, at most `len_max` bytes.
+    /// Reads at most `len_max` bytes from `position` and appends them to the writer.
     Read {
         fd: RawFd,
         into: ChunkWriter,
         position: u64,
         len_max: usize,
     },
-    /// Writes `pieces` at `position`; `dsync` makes this write durable when it completes.
+    /// Writes `pieces` at `position`. With `dsync`, the write is durable when it completes.
     Write {
         fd: RawFd,
         pieces: Vec<DiskRange>,
@@ -52,7 +52,8 @@ pub(crate) enum Op {
         mode: u32,
     },
     Truncate {
-        /// Its own: a worker of the kernel looks the number up, perhaps after the file was closed.
+        /// A duplicate descriptor, because a kernel worker may resolve it after the file was
+        /// closed.
         fd: OwnedFd,
         bytes: u64,
     },
@@ -60,7 +61,7 @@ pub(crate) enum Op {
         from: CString,
         to: CString,
     },
-    /// Removes a name.
+    /// Removes a file.
     Unlink {
         path: CString,
     },
@@ -80,7 +81,7 @@ pub(crate) enum Op {
         fd: RawFd,
         pieces: Vec<SharedBytes>,
     },
-    /// Waits until `fd` is readable: for signal descriptors.
+    /// Waits until `fd`, a socket or a signalfd, is readable.
     Readable {
         fd: RawFd,
     },
@@ -113,7 +114,7 @@ pub(crate) enum SlotState {
     Done(i32),
 }
 
-/// Owns one operation. Boxed, so that the kernel's pointers into it stay good.
+/// Owns one operation. Slots are boxed, so that the kernel's pointers into them stay valid.
 pub(crate) struct Slot {
     pub(crate) op: Op,
     pub(crate) state: SlotState,
@@ -127,7 +128,7 @@ pub(crate) struct Slot {
     pub(crate) sent_bytes: usize,
 }
 
-/// All slots of one thread; grown on demand, reused without allocation.
+/// The slots of one thread. They are added on demand and reused without allocation.
 #[derive(Default)]
 pub(crate) struct Slots {
     slots: Vec<Box<Slot>>,
@@ -137,7 +138,8 @@ pub(crate) struct Slots {
 impl Slots {
     pub(crate) fn insert(&mut self, op: Op) -> u32 {
         let index = self.free.pop().unwrap_or_else(|| {
-            // SAFETY: both are plain C structures for which all zeroes is a valid value.
+            // SAFETY: `msghdr` and `sockaddr_storage` are plain C structures, for which all zeroes
+            // is a valid value.
             let (message, address) = unsafe { (std::mem::zeroed(), std::mem::zeroed()) };
             self.slots.push(Box::new(Slot {
                 op: Op::None,
@@ -162,7 +164,8 @@ impl Slots {
         &mut self.slots[index as usize]
     }
 
-    /// Records the result of a slot; returns who waits for it, or drops what it owned if nobody.
+    /// Records the result of an operation and returns its waker. An orphaned slot is released
+    /// instead.
     pub(crate) fn complete(&mut self, index: u32, result: i32) -> Option<Waker> {
         let slot = &mut self.slots[index as usize];
         match slot.state {
@@ -172,7 +175,8 @@ impl Slots {
             }
             SlotState::Orphaned => {
                 if matches!(slot.op, Op::Accept { .. } | Op::Open { .. }) && result >= 0 {
-                    // SAFETY: a descriptor nobody will ever see; closing it is ours.
+                    // SAFETY: the operation returned a new descriptor, and its future was dropped,
+                    // so nothing else will use or close it.
                     unsafe { libc::close(result) };
                 }
                 self.release(index);
@@ -191,13 +195,13 @@ impl Slots {
         std::mem::replace(&mut slot.op, Op::None)
     }
 
-    /// Operations the kernel has not completed.
+    /// The number of operations that the kernel has not completed.
     pub(crate) fn in_flight(&self) -> usize {
         let busy = |state| matches!(state, SlotState::InFlight | SlotState::Orphaned);
         self.slots.iter().filter(|slot| busy(slot.state)).count()
     }
 
-    /// Gives up on operations that never completed: their memory is leaked, never reused.
+    /// Leaks all slots, so that the memory of operations that never completed is not reused.
     pub(crate) fn leak(&mut self) {
         std::mem::forget(std::mem::take(&mut self.slots));
     }
@@ -230,11 +234,11 @@ pub(crate) unsafe fn owned(result: RawFd) -> io::Result<OwnedFd> {
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: the caller guarantees it.
+    // SAFETY: `result` is not negative, so the caller guarantees that nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(result) })
 }
 
-/// Counts received bytes in the writer that the operation owns.
+/// Advances the operation's writer by the number of bytes read or received.
 pub(crate) fn advance_writer(slot: &mut Slot, result: i32) {
     if let Op::Read { into, .. } | Op::Receive { into, .. } = &mut slot.op
         && result > 0

@@ -1,12 +1,13 @@
-//! How a file is opened.
+//! Options for opening files, shared by the real and the simulated back ends.
 
-/// How a file is opened.
+/// The options of `File::open`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpenOptions {
-    /// Make it if it does not exist; its directory must be synced for the name to last.
+    /// Creates the file if it does not exist. A new file is durable only after an fsync of its
+    /// directory.
     pub create: bool,
-    /// Open for writing too.
+    /// Opens the file for writing as well as reading.
     pub write: bool,
-    /// Bypass the page cache (O_DIRECT) where the file system can; see `File::is_direct`.
+    /// Bypasses the page cache (O_DIRECT) if the file system supports that; see `File::is_direct`.
     pub direct: bool,
 }

@@ -9,7 +9,7 @@ use crate::buffer::{ChunkWriter, SharedBytes};
 use crate::clock::{self, Nanos};
 use crate::descriptor::Descriptor;
 use crate::file::{File, OpenOptions};
-use crate::thread_core::with_twin;
+use crate::thread_core::with_simulation;
 use crate::uring_denial::filter_kills_mincore;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -66,7 +66,7 @@ pub struct FileRange {
 #[must_use]
 pub fn page_bytes() -> u64 {
     // SAFETY: the call takes and returns only numbers.
-    with_twin(|_| 4096).unwrap_or_else(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64)
+    with_simulation(|_| 4096).unwrap_or_else(|| unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64)
 }
 
 fn whole_pages(range: &Range<u64>) -> Range<u64> {
@@ -79,7 +79,7 @@ fn whole_pages(range: &Range<u64>) -> Range<u64> {
 fn is_resident(fd: RawFd, range: &Range<u64>) -> bool {
     const PAGES_AT_ONCE: usize = 512;
     let pages = whole_pages(range);
-    if let Some(is_resident) = with_twin(|twin| twin.is_resident(fd, &pages)) {
+    if let Some(is_resident) = with_simulation(|simulation| simulation.is_resident(fd, &pages)) {
         return is_resident;
     }
     if filter_kills_mincore() {
@@ -146,7 +146,7 @@ impl CachedFile {
     pub fn evict(&self, range: &Range<u64>) {
         let (fd, pages) = (self.shared.file.raw_fd(), whole_pages(range));
         let (at, len) = (pages.start as libc::off_t, (pages.end - pages.start) as libc::off_t);
-        if with_twin(|twin| twin.evict(fd, pages)).is_none() {
+        if with_simulation(|simulation| simulation.evict(fd, pages)).is_none() {
             // SAFETY: the descriptor is open, and the call takes only numbers.
             unsafe { libc::posix_fadvise(fd, at, len, libc::POSIX_FADV_DONTNEED) };
         }

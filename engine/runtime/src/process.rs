@@ -1,4 +1,4 @@
-//! This process and others: signals, CPU time, memory, descriptors.
+//! Signals and resource usage (CPU time, memory, descriptors) of this process and others.
 #![allow(unsafe_code)]
 
 use crate::descriptor::Descriptor;
@@ -8,8 +8,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// SIGINT, SIGTERM and SIGHUP (a terminal that was closed) as something a thread can wait for. SIGUSR1 and SIGUSR2,
-/// which log rotation may send, are ignored.
+/// Lets a task wait for SIGINT, SIGTERM and SIGHUP (a closed terminal). SIGUSR1 and SIGUSR2, which
+/// log rotation may send, are ignored.
 pub struct StopSignals {
     descriptor: Arc<Descriptor>,
 }
@@ -24,8 +24,8 @@ pub enum Signal {
 }
 
 impl StopSignals {
-    /// Blocks these signals for this thread and those it starts later, and listens for them. Call
-    /// before starting threads.
+    /// Blocks the signals on this thread and on the threads that it starts later, and listens for
+    /// them. Call this before starting any thread.
     ///
     /// # Errors
     /// As signalfd(2).
@@ -33,7 +33,8 @@ impl StopSignals {
         Self::listen_to(false)
     }
 
-    /// As `listen`, for a program that reloads at SIGHUP. It gets that signal under nohup(1), too.
+    /// Like `listen`, for a program that reloads on SIGHUP. It receives that signal even under
+    /// nohup(1).
     ///
     /// # Errors
     /// As signalfd(2).
@@ -42,13 +43,15 @@ impl StopSignals {
     }
 
     fn listen_to(every_hang_up: bool) -> io::Result<Self> {
-        // SAFETY: `set` is initialised by sigemptyset before it is used.
+        // SAFETY: all zeroes is valid for both C structures, and `sigemptyset` initializes `set`
+        // before it is used. Every pointer refers to one of these locals or is a null that the call
+        // permits, and no handler function is installed.
         let fd = unsafe {
             let mut set: libc::sigset_t = std::mem::zeroed();
             libc::sigemptyset(&raw mut set);
             libc::sigaddset(&raw mut set, libc::SIGINT);
             libc::sigaddset(&raw mut set, libc::SIGTERM);
-            // Who was started by nohup(1) ignores it, and must not hear of it through the descriptor.
+            // Under nohup(1), SIGHUP is ignored and must not arrive through the descriptor either.
             let mut hang_up: libc::sigaction = std::mem::zeroed();
             libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut hang_up);
             if every_hang_up || hang_up.sa_sigaction != libc::SIG_IGN {
@@ -66,18 +69,19 @@ impl StopSignals {
         Ok(Self { descriptor: unsafe { Descriptor::own(fd) } })
     }
 
-    /// Waits for the next one.
+    /// Waits for the next signal.
     pub async fn wait(&self) {
         self.next().await;
     }
 
-    /// Waits for the next one, and returns its kind.
+    /// Waits for the next signal and returns its kind.
     pub async fn next(&self) -> Signal {
         let mut info = [0u8; size_of::<libc::signalfd_siginfo>()];
         let fd = self.descriptor.raw();
         loop {
             submit_on(Some(&self.descriptor), Op::Readable { fd }).await;
-            // SAFETY: the buffer is as long as one siginfo.
+            // SAFETY: the pointer and length describe `info`, which has room for one
+            // `signalfd_siginfo`. `self` keeps the descriptor open.
             let read = unsafe { libc::read(fd, info.as_mut_ptr().cast(), info.len()) };
             if read > 0 {
                 // The signal's number is the first field.
@@ -88,7 +92,7 @@ impl StopSignals {
     }
 }
 
-/// This machine's name, if it has one.
+/// The host name of this machine, if one is set.
 #[must_use]
 pub fn host_name() -> Option<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
@@ -100,59 +104,59 @@ pub fn terminate(pid: u32) {
     signal(pid, libc::SIGTERM);
 }
 
-/// Ends a process at once (SIGKILL).
+/// Kills a process (SIGKILL).
 pub fn kill(pid: u32) {
     signal(pid, libc::SIGKILL);
 }
 
-/// Makes a process stand still (SIGSTOP).
+/// Suspends a process (SIGSTOP).
 pub fn pause(pid: u32) {
     signal(pid, libc::SIGSTOP);
 }
 
-/// Lets a paused process go on (SIGCONT).
+/// Resumes a suspended process (SIGCONT).
 pub fn resume(pid: u32) {
     signal(pid, libc::SIGCONT);
 }
 
 fn signal(pid: u32, number: libc::c_int) {
-    // SAFETY: a plain system call.
+    // SAFETY: the call takes only integers and accesses no memory of this process.
     unsafe { libc::kill(pid as libc::pid_t, number) };
 }
 
-/// Makes the kernel end this process when its parent dies, so that no child is left behind.
+/// Makes the kernel kill this process when its parent dies, so that it is not left running.
 pub fn die_with_parent() {
-    // SAFETY: a plain system call.
+    // SAFETY: this `prctl` option takes only an integer and accesses no memory of this process.
     unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) };
 }
 
-/// Lets timers of this thread fire on time instead of up to 50 microseconds late.
+/// Makes the timers of this thread fire on time instead of up to 50 microseconds late.
 pub fn precise_timers() {
-    // SAFETY: a plain system call.
+    // SAFETY: this `prctl` option takes only an integer and accesses no memory of this process.
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1) };
 }
 
-/// What a process used so far, from /proc.
+/// The resources that a process has used so far, according to /proc.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// CPU time in user mode, in seconds.
     pub user_s: f64,
     /// CPU time in the kernel, in seconds.
     pub system_s: f64,
-    /// Largest resident memory so far, in bytes.
+    /// Peak resident memory, in bytes.
     pub resident_peak_bytes: u64,
     /// Resident memory now, in bytes.
     pub resident_bytes: u64,
-    /// Bytes its writes sent towards the disks (0 where /proc does not tell).
+    /// Bytes that the process has written to storage, or 0 if /proc does not report them.
     pub disk_write_bytes: u64,
 }
 
-/// Usage of a process; `None` when it is gone.
+/// The resource usage of a process, or `None` if it has exited.
 #[must_use]
 pub fn usage(pid: u32) -> Option<Usage> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    // SAFETY: a plain library call.
+    // SAFETY: `sysconf` takes and returns only integers.
     let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) } as f64;
     let seconds = |index: usize| fields.get(index)?.parse::<f64>().ok().map(|t| t / ticks);
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
@@ -171,7 +175,7 @@ pub fn usage(pid: u32) -> Option<Usage> {
     })
 }
 
-/// Whether a process has the TCP socket whose own end is at this address of IPv4.
+/// Whether a process owns the TCP socket with this local IPv4 address.
 #[must_use]
 pub fn has_socket(pid: u32, address: SocketAddr) -> bool {
     let SocketAddr::V4(address) = address else { return false };
@@ -188,8 +192,7 @@ pub fn has_socket(pid: u32, address: SocketAddr) -> bool {
         .any(|to| to.as_os_str() == &*socket)
 }
 
-/// The share of CPU time the hypervisor kept from this machine since boot, as (stolen, total) in
-/// ticks over all CPUs.
+/// The steal time and the total CPU time since boot, in ticks summed over all CPUs.
 #[must_use]
 pub fn stolen_ticks() -> (u64, u64) {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
@@ -204,21 +207,21 @@ pub fn stolen_ticks() -> (u64, u64) {
     (ticks.get(7).copied().unwrap_or(0), ticks.iter().take(8).sum())
 }
 
-/// Files and connections that this process has open, and as many as it may have; `None` where /proc does not tell.
+/// The number of open descriptors of this process and its limit, or `None` if they are unavailable.
 #[must_use]
 pub fn open_files() -> Option<(u64, u64)> {
     let open = std::fs::read_dir("/proc/self/fd").ok()?.count() as u64;
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: `limit` is a valid place, which the call only writes.
-    let told = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
-    // One is open to list them.
-    (told == 0).then_some((open.saturating_sub(1), limit.rlim_cur))
+    // SAFETY: `limit` is a valid `rlimit`, which the call only writes.
+    let result = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) };
+    // The directory listing itself used one descriptor.
+    (result == 0).then_some((open.saturating_sub(1), limit.rlim_cur))
 }
 
-/// Whether it runs in a container: its processes are not those that the machine began with.
+/// Whether this process runs in a container, that is, outside the initial PID namespace.
 #[must_use]
 pub fn is_contained() -> bool {
-    // The kernel's number of the first namespace (PROC_PID_INIT_INO).
+    // The inode number of the initial PID namespace (PROC_PID_INIT_INO).
     const FIRST: &str = "pid:[4026531836]";
     std::fs::read_link("/proc/self/ns/pid").map_or(true, |link| link.as_os_str() != FIRST)
 }
@@ -233,11 +236,11 @@ pub fn return_freed_memory() {
     }
 }
 
-/// Raises the limit of open files as far as allowed; returns the limit now in force.
+/// Raises the soft limit on open files to the hard limit. Returns the limit now in effect.
 #[must_use]
 pub fn raise_open_files() -> u64 {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: `limit` is a valid place; the calls only read and write it.
+    // SAFETY: `limit` and `wanted` are valid `rlimit` values, and the calls access no other memory.
     unsafe {
         libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
         let wanted = libc::rlimit { rlim_cur: limit.rlim_max, rlim_max: limit.rlim_max };

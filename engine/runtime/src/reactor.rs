@@ -1,8 +1,9 @@
-//! The loop of a thread: run ready tasks, fire timers, submit once, wait, reap.
+//! The event loop of a thread. Each turn runs the ready tasks, submits I/O once, waits, reaps
+//! completions and fires timers.
 //!
-//! One turn runs everything that is ready before it enters the kernel once, so work that arrives
-//! together is answered together. Completions are only recorded while reaping; the code that
-//! waits for them runs afterwards, from the task queue, never inside the reap.
+//! A turn runs the ready tasks before it enters the kernel, so requests that arrive together are
+//! processed as a batch. Reaping only records completions. The tasks that wait for them run
+//! afterwards from the task queue, never during the reap.
 
 use crate::counters::{Counters, IoCounters};
 use crate::epoll::Epoll;
@@ -22,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// What carries out the operations of a thread.
+/// The I/O back end of a thread.
 pub enum Io {
     /// The back end that this process has chosen; see `io_backend::choose`.
     Host,
@@ -30,7 +31,7 @@ pub enum Io {
     Uring,
     /// epoll, with worker threads for files.
     Epoll,
-    /// The simulated twin: virtual time, a disk in memory, seeded faults.
+    /// The simulation, with virtual time, an in-memory disk and seeded faults.
     Simulated(crate::simulated::Simulation),
 }
 
@@ -51,28 +52,28 @@ pub fn check_uring() -> Result<(), RuntimeError> {
     Ring::new().map(drop)
 }
 
-/// Tasks of a turn at most, and between two looks at the clock.
-const TASKS_A_TURN: usize = 4096;
-const TASKS_A_LOOK: usize = 16;
-/// After so long the kernel is asked what else has come, also while tasks are ready.
-const TURN: Duration = Duration::from_millis(1);
+/// The maximum number of tasks that run in one turn.
+const TASKS_PER_TURN_MAX: usize = 4096;
+const CLOCK_CHECK_TASKS: usize = 16;
+/// After this time the loop polls for I/O, even if tasks are still ready.
+const TURN_MAX: Duration = Duration::from_millis(1);
 
-/// What a thread in a world was given to run.
+/// The main future of a thread in a simulated `World`.
 pub(crate) enum Main {
-    /// To be made within it.
-    Made(Option<Box<dyn FnOnce() -> Body>>),
-    Begun(Body),
+    /// The function that creates the future. It is called on the simulated thread's first turn.
+    NotStarted(Option<Box<dyn FnOnce() -> Body>>),
+    Started(Body),
 }
 
-/// How a turn of a thread in a world ended.
+/// The outcome of one turn of a thread in a simulated `World`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// There is more to do at once.
+    /// The thread has more work to do immediately.
     Ready,
-    /// It waits for an operation, a timer or another thread.
-    Waits,
-    /// What it was given is done.
-    Over,
+    /// The thread waits for an operation, a timer or another thread.
+    Waiting,
+    /// The thread's main future has completed.
+    Finished,
 }
 
 /// One thread's executor, reactor and clock.
@@ -81,10 +82,10 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Makes the runtime of the calling thread.
+    /// Creates the runtime for the calling thread.
     ///
     /// # Errors
-    /// When the back end cannot be set up; the error's text names the remedy.
+    /// The back end cannot be set up. The error message includes the remedy.
     pub fn new(io: Io) -> Result<Self, RuntimeError> {
         if !matches!(io, Io::Simulated(_)) {
             // The probe forks, which is cheap only before the process has filled its caches.
@@ -125,13 +126,13 @@ impl Runtime {
         Self { core: Rc::new(core) }
     }
 
-    /// Runs `future` and whatever it spawns until `future` is done.
+    /// Runs `future` and the tasks that it spawns until `future` completes.
     ///
     /// # Errors
-    /// `Stopped` when a simulated power cut came first; never on a real machine.
+    /// `Stopped` if a simulated power cut comes first. A real back end never returns an error.
     ///
     /// # Panics
-    /// When called inside another runtime, or when the ring breaks (a bug or a dead kernel).
+    /// If called inside another runtime, or if the back end fails (a bug or a kernel failure).
     pub fn block_on<F: Future>(&self, future: F) -> Result<F::Output, Stopped> {
         let before = replace_core(Some(Rc::clone(&self.core)));
         assert!(before.is_none(), "runtimes do not nest");
@@ -152,7 +153,7 @@ impl Runtime {
                 return Ok(output);
             }
             let mesh = core.mesh.borrow().clone();
-            let parked = self.lie_down(mesh.as_deref());
+            let parked = self.try_park(mesh.as_deref());
             let next_timer = core.timers.borrow_mut().next_at();
             watch::on_turn(watched, watch::clock());
             self.enter(parked, next_timer, &mut wake)?;
@@ -174,8 +175,8 @@ impl Runtime {
         Waker::from(Arc::new(TaskWaker { core: self.core.id, index: MAIN, queued }))
     }
 
-    /// Runs what is ready, and what becomes ready meanwhile, up to a bound that keeps I/O going. The output of `main` if
-    /// it is done.
+    /// Runs the ready tasks, including those that become ready meanwhile, up to a limit that
+    /// prevents I/O from starving. Returns the output of `main` if it has completed.
     fn run_ready<F: Future + ?Sized>(
         &self,
         main: Pin<&mut F>,
@@ -188,18 +189,18 @@ impl Runtime {
         {
             return Some(output);
         }
-        for number in 1..=TASKS_A_TURN {
+        for number in 1..=TASKS_PER_TURN_MAX {
             let Some(index) = core.ready.borrow_mut().pop_front() else { break };
             core.run_task(index);
-            if number % TASKS_A_LOOK == 0 && crate::clock::now() >= began + TURN {
+            if number % CLOCK_CHECK_TASKS == 0 && crate::clock::now() >= began + TURN_MAX {
                 break;
             }
         }
         None
     }
 
-    /// Sends what is to be sent to other threads; whether this one has nothing to do and may wait.
-    fn lie_down(&self, mesh: Option<&dyn MeshEnd>) -> bool {
+    /// Flushes messages to other threads. Returns whether this thread is idle and may sleep.
+    fn try_park(&self, mesh: Option<&dyn MeshEnd>) -> bool {
         let core = &*self.core;
         if let Some(mesh) = mesh {
             mesh.deliver();
@@ -208,7 +209,8 @@ impl Runtime {
         idle && mesh.is_none_or(MeshEnd::park)
     }
 
-    /// One turn of a thread in a world: what is due is done, then what is ready runs.
+    /// Runs one turn of a thread in a simulated `World`: completes the operations and timers that
+    /// are due, then runs the ready tasks.
     pub(crate) fn turn(&self, main: &mut Main) -> Turn {
         let before = replace_core(Some(Rc::clone(&self.core)));
         assert!(before.is_none(), "runtimes do not nest");
@@ -218,54 +220,59 @@ impl Runtime {
             mesh.unpark();
         }
         let mut wake = Vec::new();
-        if let Backend::Simulated(twin) = &mut *core.backend.borrow_mut() {
-            twin.complete_due(&mut core.slots.borrow_mut(), &mut wake);
+        if let Backend::Simulated(simulation) = &mut *core.backend.borrow_mut() {
+            simulation.complete_due(&mut core.slots.borrow_mut(), &mut wake);
         }
         wake.drain(..).for_each(Waker::wake);
         let began = crate::clock::now();
         core.timers.borrow_mut().fire(began);
         let body = match main {
-            Main::Begun(body) => body,
-            Main::Made(make) => {
-                let make = make.take().expect("made once");
-                *main = Main::Begun(make());
-                let Main::Begun(body) = main else { unreachable!("set just now") };
+            Main::Started(body) => body,
+            Main::NotStarted(make) => {
+                let make = make.take().expect("the main future is created once");
+                *main = Main::Started(make());
+                let Main::Started(body) = main else {
+                    unreachable!("the main future was just started")
+                };
                 body
             }
         };
         let is_over = self.run_ready(body.as_mut(), &self.main_waker(), began).is_some();
         let mesh = core.mesh.borrow().clone();
-        let waits = self.lie_down(mesh.as_deref());
+        let waits = self.try_park(mesh.as_deref());
         let turn = match (is_over, waits) {
-            (true, _) => Turn::Over,
+            (true, _) => Turn::Finished,
             (false, false) => Turn::Ready,
-            (false, true) => Turn::Waits,
+            (false, true) => Turn::Waiting,
         };
         replace_core(None);
         turn
     }
 
-    /// When a thread that waits has something to do, by the world's clock.
+    /// The time of the thread's next completion or timer, on the world's clock.
     pub(crate) fn next_at(&self) -> Option<Nanos> {
         let timer = self.core.timers.borrow_mut().next_at();
         match &*self.core.backend.borrow() {
             Backend::Ring(_) | Backend::Epoll(_) => None,
-            Backend::Simulated(twin) => {
-                let timer = timer.map(|at| twin.world_time(at));
-                [timer, twin.next_event()].into_iter().flatten().min()
+            Backend::Simulated(simulation) => {
+                let timer = timer.map(|at| simulation.world_time(at));
+                [timer, simulation.next_event()].into_iter().flatten().min()
             }
         }
     }
 
-    /// The twin's end of a thread in a world.
-    pub(crate) fn with_own_twin<T>(&self, f: impl FnOnce(&mut SimulatedBackend) -> T) -> T {
+    /// Calls `f` with the simulated back end of this runtime.
+    pub(crate) fn with_simulated_backend<T>(
+        &self,
+        f: impl FnOnce(&mut SimulatedBackend) -> T,
+    ) -> T {
         match &mut *self.core.backend.borrow_mut() {
             Backend::Ring(_) | Backend::Epoll(_) => unreachable!("worlds are simulated"),
-            Backend::Simulated(twin) => f(twin),
+            Backend::Simulated(simulation) => f(simulation),
         }
     }
 
-    /// Drops what a thread in a world runs, as its own.
+    /// Drops the main future of a simulated thread while that thread's runtime is current.
     pub(crate) fn end(self, main: Main) {
         replace_core(Some(Rc::clone(&self.core)));
         drop(main);
@@ -279,7 +286,8 @@ impl Runtime {
         wake: &mut Vec<Waker>,
     ) -> Result<(), Stopped> {
         let core = &*self.core;
-        // In the twin the clock is inside the backend, so it is read before the backend is borrowed.
+        // Under simulation the clock is part of the back end, so it is read before the back end is
+        // borrowed.
         let until = next_timer.map(|at| Deadline { at, left_ns: at.since(crate::clock::now()) });
         match &mut *core.backend.borrow_mut() {
             Backend::Ring(ring) => {
@@ -292,8 +300,8 @@ impl Runtime {
                 turned.expect("epoll_wait works once the instance is set up");
                 Ok(())
             }
-            Backend::Simulated(twin) => {
-                twin.step(wait, next_timer, &mut core.slots.borrow_mut(), wake)
+            Backend::Simulated(simulation) => {
+                simulation.step(wait, next_timer, &mut core.slots.borrow_mut(), wake)
             }
         }
     }
@@ -301,7 +309,8 @@ impl Runtime {
 
 impl Drop for Runtime {
     fn drop(&mut self) {
-        // Futures first (they orphan their slots), then the ring, then the slots.
+        // Drop the futures first, which orphans their slots. Then drain the back end, and only then
+        // free the slots.
         replace_core(Some(Rc::clone(&self.core)));
         let tasks = std::mem::take(&mut *self.core.tasks.borrow_mut());
         drop(tasks);
@@ -315,7 +324,7 @@ impl Drop for Runtime {
     }
 }
 
-/// Runs `future` on this thread, beside everything else.
+/// Runs `future` as a new task on this thread.
 pub fn spawn(future: impl Future<Output = ()> + 'static) {
     with_core(|core| core.spawn(Box::pin(future)));
 }
@@ -333,7 +342,7 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Runs two futures side by side to their ends.
+/// Runs two futures concurrently until both complete.
 pub async fn both<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let (mut a_output, mut b_output) = (None, None);
@@ -354,7 +363,7 @@ pub async fn both<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
     (a_output.expect("ready"), b_output.expect("ready"))
 }
 
-/// Runs two futures side by side until one is done; the other is dropped.
+/// Runs two futures concurrently until one completes, and drops the other.
 pub async fn race<T>(a: impl Future<Output = T>, b: impl Future<Output = T>) -> T {
     let (mut a, mut b) = (pin!(a), pin!(b));
     std::future::poll_fn(|cx| match a.as_mut().poll(cx) {
@@ -364,7 +373,8 @@ pub async fn race<T>(a: impl Future<Output = T>, b: impl Future<Output = T>) -> 
     .await
 }
 
-/// Runs futures side by side to their ends. Each wake polls all that are left: for a few dozen.
+/// Runs futures concurrently until all complete. Each wake-up polls every unfinished future, so
+/// this suits a few dozen at most.
 pub async fn all<F: Future<Output = ()>>(futures: Vec<F>) {
     let mut left: Vec<_> = futures.into_iter().map(Box::pin).collect();
     std::future::poll_fn(|cx| {
@@ -374,7 +384,7 @@ pub async fn all<F: Future<Output = ()>>(futures: Vec<F>) {
     .await;
 }
 
-/// What this thread's back end did so far; zeroes in the twin.
+/// The counters of this thread's back end, or zeroes under simulation.
 #[must_use]
 pub fn io_counters() -> Counters {
     with_core(|core| core.backend.borrow().counters().map(IoCounters::read).unwrap_or_default())

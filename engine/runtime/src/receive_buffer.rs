@@ -1,36 +1,39 @@
-//! Receives a stream and hands out whole pieces of it without copying.
+//! Buffers that receive a byte stream and hand out whole frames without copying.
 
 use crate::buffer::{ALIGNMENT, ChunkPool, ChunkWriter, SharedBytes};
 
-/// Frames above this are received one at a time.
+/// Frames larger than this are received one at a time.
 const LARGE_FRAME_BYTES: usize = 128 * 1024;
 
-/// Who says little at a time receives in chunks of so many bytes: they stay in the processor's caches, and a
-/// request that waits keeps no more than one of them.
+/// The chunk size for connections with small receives. Such chunks stay in the CPU caches, and a
+/// waiting request keeps at most one of them alive.
 const SMALL_CHUNK_BYTES: usize = 16 * 1024;
-/// Small chunks that are kept for whoever comes next.
+/// The maximum number of small chunks kept for reuse.
 const SMALL_SPARE_MAX: usize = 64;
 /// A client processes one response while it receives the next.
 const OVERSIZED_SPARE_MAX: usize = 2;
-/// Who receives so much at once, or in one frame, sends in bulk: in large chunks,
+/// A receive or frame of at least this size puts a connection in bulk mode, which uses large
+/// chunks.
 const BULK_BYTES: usize = SMALL_CHUNK_BYTES / 2;
-/// until it received less so many times in a row.
-const BULK_LASTS: u8 = 16;
+/// Bulk mode ends after this many consecutive smaller receives.
+const BULK_MODE_RECEIVES: u8 = 16;
 
-/// What the connections of a thread receive in. (200 producers of 100-byte records, each with a large chunk
-/// to walk through, touched new memory with all they received: 3 % of the broker's CPU was page faults.)
+/// The receive chunks of a thread's connections, in two sizes. With only large chunks, 200
+/// producers of 100-byte records touched new memory on every receive, and page faults took 3 % of
+/// the broker's CPU.
 pub struct ReceivePool {
     small: ChunkPool,
     large: ChunkPool,
     large_spare_max: usize,
-    /// So many large chunks at least were spare all the time since `trim`.
+    /// The lowest number of spare large chunks since the last `trim`.
     large_unused: usize,
     /// The chunks of frames that exceed a large chunk, if they are reused.
     oversized: Option<ChunkPool>,
 }
 
 impl ReceivePool {
-    /// Large chunks have `large_bytes`; of those that come back at most `large_spare_max` are kept.
+    /// Creates a pool whose large chunks have `large_bytes`, and that keeps at most
+    /// `large_spare_max` of them for reuse.
     ///
     /// # Panics
     /// If large chunks are not larger than small ones (16 KiB).
@@ -60,8 +63,8 @@ impl ReceivePool {
         pool.take_or_grow()
     }
 
-    /// Gives to the system the large chunks that nobody has needed since this was called last: after a busy time
-    /// they would else be kept for ever.
+    /// Frees the large chunks that were not needed since the last call. Otherwise the pool would
+    /// keep them forever after a burst.
     pub fn trim(&mut self) {
         for _ in 0..self.large_unused {
             if !self.large.release_one() {
@@ -89,25 +92,25 @@ impl ReceivePool {
     }
 }
 
-/// Receives a stream and hands out whole pieces of it without copying.
+/// The receive buffer of one connection. It hands out whole frames without copying.
 ///
-/// The chunk grows only as bytes arrive: memory is at most about twice what was received, however
-/// long the announced frame.
+/// The chunk grows only as bytes arrive, so its size is at most about twice the received bytes,
+/// whatever size the frame announces.
 pub struct ReceiveBuffer {
     writer: Option<ChunkWriter>,
     taken: usize,
-    /// After so many more small receives it does not send in bulk any more; 0: it does not.
-    bulk_lasts: u8,
+    /// The number of small receives until bulk mode ends, or 0 outside bulk mode.
+    bulk_receives_left: u8,
 }
 
 impl ReceiveBuffer {
-    /// Starts with a small chunk of the pool.
+    /// Creates a buffer with a small chunk from the pool.
     #[must_use]
     pub fn new(pool: &mut ReceivePool) -> Self {
-        Self { writer: Some(pool.small.take_or_grow()), taken: 0, bulk_lasts: 0 }
+        Self { writer: Some(pool.small.take_or_grow()), taken: 0, bulk_receives_left: 0 }
     }
 
-    /// One that begins with bytes which were received elsewhere.
+    /// Creates a buffer that starts with bytes that were received elsewhere.
     #[must_use]
     pub fn with(mut bytes: &[u8], pool: &mut ReceivePool) -> Self {
         let (mut buffer, total) = (Self::new(pool), bytes.len());
@@ -118,15 +121,15 @@ impl ReceiveBuffer {
         buffer
     }
 
-    /// Gives its chunk back to the pool, for as long as nothing comes. Nothing may be left in it.
-    pub fn rest(&mut self, pool: &mut ReceivePool) {
-        assert!(self.bytes().is_empty(), "what was received is taken first");
-        pool.retire(self.writer.take().expect("looked at above"));
+    /// Returns the chunk to the pool while the connection is idle. The buffer must be empty.
+    pub fn release_chunk(&mut self, pool: &mut ReceivePool) {
+        assert!(self.bytes().is_empty(), "the buffer is empty");
+        pool.retire(self.writer.take().expect("checked above"));
     }
 
-    /// Takes a chunk again after `rest`.
-    pub fn wake(&mut self, pool: &mut ReceivePool) {
-        assert!(self.writer.is_none(), "it rests");
+    /// Takes a chunk from the pool again after `release_chunk`.
+    pub fn acquire_chunk(&mut self, pool: &mut ReceivePool) {
+        assert!(self.writer.is_none(), "the chunk was released");
         *self = Self::new(pool);
     }
 
@@ -136,7 +139,7 @@ impl ReceiveBuffer {
         &self.writer.as_ref().expect("not receiving").bytes()[self.taken..]
     }
 
-    /// Hands out the first `len` untaken bytes.
+    /// Removes the first `len` bytes and returns them without a copy.
     pub fn take(&mut self, len: usize) -> SharedBytes {
         let writer = self.writer.as_ref().expect("not receiving");
         let taken = writer.share(self.taken..self.taken + len);
@@ -144,16 +147,16 @@ impl ReceiveBuffer {
         taken
     }
 
-    /// Makes room to receive, given that the frame at the front needs `frame_bytes` in all.
+    /// Makes room for the next receive. `frame_bytes` is the total size of the first frame.
     pub fn make_room(&mut self, frame_bytes: usize, pool: &mut ReceivePool) {
         let writer = self.writer.as_ref().expect("not receiving");
         let pending = writer.filled() - self.taken;
         let spare = writer.remaining();
         let missing = frame_bytes.saturating_sub(pending).max(1);
-        let is_bulk = frame_bytes.max(pending) >= BULK_BYTES || self.bulk_lasts > 0;
+        let is_bulk = frame_bytes.max(pending) >= BULK_BYTES || self.bulk_receives_left > 0;
         let roomy = if pending == 0 {
-            // Nothing would be copied: begin in a fresh chunk rather than at the end of this one, or in a large
-            // one for small receives.
+            // Switching chunks copies nothing now. Prefer a fresh chunk to the end of this one, and
+            // a small chunk for small receives.
             spare >= missing.max(writer.capacity() / 2)
                 && (is_bulk || writer.capacity() == SMALL_CHUNK_BYTES)
         } else {
@@ -204,8 +207,8 @@ impl ReceiveBuffer {
         self.taken = 0;
     }
 
-    /// How much to receive at once: a large frame alone, so that the next one starts a fresh
-    /// chunk instead of being copied there; small ones as they come.
+    /// The limit for the next receive. A large frame is received alone, so that the next frame
+    /// starts in a fresh chunk instead of being copied there. Small frames have no limit.
     pub(crate) fn receive_max(&self, frame_bytes: usize) -> usize {
         let pending = self.bytes().len();
         if frame_bytes > pending && frame_bytes > LARGE_FRAME_BYTES {
@@ -220,15 +223,18 @@ impl ReceiveBuffer {
         self.writer.take().expect("one receive at a time")
     }
 
-    /// Takes the writer back, with so much more in it.
+    /// Takes the writer back after an operation appended `received` bytes to it.
     pub(crate) fn give_back(&mut self, writer: ChunkWriter, received: usize) {
         assert!(self.writer.is_none());
-        self.bulk_lasts =
-            if received >= BULK_BYTES { BULK_LASTS } else { self.bulk_lasts.saturating_sub(1) };
+        self.bulk_receives_left = if received >= BULK_BYTES {
+            BULK_MODE_RECEIVES
+        } else {
+            self.bulk_receives_left.saturating_sub(1)
+        };
         self.writer = Some(writer);
     }
 
-    /// Puts in bytes that came another way, as decrypted ones do; returns how many there was room for.
+    /// Appends bytes from another source, such as TLS decryption. Returns the number that fit.
     pub fn append(&mut self, bytes: &[u8]) -> usize {
         let mut writer = self.lend();
         let taken = writer.append(bytes);
@@ -236,7 +242,7 @@ impl ReceiveBuffer {
         taken
     }
 
-    /// Returns its chunk to the pool.
+    /// Returns the buffer's chunk to the pool.
     pub fn retire(mut self, pool: &mut ReceivePool) {
         if let Some(writer) = self.writer.take() {
             pool.retire(writer);
@@ -250,7 +256,7 @@ mod tests {
 
     const LARGE: usize = 64 * 1024;
 
-    /// As a socket would: as much of `bytes` as fits; returns how much that was.
+    /// Appends as much of `bytes` as fits, as a socket would, and returns that number.
     fn receive(buffer: &mut ReceiveBuffer, bytes: &[u8]) -> usize {
         let mut writer = buffer.lend();
         let received = writer.append(bytes);
@@ -314,11 +320,11 @@ mod tests {
             assert_eq!(receive(&mut buffer, &pattern(0, frame)), frame);
             drop(buffer.take(frame));
         }
-        assert!(pool.oversized.unwrap().bytes_made() <= 2 << 20);
+        assert!(pool.oversized.unwrap().allocated_bytes() <= 2 << 20);
     }
 
     #[test]
-    fn what_has_no_announced_size_is_received_whole() {
+    fn data_without_announced_size_is_received_contiguously() {
         let mut pool = ReceivePool::new(LARGE, 4);
         let mut buffer = ReceiveBuffer::new(&mut pool);
         let mut received = 0;
@@ -330,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn who_says_little_has_little_and_who_sends_in_bulk_has_much() {
+    fn small_receives_use_small_chunks_and_bulk_receives_use_large_chunks() {
         let mut pool = ReceivePool::new(LARGE, 4);
         let mut buffer = ReceiveBuffer::new(&mut pool);
         let mut capacity_after = |len: usize| {
@@ -353,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn large_chunks_that_nobody_needs_go_back_to_the_system() {
+    fn trim_releases_unused_large_chunks() {
         let mut pool = ReceivePool::new(LARGE, 4);
         let use_large = |pool: &mut ReceivePool, count: usize| {
             let mut buffers: Vec<_> = (0..count).map(|_| ReceiveBuffer::new(pool)).collect();
@@ -362,28 +368,32 @@ mod tests {
         };
         use_large(&mut pool, 4);
         pool.trim();
-        assert_eq!(pool.large.bytes_made(), 4 * LARGE, "they were all in use since");
+        assert_eq!(
+            pool.large.allocated_bytes(),
+            4 * LARGE,
+            "all chunks were used since the last trim"
+        );
         use_large(&mut pool, 1);
         pool.trim();
-        assert_eq!(pool.large.bytes_made(), LARGE, "one of them was needed");
+        assert_eq!(pool.large.allocated_bytes(), LARGE, "one of them was needed");
         use_large(&mut pool, 1);
         pool.trim();
-        assert_eq!(pool.large.bytes_made(), LARGE);
+        assert_eq!(pool.large.allocated_bytes(), LARGE);
         pool.trim();
-        assert_eq!(pool.large.bytes_made(), 0, "none was");
+        assert_eq!(pool.large.allocated_bytes(), 0, "no chunk was needed");
     }
 
     #[test]
-    fn only_some_chunks_are_kept_for_whoever_comes_next() {
+    fn pool_keeps_a_limited_number_of_spare_chunks() {
         let mut pool = ReceivePool::new(LARGE, 4);
         for _ in 0..2 {
             let mut buffers: Vec<_> = (0..100).map(|_| ReceiveBuffer::new(&mut pool)).collect();
             let (bulk, _) = buffers.split_at_mut(10);
             bulk.iter_mut().for_each(|buffer| buffer.make_room(LARGE, &mut pool));
-            assert_eq!(pool.large.bytes_made(), 10 * LARGE);
-            buffers.iter_mut().for_each(|buffer| buffer.rest(&mut pool));
-            assert_eq!(pool.large.bytes_made(), 4 * LARGE);
-            assert_eq!(pool.small.bytes_made(), SMALL_SPARE_MAX * SMALL_CHUNK_BYTES);
+            assert_eq!(pool.large.allocated_bytes(), 10 * LARGE);
+            buffers.iter_mut().for_each(|buffer| buffer.release_chunk(&mut pool));
+            assert_eq!(pool.large.allocated_bytes(), 4 * LARGE);
+            assert_eq!(pool.small.allocated_bytes(), SMALL_SPARE_MAX * SMALL_CHUNK_BYTES);
         }
     }
 }

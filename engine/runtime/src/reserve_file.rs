@@ -36,7 +36,7 @@ impl ReserveFile {
         &self.path
     }
 
-    /// The size of the file system and its free bytes.
+    /// The total and the free bytes of the file system.
     ///
     /// # Errors
     /// As statvfs(3).

@@ -1,4 +1,4 @@
-//! The io_uring behind a thread; every ring system call of the project is in this file.
+//! The io_uring back end of one thread. All io_uring system calls of the runtime are in this file.
 #![allow(unsafe_code)]
 
 use crate::counters::IoCounters;
@@ -16,9 +16,9 @@ use std::sync::{Arc, LazyLock};
 use std::task::Waker;
 use std::time::Duration;
 
-/// Completions that belong to no slot: wake-ups from other rings, and cancellations.
+/// The tag of completions that have no slot: wake-ups from other rings, and cancellations.
 const NO_SLOT: u64 = u64::MAX;
-/// The alarm has rung; it could not be set to an earlier time.
+/// The tag of the ring's timeout. `ALARM_NOT_MOVED` tags a failure to move it to an earlier time.
 const ALARM: u64 = u64::MAX - 1;
 const ALARM_NOT_MOVED: u64 = u64::MAX - 2;
 /// The tag of a wake-up that failed. The low bits are the descriptor of its target.
@@ -27,10 +27,11 @@ const ENTRIES: u32 = 256;
 
 pub(crate) struct Ring {
     ring: IoUring,
-    /// When the one timeout that the kernel has of this ring ends. It outlasts waits: a timeout for each wait would have the
-    /// processor's timer set twice a wake-up, and in a virtual machine that is a call of the hypervisor.
+    /// The expiry of this ring's single kernel timeout, which stays armed across waits. A timeout
+    /// per wait would program the CPU's timer twice per wake-up, which is a hypervisor call in a
+    /// virtual machine.
     alarm: Option<Nanos>,
-    /// What the kernel reads when the alarm is set.
+    /// The relative timeout that the kernel reads when the alarm is submitted.
     alarm_in: Box<types::Timespec>,
     wait_flags: EnterFlags,
     pub(crate) counters: Arc<IoCounters>,
@@ -50,7 +51,8 @@ impl Ring {
             .build(ENTRIES)
             .map_err(RuntimeError::of_ring)?;
         let mut wait_flags = EnterFlags::GETEVENTS;
-        // Else a core that waits for clients is shown as one that waits for a disk. From Linux 6.15 on.
+        // Without this flag (Linux 6.15 and later), a core that waits for clients is reported as
+        // iowait.
         wait_flags.set(EnterFlags::NO_IOWAIT, ring.params().is_feature_no_iowait());
         let counters = IoCounters::registered();
         Ok(Self { ring, alarm: None, alarm_in: Box::default(), wait_flags, counters })
@@ -60,7 +62,7 @@ impl Ring {
         self.ring.as_raw_fd()
     }
 
-    /// Queues the operation of a slot; it reaches the kernel with the next `enter`.
+    /// Queues the operation of a slot. The next `enter` submits it to the kernel.
     pub(crate) fn push(&mut self, index: u32, slot: &mut Slot, file: Option<&Arc<Descriptor>>) {
         // The kernel resolves the descriptor of fsync and fallocate only on its worker thread.
         slot.descriptor = file.filter(|_| !slot.op.is_on_socket()).cloned();
@@ -71,14 +73,15 @@ impl Ring {
 
     fn push_entry(&mut self, entry: &squeue::Entry) {
         loop {
-            // SAFETY: every pointer in the entry is into its boxed slot or into memory the slot
-            // owns, and the slot stays as it is until the completion of this entry is reaped; or
-            // it is to `alarm_in`, which is read at the submission and lives as long as the ring.
+            // SAFETY: every pointer in the entry is one of two kinds. It points into the
+            // operation's boxed slot or into memory that the slot owns, and the slot is unchanged
+            // until this entry's completion is reaped. Or it points to `alarm_in`, which the kernel
+            // reads at submission and which lives as long as the ring.
             if unsafe { self.ring.submission().push(entry) }.is_ok() {
                 return;
             }
-            // The queue is full: hand it to the kernel without waiting. On failure the entries
-            // stay queued, and the loop tries again.
+            // The submission queue is full, so submit it without waiting. On failure the entries
+            // stay queued, and the loop retries.
             let _ = self.ring.submit();
             self.counters.enters.add(1);
         }
@@ -87,25 +90,28 @@ impl Ring {
     /// Wakes the thread that waits on the ring with this descriptor.
     pub(crate) fn wake_ring(&mut self, target: RawFd) {
         let entry = opcode::MsgRingData::new(types::Fd(target), 0, NO_SLOT, None).build();
-        // That it was sent is nothing to wake up for.
+        // A successful send posts no completion, so it does not wake this thread.
         let failed = WAKE_FAILED | u64::from(target.cast_unsigned());
         self.push_entry(&entry.user_data(failed).flags(squeue::Flags::SKIP_SUCCESS));
     }
 
-    /// Asks for the operation of a slot to be cancelled.
+    /// Requests cancellation of a slot's operation.
     pub(crate) fn cancel(&mut self, index: u32) {
         let entry = opcode::AsyncCancel::new(u64::from(index)).build();
         self.push_entry(&entry.user_data(NO_SLOT));
     }
 
-    /// Has a wait end by then; false if there is to be no wait now. An alarm that is set for earlier stays, and wakes once in vain.
+    /// Arms the alarm so that a wait ends by the deadline. Returns false if the caller must not
+    /// wait now. An earlier alarm stays armed and causes one spurious wake-up.
     fn wake_by(&mut self, Deadline { at, left_ns }: Deadline) -> bool {
         if left_ns > 0 && self.alarm.is_none_or(|set| at < set) {
             if !self.ring.submission().is_empty() {
-                // It would be late by what the sends before it take; they end a wait at once anyway.
+                // The alarm would be late by the duration of the sends queued before it, and those
+                // end a wait immediately anyway.
                 return false;
             }
-            // From now, not by the clock: the kernel's is not that of a time namespace.
+            // The timeout is relative, because the kernel's clock differs from the process's in a
+            // time namespace.
             *self.alarm_in = Duration::from_nanos(left_ns).into();
             let entry = match self.alarm.replace(at) {
                 None => opcode::Timeout::new(&raw const *self.alarm_in).build().user_data(ALARM),
@@ -119,12 +125,14 @@ impl Ring {
         left_ns > 0
     }
 
-    /// Submits everything queued; waits for a completion if `wait`, not beyond `until`.
+    /// Submits all queued entries. With `wait`, blocks until a completion arrives or `until` is
+    /// reached.
     pub(crate) fn enter(&mut self, wait: bool, until: Option<Deadline>) -> io::Result<()> {
         self.counters.enters.add(1);
         let result = if wait && until.is_none_or(|until| self.wake_by(until)) {
             let (queued, flags) = (self.ring.submission().len() as u32, self.wait_flags.bits());
-            // SAFETY: no flag asks for an argument; the entries are as `push_entry` says.
+            // SAFETY: no flag requires an argument, so `None` is valid. The pointers in the queued
+            // entries are valid for the reasons given in `push_entry`.
             unsafe { self.ring.submitter().enter::<libc::sigset_t>(queued, 1, flags, None) }
         } else {
             self.ring.submit()
@@ -132,14 +140,15 @@ impl Ring {
         match result {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
-                // Interrupted, or completions must be reaped first: entries stay queued.
+                // The call was interrupted, or completions must be reaped first. The entries stay
+                // queued.
                 Some(libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
                 _ => Err(error),
             },
         }
     }
 
-    /// Hands every queued operation to the kernel now, without waiting.
+    /// Submits all queued operations now, without waiting.
     pub(crate) fn submit_all(&mut self) {
         for _ in 0..1000 {
             if self.ring.submission().is_empty() {
@@ -150,7 +159,7 @@ impl Ring {
         }
     }
 
-    /// Moves completions into their slots and collects whom to wake.
+    /// Moves completions into their slots and collects the wakers of their tasks.
     pub(crate) fn reap(&mut self, slots: &mut Slots, wake: &mut Vec<Waker>) {
         let mut still_asleep = Vec::new();
         for entry in self.ring.completion() {
@@ -158,7 +167,7 @@ impl Ring {
             match entry.user_data() {
                 NO_SLOT => {}
                 ALARM => self.alarm = None,
-                // It is about to ring; should it not be, the next wait tries again.
+                // The alarm is about to fire. If it does not, the next wait tries again.
                 ALARM_NOT_MOVED => self.alarm = self.alarm.map(|_| Nanos(u64::MAX)),
                 // The target's doorbell is already reset, so no other sender would wake it.
                 failed @ WAKE_FAILED.. => {
@@ -179,7 +188,8 @@ impl Ring {
         still_asleep.into_iter().for_each(|target| self.wake_ring(target));
     }
 
-    /// Cancels what is in flight and waits for it, so that no memory is written after.
+    /// Cancels all operations in flight and waits for them, so that the kernel writes to no buffer
+    /// afterwards.
     pub(crate) fn drain(&mut self, slots: &mut Slots) {
         let any = types::CancelBuilder::any();
         self.push_entry(&opcode::AsyncCancel2::new(any).build().user_data(NO_SLOT));
@@ -208,12 +218,13 @@ fn run_without_worker(slot: &mut Slot) -> Option<i32> {
 /// the kernel does not know ends the submission of those behind it.
 pub(crate) static RINGS_TRUNCATE: LazyLock<bool> = LazyLock::new(|| {
     let mut probe = io_uring::Probe::new();
-    let asked = IoUring::new(1).and_then(|ring| ring.submitter().register_probe(&mut probe));
-    asked.is_ok() && probe.is_supported(opcode::Ftruncate::CODE)
+    let registered = IoUring::new(1).and_then(|ring| ring.submitter().register_probe(&mut probe));
+    registered.is_ok() && probe.is_supported(opcode::Ftruncate::CODE)
 });
 
-/// What the kernel is to do.
-/// Long: one match of all operations.
+/// Builds the submission queue entry for a slot's operation.
+///
+/// Long: one match over all operations.
 fn entry_of(slot: &mut Slot) -> squeue::Entry {
     match &mut slot.op {
         Op::None => unreachable!("an empty slot is never submitted"),
@@ -243,7 +254,7 @@ fn entry_of(slot: &mut Slot) -> squeue::Entry {
             opcode::Fsync::new(types::Fd(*fd)).flags(flags).build()
         }
         Op::Allocate { fd, position, bytes } => {
-            // Mode 0 extends the file, so that later writes never grow it.
+            // Mode 0 also extends the file, so that later writes do not change its length.
             opcode::Fallocate::new(types::Fd(*fd), *bytes).offset(*position).mode(0).build()
         }
         Op::Open { path, flags, mode } => {

@@ -1,43 +1,46 @@
-//! Long work in slices: between them everything else of the thread has its turn.
+//! Time slices for long computations, which yield to the thread's other tasks between slices.
 
 use crate::clock::{self, Nanos};
 use crate::{random, timer};
 use std::time::Duration;
 
-/// As long as work may keep the thread to itself: whoever waits meanwhile waits so long for each that works in slices.
+/// The length of a time slice. Each task that works in slices delays the thread's other tasks by
+/// this time.
 const SLICE_MAX: Duration = Duration::from_micros(500);
-/// In the twin no time passes while something works: one of so many looks ends the slice.
-const LOOKS_IN_TWIN: u64 = 8;
+/// Virtual time does not advance during a computation, so under simulation one in this many checks
+/// ends the slice.
+const SIMULATED_EXPIRY_ONE_IN: u64 = 8;
 
-/// A slice of the work of one task.
+/// The current time slice of a task.
 pub struct Slice {
     until: Nanos,
 }
 
 impl Slice {
-    /// Begins one.
+    /// Starts a time slice now.
     #[must_use]
     pub fn begin() -> Self {
-        Self::begun(clock::now())
+        Self::started_at(clock::now())
     }
 
-    /// One that began then.
+    /// A time slice that started at `at`.
     #[must_use]
-    pub fn begun(at: Nanos) -> Self {
+    pub fn started_at(at: Nanos) -> Self {
         Self { until: at + SLICE_MAX }
     }
 
-    /// Whether it has lasted long enough.
+    /// Whether the time slice is used up.
     #[must_use]
     pub fn is_over(&self) -> bool {
         if timer::is_simulated() {
-            return random::seed().is_multiple_of(LOOKS_IN_TWIN);
+            return random::seed().is_multiple_of(SIMULATED_EXPIRY_ONE_IN);
         }
         clock::now() >= self.until
     }
 
-    /// Lets others have their turn if this slice has lasted long enough. To be called wherever the work can rest.
-    pub async fn rest(&mut self) {
+    /// Yields to other tasks and starts a new slice if this one is used up. Call this wherever the
+    /// work can pause.
+    pub async fn yield_if_over(&mut self) {
         if self.is_over() {
             timer::next_turn().await;
             *self = Self::begin();

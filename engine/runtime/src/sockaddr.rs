@@ -1,9 +1,9 @@
-//! Addresses as the kernel takes them.
+//! Converts socket addresses to the kernel's representation.
 #![allow(unsafe_code)]
 
 use std::net::SocketAddr;
 
-/// Writes `address` in C's form; returns its bytes.
+/// Writes `address` to `storage` as a C socket address, and returns its length in bytes.
 pub(crate) fn write_sockaddr(
     address: SocketAddr,
     storage: &mut libc::sockaddr_storage,
@@ -16,7 +16,8 @@ pub(crate) fn write_sockaddr(
                 sin_addr: libc::in_addr { s_addr: u32::from(*v4.ip()).to_be() },
                 sin_zero: [0; 8],
             };
-            // SAFETY: a sockaddr_storage has room and alignment for every address kind.
+            // SAFETY: `storage` is borrowed exclusively, and a `sockaddr_storage` has the size and
+            // alignment for every address family.
             unsafe { std::ptr::from_mut(storage).cast::<libc::sockaddr_in>().write(c_address) };
             size_of_val(&c_address) as libc::socklen_t
         }
@@ -28,7 +29,8 @@ pub(crate) fn write_sockaddr(
                 sin6_addr: libc::in6_addr { s6_addr: v6.ip().octets() },
                 sin6_scope_id: v6.scope_id(),
             };
-            // SAFETY: as above.
+            // SAFETY: `storage` is borrowed exclusively, and a `sockaddr_storage` has the size and
+            // alignment for every address family.
             unsafe { std::ptr::from_mut(storage).cast::<libc::sockaddr_in6>().write(c_address) };
             size_of_val(&c_address) as libc::socklen_t
         }

@@ -1,7 +1,7 @@
-//! TCP sockets of a thread.
+//! TCP sockets that belong to one thread.
 //!
-//! A receive is never dropped half-way, with what it may have received: to end one, `shutdown` the socket, or
-//! `interrupt` it, and wait for it.
+//! Do not drop a pending receive, because any bytes that it has received would be lost. To end it,
+//! call `shutdown` or `interrupt`, and then await it.
 #![allow(unsafe_code)]
 
 use crate::buffer::SharedBytes;
@@ -11,23 +11,23 @@ use crate::page_cache::{FileRange, changed};
 use crate::receive_buffer::ReceiveBuffer;
 use crate::sockaddr::write_sockaddr;
 use crate::submit::{Submitted, cancel, submit_on};
-use crate::thread_core::{with_core, with_twin};
+use crate::thread_core::{with_core, with_simulation};
 use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
-/// A connected TCP socket. Dropping it ends what is in flight on it and closes it.
+/// A connected TCP socket. Dropping it ends its pending operations and closes it.
 pub struct Socket {
     fd: RawFd,
     is_simulated: bool,
     /// Closes a real socket once no operation uses it.
     descriptor: Option<Arc<Descriptor>>,
-    /// The operation that receives.
+    /// The slot of the pending receive, if there is one.
     receiving: Cell<Option<u32>>,
     receives: Cell<u64>,
-    /// Sends that have begun, and whether the last of them goes on.
+    /// The number of sends started. `is_sending` is set while the last one is pending.
     sends: Cell<u64>,
     is_sending: Cell<bool>,
 }
@@ -40,7 +40,8 @@ pub struct Listener {
     descriptor: Option<Arc<Descriptor>>,
 }
 
-/// The number of an operation is another one's once it is over, also for a receive that is dropped.
+/// Clears `Socket::receiving` when a receive completes or is dropped, because another operation may
+/// then reuse its slot.
 struct Receiving<'a>(&'a Cell<Option<u32>>);
 
 impl Drop for Receiving<'_> {
@@ -56,13 +57,14 @@ pub fn was_interrupted(error: &io::Error) -> bool {
 }
 
 impl Listener {
-    /// Listens on `address`; port 0 picks a free one (see `local_address`). With `share`, other
-    /// sockets of this user may listen there too, and the kernel spreads connections over them.
+    /// Listens on `address`. Port 0 selects a free port; see `local_address`. With `share`, other
+    /// sockets of this user may listen on the same address, and the kernel distributes connections
+    /// among them.
     ///
     /// # Errors
     /// As bind(2) and listen(2).
     pub fn bind(address: SocketAddr, share: bool) -> io::Result<Self> {
-        if let Some(bound) = with_twin(|twin| twin.bind(address, share)) {
+        if let Some(bound) = with_simulation(|simulation| simulation.bind(address, share)) {
             return bound.map(|fd| Self { fd, is_simulated: true, descriptor: None });
         }
         let fd = new_socket(address)?;
@@ -73,10 +75,11 @@ impl Listener {
         if share {
             set_option(listener.fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1)?;
         }
-        // SAFETY: plain C structure; all zeroes is valid.
+        // SAFETY: `sockaddr_storage` is a plain C structure, for which all zeroes is a valid value.
         let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
         let bytes = write_sockaddr(address, &mut storage);
-        // SAFETY: `storage` holds an address of `bytes` bytes; the descriptor is ours.
+        // SAFETY: `storage` holds an address of `bytes` bytes, and `listener` owns the open
+        // descriptor.
         unsafe {
             check(libc::bind(listener.fd, (&raw const storage).cast(), bytes))?;
             check(libc::listen(listener.fd, 1024))?;
@@ -84,25 +87,27 @@ impl Listener {
         Ok(listener)
     }
 
-    /// Where it listens.
+    /// The address on which the socket listens.
     ///
     /// # Errors
     /// As getsockname(2).
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         if self.is_simulated {
-            return with_twin(|twin| twin.local_address(self.fd)).expect("a simulated listener");
+            return with_simulation(|simulation| simulation.local_address(self.fd))
+                .expect("a simulated listener");
         }
-        // SAFETY: plain C structure; all zeroes is valid.
+        // SAFETY: `sockaddr_storage` is a plain C structure, for which all zeroes is a valid value.
         let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
         let mut bytes = size_of_val(&storage) as libc::socklen_t;
-        // SAFETY: both places are valid and the size is given.
+        // SAFETY: `storage` and `bytes` are valid for the call to write, and `bytes` holds the size
+        // of `storage`.
         unsafe {
             check(libc::getsockname(self.fd, (&raw mut storage).cast(), &raw mut bytes))?;
         }
         read_sockaddr(&storage)
     }
 
-    /// The next connection.
+    /// Accepts the next connection.
     ///
     /// # Errors
     /// As accept(2); `InvalidInput` after `shutdown`.
@@ -111,7 +116,7 @@ impl Listener {
         let socket = Socket::new(result_of(result)? as RawFd, self.is_simulated);
         if !self.is_simulated {
             set_option(socket.fd, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
-            notice_death(socket.fd)?;
+            enable_keepalive(socket.fd)?;
         }
         Ok(socket)
     }
@@ -119,10 +124,10 @@ impl Listener {
     /// Ends a pending `accept`.
     pub fn shutdown(&self) {
         if self.is_simulated {
-            with_twin(|twin| twin.shutdown(self.fd));
+            with_simulation(|simulation| simulation.shutdown(self.fd));
             return;
         }
-        // SAFETY: the descriptor is open.
+        // SAFETY: `self` keeps the descriptor open, and the call takes only integers.
         unsafe { libc::shutdown(self.fd, libc::SHUT_RDWR) };
     }
 }
@@ -130,7 +135,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         if self.is_simulated {
-            with_twin(|twin| twin.close_socket(self.fd));
+            with_simulation(|simulation| simulation.close_socket(self.fd));
             return;
         }
         self.shutdown();
@@ -161,7 +166,7 @@ impl Socket {
     /// # Errors
     /// As connect(2).
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
-        let socket = match with_twin(|twin| twin.socket(address)) {
+        let socket = match with_simulation(|simulation| simulation.socket(address)) {
             Some(fd) => Self::new(fd?, true),
             None => Self::new(new_socket(address)?, false),
         };
@@ -173,11 +178,11 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Receives once into the buffer, which must have room; 0 means the peer closed. `frame_bytes`
-    /// is the size of the frame at the buffer's front if known, else 0.
+    /// Receives once into the buffer, which must have room. Returns 0 if the peer has closed the
+    /// connection. `frame_bytes` is the size of the buffer's first frame, or 0 if that is unknown.
     ///
     /// # Errors
-    /// As recv(2); `was_interrupted` tells if it is because of `interrupt`.
+    /// As recv(2). `was_interrupted` identifies an error that `interrupt` caused.
     pub async fn receive(
         &self,
         buffer: &mut ReceiveBuffer,
@@ -190,65 +195,71 @@ impl Socket {
         let (result, op) = receive.await;
         drop(receiving);
         self.receives.set(self.receives.get() + 1);
-        let Op::Receive { into, .. } = op else { unreachable!("the op comes back") };
+        let Op::Receive { into, .. } = op else {
+            unreachable!("a completion returns its operation")
+        };
         let received = result_of(result);
         buffer.give_back(into, *received.as_ref().unwrap_or(&0));
         received
     }
 
-    /// How many receives have ended.
+    /// The number of completed receives.
     #[must_use]
     pub fn receives(&self) -> u64 {
         self.receives.get()
     }
 
-    /// The number of the send that the kernel has not taken yet, if there is one: the same one for long is a peer that
-    /// does not read.
+    /// The sequence number of the pending send, if there is one. If it stays the same for long, the
+    /// peer is not reading.
     #[must_use]
-    pub fn send_under_way(&self) -> Option<u64> {
+    pub fn pending_send(&self) -> Option<u64> {
         self.is_sending.get().then(|| self.sends.get())
     }
 
-    /// Whether the other end has closed or is gone, also behind bytes that are still to be received.
+    /// Whether the peer has closed the connection or the connection has failed, even if unread
+    /// bytes remain.
     #[must_use]
     pub fn has_hung_up(&self) -> bool {
         if self.is_simulated {
-            return with_twin(|twin| twin.has_hung_up(self.fd)).expect("a simulated socket");
+            return with_simulation(|simulation| simulation.has_hung_up(self.fd))
+                .expect("a simulated socket");
         }
-        let mut asked = libc::pollfd { fd: self.fd, events: libc::POLLRDHUP, revents: 0 };
-        // SAFETY: one valid entry; the call does not wait.
-        let found = unsafe { libc::poll(&raw mut asked, 1, 0) };
-        found > 0 && asked.revents != 0
+        let mut entry = libc::pollfd { fd: self.fd, events: libc::POLLRDHUP, revents: 0 };
+        // SAFETY: the pointer refers to one valid `pollfd`, and the count is 1. With a timeout of 0
+        // the call does not block.
+        let found = unsafe { libc::poll(&raw mut entry, 1, 0) };
+        found > 0 && entry.revents != 0
     }
 
-    /// Bytes sent that the other end has not acknowledged: as it reads they change.
+    /// The number of sent bytes that the peer has not acknowledged. It changes while the peer
+    /// reads.
     #[must_use]
     pub fn unacknowledged_bytes(&self) -> i32 {
         if self.is_simulated {
-            return with_twin(|twin| twin.unacknowledged_bytes(self.fd))
+            return with_simulation(|simulation| simulation.unacknowledged_bytes(self.fd))
                 .expect("a simulated socket");
         }
         let mut bytes: libc::c_int = 0;
-        // SAFETY: a valid place for the number that this request answers with (SIOCOUTQ).
-        let told = unsafe { libc::ioctl(self.fd, libc::TIOCOUTQ, &raw mut bytes) };
-        if told < 0 { 0 } else { bytes }
+        // SAFETY: this request (SIOCOUTQ) writes one `c_int`, and `bytes` is valid for that write.
+        let result = unsafe { libc::ioctl(self.fd, libc::TIOCOUTQ, &raw mut bytes) };
+        if result < 0 { 0 } else { bytes }
     }
 
-    /// Has a `receive` that waits for bytes end without any, as `was_interrupted` tells; one to which they have
-    /// come ends with them.
+    /// Ends a pending `receive` with an error for which `was_interrupted` is true. A receive that
+    /// already has bytes returns them instead.
     pub fn interrupt(&self) {
         self.receiving.get().into_iter().for_each(cancel);
     }
 
-    /// Waits until there is something to receive, the end included, without memory to receive it in.
+    /// Waits until bytes or the end of the stream can be received, without holding a buffer.
     pub async fn until_readable(&self) {
         self.submit(Op::Readable { fd: self.fd }).await;
     }
 
-    /// Sends all `pieces` in order; the vector comes back empty for reuse.
+    /// Sends all `pieces` in order, and leaves the vector empty for reuse.
     ///
     /// # Errors
-    /// As sendmsg(2); how much was sent before the error is unknown.
+    /// As sendmsg(2). The number of bytes sent before the error is unknown.
     pub async fn send(&self, pieces: &mut Vec<SharedBytes>) -> io::Result<()> {
         pieces.retain(|piece| !piece.is_empty());
         while !pieces.is_empty() {
@@ -259,7 +270,9 @@ impl Socket {
             self.is_sending.set(true);
             let (result, op) = self.submit(Op::Send { fd: self.fd, pieces: taken }).await;
             self.is_sending.set(false);
-            let Op::Send { pieces: returned, .. } = op else { unreachable!("the op comes back") };
+            let Op::Send { pieces: returned, .. } = op else {
+                unreachable!("a completion returns its operation")
+            };
             *pieces = returned;
             let mut sent = match result_of(result) {
                 Ok(0) => Err(io::Error::from(io::ErrorKind::WriteZero)),
@@ -303,9 +316,12 @@ impl Socket {
         while sent < range.len() && range.is_verified() {
             let (position, len) = (range.position() + sent as u64, range.len() - sent);
             let (result, op) = submit_on(file, Op::Splice { fd, into: pipe, position, len }).await;
-            let Op::Splice { into, .. } = op else { unreachable!("the op comes back") };
+            let Op::Splice { into, .. } = op else {
+                unreachable!("a completion returns its operation")
+            };
             pipe = into;
-            // Some file systems cannot splice. For other errors, the read tells what is wrong.
+            // Some file systems cannot splice. For other errors, the fallback read reports the
+            // cause.
             let Ok(filled @ 1..) = result_of(result) else { break };
             self.drain(&pipe, filled).await?;
             sent += filled;
@@ -331,12 +347,14 @@ impl Socket {
         }
     }
 
-    /// The simulated pipe holds what the page cache has, which nobody verifies again.
+    /// Like a real pipe, the simulated pipe takes the contents of the page cache without verifying
+    /// them again.
     async fn splice_simulated(&self, range: &FileRange) -> io::Result<usize> {
         let mut sent = 0;
         while sent < range.len() && range.is_verified() {
             let (position, len) = (range.position() + sent as u64, range.len() - sent);
-            let bytes = with_twin(|twin| twin.splice(range.file().0, position, len));
+            let bytes =
+                with_simulation(|simulation| simulation.splice(range.file().0, position, len));
             let bytes = bytes.filter(|bytes| !bytes.is_empty()).ok_or_else(changed)?;
             self.send(&mut vec![SharedBytes::copy_of(&bytes)]).await?;
             sent += bytes.len();
@@ -344,26 +362,27 @@ impl Socket {
         Ok(sent)
     }
 
-    /// Ends both directions: a pending receive returns 0, a pending send fails.
+    /// Shuts down both directions: a pending receive returns 0, and a pending send fails.
     pub fn shutdown(&self) {
         if self.is_simulated {
-            with_twin(|twin| twin.shutdown(self.fd));
+            with_simulation(|simulation| simulation.shutdown(self.fd));
             return;
         }
-        // SAFETY: the descriptor is open.
+        // SAFETY: `self` keeps the descriptor open, and the call takes only integers.
         unsafe { libc::shutdown(self.fd, libc::SHUT_RDWR) };
     }
 
-    /// The other end's address, for logs.
+    /// The peer's address, for logging.
     #[must_use]
     pub fn peer_address(&self) -> Option<SocketAddr> {
         if self.is_simulated {
-            return with_twin(|twin| twin.peer_address(self.fd)).flatten();
+            return with_simulation(|simulation| simulation.peer_address(self.fd)).flatten();
         }
-        // SAFETY: plain C structure; all zeroes is valid.
+        // SAFETY: `sockaddr_storage` is a plain C structure, for which all zeroes is a valid value.
         let mut storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
         let mut bytes = size_of_val(&storage) as libc::socklen_t;
-        // SAFETY: both places are valid and the size is given.
+        // SAFETY: `storage` and `bytes` are valid for the call to write, and `bytes` holds the size
+        // of `storage`.
         let result =
             unsafe { libc::getpeername(self.fd, (&raw mut storage).cast(), &raw mut bytes) };
         if result < 0 { None } else { read_sockaddr(&storage).ok() }
@@ -373,7 +392,7 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         if self.is_simulated {
-            with_twin(|twin| twin.close_socket(self.fd));
+            with_simulation(|simulation| simulation.close_socket(self.fd));
             return;
         }
         self.shutdown();
@@ -386,21 +405,22 @@ fn check(result: libc::c_int) -> io::Result<libc::c_int> {
 
 fn new_socket(address: SocketAddr) -> io::Result<RawFd> {
     let family = if address.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 };
-    // SAFETY: a plain system call.
+    // SAFETY: the call takes only integers and accesses no memory of this process.
     check(unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) })
 }
 
 fn set_option(fd: RawFd, level: i32, name: i32, value: libc::c_int) -> io::Result<()> {
-    // SAFETY: the option value is an int whose address and size are given.
+    // SAFETY: the pointer and length describe `value`, a `c_int` that outlives the call.
     check(unsafe {
         libc::setsockopt(fd, level, name, (&raw const value).cast(), size_of_val(&value) as u32)
     })
     .map(drop)
 }
 
-/// Has the kernel end a silent connection whose peer is gone without a word, after two minutes. (With a time limit for
-/// what is on its way, a peer that lives and does not read for so long would be ended, too.)
-fn notice_death(fd: RawFd) -> io::Result<()> {
+/// Enables TCP keepalive, which closes an idle connection two minutes after its peer has vanished.
+/// A timeout on unacknowledged data is not used, because it would also disconnect a live peer that
+/// stops reading for that time.
+fn enable_keepalive(fd: RawFd) -> io::Result<()> {
     set_option(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
     for (name, seconds) in
         [(libc::TCP_KEEPIDLE, 60), (libc::TCP_KEEPINTVL, 15), (libc::TCP_KEEPCNT, 4)]
@@ -413,13 +433,15 @@ fn notice_death(fd: RawFd) -> io::Result<()> {
 fn read_sockaddr(storage: &libc::sockaddr_storage) -> io::Result<SocketAddr> {
     match i32::from(storage.ss_family) {
         libc::AF_INET => {
-            // SAFETY: the family says which structure the kernel wrote.
+            // SAFETY: the family is `AF_INET`, so the kernel wrote a `sockaddr_in`. A
+            // `sockaddr_storage` has the size and alignment for it.
             let v4 = unsafe { std::ptr::from_ref(storage).cast::<libc::sockaddr_in>().read() };
             let ip = u32::from_be(v4.sin_addr.s_addr).into();
             Ok(SocketAddrV4::new(ip, u16::from_be(v4.sin_port)).into())
         }
         libc::AF_INET6 => {
-            // SAFETY: as above.
+            // SAFETY: the family is `AF_INET6`, so the kernel wrote a `sockaddr_in6`. A
+            // `sockaddr_storage` has the size and alignment for it.
             let v6 = unsafe { std::ptr::from_ref(storage).cast::<libc::sockaddr_in6>().read() };
             let ip = v6.sin6_addr.s6_addr.into();
             Ok(SocketAddrV6::new(ip, u16::from_be(v6.sin6_port), 0, v6.sin6_scope_id).into())

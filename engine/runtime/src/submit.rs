@@ -1,4 +1,4 @@
-//! Futures of operations: dropping one only orphans its slot (see `op`).
+//! The futures of I/O operations. Dropping such a future only orphans its slot; see `op`.
 
 use crate::descriptor::Descriptor;
 use crate::op::{Op, SlotState};
@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// A submitted operation; resolves to the kernel's result and the operation with its buffers.
+/// A submitted operation. It resolves to the kernel's result and the operation with its buffers.
 pub(crate) struct Submitted {
     index: Option<u32>,
 }
@@ -24,14 +24,14 @@ pub(crate) fn submit_on(descriptor: Option<&Arc<Descriptor>>, op: Op) -> Submitt
 }
 
 impl Submitted {
-    /// Its number, until it is done.
+    /// The index of the operation's slot, or `None` after the future has resolved.
     pub(crate) fn index(&self) -> Option<u32> {
         self.index
     }
 }
 
-/// Asks for an operation in flight to be cancelled. It completes as ever: with ECANCELED, or with what it had
-/// come to.
+/// Requests cancellation of an operation in flight. The operation still completes, either with
+/// ECANCELED or with its normal result.
 pub(crate) fn cancel(index: u32) {
     with_core(|core| {
         let mut slots = core.slots.borrow_mut();
@@ -40,7 +40,7 @@ pub(crate) fn cancel(index: u32) {
             match &mut *core.backend.borrow_mut() {
                 Backend::Ring(ring) => ring.cancel(index),
                 Backend::Epoll(epoll) => epoll.cancel(index, slot),
-                Backend::Simulated(twin) => twin.cancel(index, &slot.op),
+                Backend::Simulated(simulation) => simulation.cancel(index, &slot.op),
             }
         }
     });
@@ -83,8 +83,9 @@ impl Drop for Submitted {
                     slot.state = SlotState::Orphaned;
                     slot.waker = None;
                     match &mut *core.backend.borrow_mut() {
-                        // Until it is submitted the kernel knows only a descriptor's number, and the
-                        // owner may close it next: another thread's accept could then get the number.
+                        // Submit now. A queued entry holds only the descriptor's number, and the
+                        // owner may close the descriptor next. An accept on another thread could
+                        // then reuse the number.
                         Backend::Ring(ring) => ring.submit_all(),
                         Backend::Epoll(epoll) => epoll.on_orphaned(index, &mut slots),
                         Backend::Simulated(_) => {}

@@ -1,4 +1,5 @@
-//! Threads: named, and pinned to a core where asked.
+//! Starts named threads, optionally pinned to a CPU, and reads the CPU and memory limits of the
+//! process.
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
@@ -72,7 +73,7 @@ pub(crate) fn deliver_shortage() {
     }
 }
 
-/// Blocks this thread: for the end of a program, where no loop runs any more.
+/// Blocks this thread. This is meant for program exit, when no event loop runs anymore.
 #[allow(clippy::disallowed_methods)]
 pub fn pause(duration: std::time::Duration) {
     std::thread::sleep(duration);
@@ -106,26 +107,27 @@ pub fn machine_memory() -> Option<usize> {
 
 /// The CPUs that the calling thread may run on.
 fn affinity() -> Vec<usize> {
-    // SAFETY: plain C structure; all zeroes is valid.
+    // SAFETY: `cpu_set_t` is a plain C structure, for which all zeroes is a valid value.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: `set` is valid and its size is given.
+    // SAFETY: `set` is valid for the call to write, and the size passed is its size.
     let failed = unsafe { libc::sched_getaffinity(0, size_of_val(&set), &raw mut set) };
     if failed != 0 {
         return (0..std::thread::available_parallelism().map_or(1, usize::from)).collect();
     }
-    // SAFETY: the index stays below CPU_SETSIZE.
+    // SAFETY: the closure is called only with indexes below CPU_SETSIZE.
     let is_set = |cpu: &usize| unsafe { libc::CPU_ISSET(*cpu, &set) };
     (0..libc::CPU_SETSIZE as usize).filter(is_set).collect()
 }
 
-/// CPUs' worth of time that the control group of this process, or one above it, gets at most (`cpu.max`), rounded up;
-/// `None` without a limit.
+/// The lowest CPU quota (`cpu.max`) of this process's cgroup and its ancestors, rounded up to whole
+/// CPUs. Returns `None` if there is no quota.
 #[must_use]
 pub fn cpu_quota() -> Option<usize> {
     cpu_quota_by(&read)
 }
 
-/// Bytes of memory that its control groups let the process have, files of a tmpfs included; `None` without a limit.
+/// The memory limit of this process's cgroups in bytes, which also covers tmpfs files. Returns
+/// `None` if there is no limit.
 #[must_use]
 pub fn memory_limit() -> Option<usize> {
     memory_limit_by(&read)
@@ -138,24 +140,29 @@ fn read(file: &Path) -> Option<String> {
 }
 
 fn cpu_quota_by(read: Read<'_>) -> Option<usize> {
-    least_limit(read, "cpu", |told| {
-        let of_version_1 =
-            || Some(format!("{} {}", told("cpu.cfs_quota_us")?.trim(), told("cpu.cfs_period_us")?));
-        quota_of(&told("cpu.max").or_else(of_version_1)?)
+    lowest_limit(read, "cpu", |read_file| {
+        let of_version_1 = || {
+            Some(format!(
+                "{} {}",
+                read_file("cpu.cfs_quota_us")?.trim(),
+                read_file("cpu.cfs_period_us")?
+            ))
+        };
+        quota_of(&read_file("cpu.max").or_else(of_version_1)?)
     })
 }
 
 fn memory_limit_by(read: Read<'_>) -> Option<usize> {
-    least_limit(read, "memory", |told| {
-        let bytes = told("memory.max").or_else(|| told("memory.limit_in_bytes"))?;
-        // Version 1 has a huge number for none.
+    lowest_limit(read, "memory", |read_file| {
+        let bytes = read_file("memory.max").or_else(|| read_file("memory.limit_in_bytes"))?;
+        // Cgroup v1 represents "no limit" as a huge number.
         bytes.trim().parse().ok().filter(|bytes| *bytes < isize::MAX as usize / 2)
     })
 }
 
-/// Of what their files say in the control group of the process, and in those above it. In version 1 each controller has a tree
-/// of its own (cgroups(7)).
-fn least_limit(
+/// The lowest value of `limit_of` over the process's cgroup and its ancestors. In cgroup v1, each
+/// controller has a separate hierarchy; see cgroups(7).
+fn lowest_limit(
     read: Read<'_>,
     controller: &str,
     limit_of: impl Fn(&dyn Fn(&str) -> Option<String>) -> Option<usize>,
@@ -178,14 +185,14 @@ fn quota_of(text: &str) -> Option<usize> {
     (period_us > 0).then(|| (quota_us.div_ceil(period_us) as usize).max(1))
 }
 
-/// Pins the calling thread, best effort.
+/// Pins the calling thread to `cpu`, ignoring failure.
 pub fn pin_current(cpu: usize) {
     UNPINNED.get_or_init(affinity);
     set_affinity(&[cpu]);
 }
 
 fn set_affinity(cpus: &[usize]) {
-    // SAFETY: plain C structure; all zeroes is valid.
+    // SAFETY: `cpu_set_t` is a plain C structure, for which all zeroes is a valid value.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     for cpu in cpus.iter().filter(|cpu| **cpu < libc::CPU_SETSIZE as usize) {
         // SAFETY: the index is below CPU_SETSIZE.
@@ -200,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_limit_counts_in_control_groups_of_both_versions() {
+    fn lowest_limit_applies_in_cgroup_v1_and_v2() {
         let limits = |groups: &str, files: &[(&str, &str)]| {
             let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
                 Ok(path) => files
@@ -221,7 +228,7 @@ mod tests {
             ("cpu/a/cpu.cfs_period_us", "100"),
         ];
         assert_eq!(limits(groups, &none), (None, None));
-        // A container sees its own group as the top.
+        // A container sees its own cgroup as the root.
         let top = [
             ("memory/memory.limit_in_bytes", "700"),
             ("cpu/cpu.cfs_quota_us", "150"),

@@ -1,4 +1,4 @@
-//! What a thread has: its tasks, its operations in flight, its deadlines, and what carries them out.
+//! The per-thread state of the runtime: tasks, operations in flight, timers and the I/O back end.
 
 use crate::counters::IoCounters;
 use crate::descriptor::Descriptor;
@@ -19,13 +19,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-/// What the loop does for the mesh once per turn.
+/// The hooks through which the event loop drives a thread's mailbox in each turn.
 pub(crate) trait MeshEnd {
-    /// Sends what had spilled, and wakes the receiver if anything came.
+    /// Sends the messages that overflowed a queue, and wakes the receiving task if a message has
+    /// arrived.
     fn deliver(&self);
-    /// Announces that the thread is about to wait; false if a message is there already.
+    /// Announces that the thread is about to sleep. Returns false if it has messages to receive or
+    /// can send again.
     fn park(&self) -> bool;
-    /// The thread runs again.
+    /// Announces that the thread is running again.
     fn unpark(&self);
 }
 
@@ -62,16 +64,17 @@ pub(crate) struct Core {
 }
 
 pub(crate) struct Task {
-    /// Taken out while it runs: what it does may move the tasks.
+    /// The future and its waker. They are taken out while the task runs, because a spawn may
+    /// reallocate the task list.
     idle: Option<(Pin<Box<dyn Future<Output = ()>>>, Waker)>,
     state: Arc<TaskWaker>,
 }
 
-/// The number of the future that the thread was given.
+/// The task index of the thread's main future.
 pub(crate) const MAIN: usize = usize::MAX;
 
-/// Wakes a task of one thread. Sound to send anywhere, but waking from another thread is a bug of
-/// ours (threads talk by mailbox) and stops the program.
+/// Wakes a task of one thread. Sending it to another thread is sound, but waking from there is a
+/// bug and panics, because threads communicate through mailboxes.
 pub(crate) struct TaskWaker {
     pub(crate) core: u64,
     pub(crate) index: usize,
@@ -89,7 +92,8 @@ impl Wake for TaskWaker {
             if self.index == MAIN {
                 core.main_ready.set(true);
             } else if !self.queued.load(Ordering::Relaxed) {
-                // Not a swap, which locks: nobody else writes it, as asserted.
+                // A plain store avoids a locked swap. Only this thread writes the flag, as asserted
+                // above.
                 self.queued.store(true, Ordering::Relaxed);
                 core.ready.borrow_mut().push_back(self.index);
             }
@@ -146,7 +150,8 @@ impl Core {
         };
         let finished = future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
         if finished {
-            // Dropped with no borrow held: a future's end may spawn or wake.
+            // The future is dropped with no borrow held, because its destructor may spawn or wake
+            // tasks.
             drop(future);
             self.tasks.borrow_mut()[index] = None;
             self.free_tasks.borrow_mut().push(index);
@@ -156,18 +161,19 @@ impl Core {
     }
 }
 
-/// Puts another core in place of the calling thread's; returns that.
+/// Replaces the calling thread's current `Core`, and returns the previous one.
 pub(crate) fn replace_core(core: Option<Rc<Core>>) -> Option<Rc<Core>> {
     let is_simulated = |core: &Rc<Core>| matches!(*core.backend.borrow(), Backend::Simulated(_));
     thread::IS_SIMULATED.set(core.as_ref().is_some_and(is_simulated));
     CORE.with(|current| current.replace(core))
 }
 
-/// The twin, if this thread runs in one; `None` on a real back end and outside of any runtime.
-pub(crate) fn with_twin<T>(f: impl FnOnce(&mut SimulatedBackend) -> T) -> Option<T> {
+/// Calls `f` with the simulated back end. Returns `None` on a real back end and outside any
+/// runtime.
+pub(crate) fn with_simulation<T>(f: impl FnOnce(&mut SimulatedBackend) -> T) -> Option<T> {
     try_with_core(|core| match &mut *core.backend.borrow_mut() {
         Backend::Ring(_) | Backend::Epoll(_) => None,
-        Backend::Simulated(twin) => Some(f(twin)),
+        Backend::Simulated(simulation) => Some(f(simulation)),
     })
     .flatten()
 }

@@ -1,9 +1,10 @@
-//! Threads with a runtime of their own; in a world, threads of the same machine.
+//! Starts threads that each have a runtime. In a simulated world, they are threads of the same
+//! machine.
 
 use crate::io_backend::{self, IoBackend, RuntimeError};
 use crate::reactor::{Io, Runtime};
-use crate::simulated::{Birth, Body, CoreId, Shared};
-use crate::thread_core::with_twin;
+use crate::simulated::{Body, CoreId, Shared, ThreadSpawn};
+use crate::thread_core::with_simulation;
 use crate::{thread, timer};
 use std::future::Future;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// A thread that runs a future of its own.
+/// A handle to a thread that runs one main future.
 pub struct RunningThread(Kind);
 
 enum Kind {
@@ -36,7 +37,7 @@ impl Reserved {
             Ok(runtime) => {
                 let _ = report.send(Ok(()));
                 let Ok(make) = given.recv() else { return };
-                runtime.block_on(make()).expect("only the twin stops");
+                runtime.block_on(make()).expect("only a simulated runtime stops");
             }
             Err(error) => drop(report.send(Err(error))),
         };
@@ -89,7 +90,7 @@ impl Threads {
         make: impl FnOnce() -> F + Send + 'static,
     ) -> Result<RunningThread, RuntimeError> {
         let make = Box::new(move || -> Body { Box::pin(make()) });
-        let place = with_twin(|twin| twin.place().cloned()).flatten();
+        let place = with_simulation(|simulation| simulation.place().cloned()).flatten();
         let Some(place) = place else {
             let reserved = match self.0.iter().position(|reserved| reserved.name == name) {
                 Some(at) => self.0.swap_remove(at),
@@ -99,7 +100,11 @@ impl Threads {
             return Ok(RunningThread(Kind::Real(reserved.thread)));
         };
         let core = place.shared.next_core();
-        place.shared.births.borrow_mut().push(Birth { machine: place.machine, core, make });
+        place.shared.pending_spawns.borrow_mut().push(ThreadSpawn {
+            machine: place.machine,
+            core,
+            make,
+        });
         Ok(RunningThread(Kind::Simulated(place.shared, core)))
     }
 }
@@ -114,10 +119,11 @@ impl Drop for Threads {
 }
 
 impl RunningThread {
-    /// Waits for its end. Blocks the calling thread: for the end of a program.
+    /// Waits for the thread to exit. This blocks the calling thread, so it is meant for program
+    /// exit.
     pub async fn join(self) {
         match self.0 {
-            // What it panicked with was told by the panic itself.
+            // If the thread panicked, the panic has already printed its message.
             Kind::Real(thread) => drop(thread.join()),
             Kind::Simulated(shared, core) => {
                 while shared.alive.borrow().contains(&core) {

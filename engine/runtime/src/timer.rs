@@ -1,4 +1,5 @@
-//! Deadlines of a thread: one heap, one kernel timeout for the first of them.
+//! Sleeps and timeouts. Each thread has one heap of timers, and one kernel timeout for the
+//! earliest.
 
 use crate::clock::{Nanos, now};
 use crate::thread_core::{Backend, try_with_core, with_core};
@@ -21,20 +22,21 @@ pub fn sleep(duration: Duration) -> SleepUntil {
     sleep_until(now() + duration)
 }
 
-/// What a turn takes in virtual time.
-const TURN_IN_TWIN: Duration = Duration::from_micros(1);
+/// The virtual time that `next_turn` takes under simulation.
+const SIMULATED_TURN: Duration = Duration::from_micros(1);
 
-/// Resolves in the next turn of the loop: everything that is ready has run, and the kernel was
-/// entered. What computes for long calls it now and then. (A sleep of next to nothing is over when it
-/// is first asked, and lets nobody have a turn.)
+/// Resolves in the next turn of the event loop, after the ready tasks have run and I/O was polled.
+/// Long computations call this periodically. A very short sleep would not work, because it can
+/// expire before its first poll and then does not yield.
 pub async fn next_turn() {
-    let mut asked = false;
+    let mut was_polled = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut asked, true) {
+        if std::mem::replace(&mut was_polled, true) {
             return Poll::Ready(());
         }
-        // Already past, so that the loop does not wait; in the twin only waits let time pass.
-        let at = if is_simulated() { now() + TURN_IN_TWIN } else { Nanos(0) };
+        // A deadline in the past keeps the loop from waiting. Under simulation, time advances only
+        // during waits.
+        let at = if is_simulated() { now() + SIMULATED_TURN } else { Nanos(0) };
         with_core(|core| core.timers.borrow_mut().add(at, cx.waker().clone()));
         Poll::Pending
     })
@@ -51,8 +53,8 @@ pub async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> 
     before(Some(now() + limit), future).await
 }
 
-/// Waits for `future` until the clock has reached `at`, with `None` as long as it takes; `None` if
-/// it came too late.
+/// Returns the output of `future`, or `None` if the clock reaches `at` first. If `at` is `None`,
+/// there is no deadline.
 pub async fn before<T>(at: Option<Nanos>, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let mut sleep = pin!(sleep_until(at.unwrap_or(Nanos(u64::MAX))));
@@ -68,7 +70,7 @@ pub async fn before<T>(at: Option<Nanos>, future: impl Future<Output = T>) -> Op
     .await
 }
 
-/// See `sleep_until`.
+/// The future that `sleep` and `sleep_until` return.
 pub struct SleepUntil {
     at: Nanos,
     timer: Cell<Option<TimerId>>,

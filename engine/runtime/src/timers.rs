@@ -1,12 +1,12 @@
-//! Deadlines in order: one heap a thread.
+//! The timer heap of one thread.
 
 use crate::nanos::Nanos;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::task::Waker;
 
-/// Deadlines in order. A deadline whose future is gone stays in the heap until it is first in it or
-/// until such deadlines are the greater part.
+/// Timers ordered by deadline. A cancelled timer stays in the heap until it reaches the top or
+/// cancelled timers are the majority.
 #[derive(Default)]
 pub(crate) struct Timers {
     heap: BinaryHeap<Reverse<(Nanos, u32)>>,
@@ -15,8 +15,8 @@ pub(crate) struct Timers {
     cancelled: usize,
 }
 
-/// Invariant: `generation` counts how often this entry was used, so that a future whose deadline
-/// has fired cannot touch the next user's waker.
+/// The waker of a timer. `generation` counts the uses of the entry, so that a future whose timer
+/// has fired cannot change the waker of the next user.
 #[derive(Default)]
 struct Entry {
     generation: u32,
@@ -53,13 +53,15 @@ impl Timers {
         entry.waker.take()
     }
 
-    /// Forgets a deadline. Clients decide how many are made, so they may not add up.
+    /// Cancels a timer. Clients control how many timers are created, so cancelled ones must not
+    /// accumulate.
     pub(crate) fn cancel(&mut self, id: TimerId) {
         let Some(waker) = self.waker_of(id) else { return };
         *waker = None;
         self.cancelled += 1;
         if self.cancelled > 16 && self.cancelled > self.heap.len() / 2 {
-            // In place: with a waiting fetch after the other this happens all the time.
+            // The heap is compacted in place, because consecutive long-polling fetches trigger this
+            // constantly.
             let Self { heap, entries, free, .. } = self;
             heap.retain(|Reverse((_, index))| {
                 let entry = &mut entries[*index as usize];
@@ -74,7 +76,7 @@ impl Timers {
         }
     }
 
-    /// The next deadline anyone waits for.
+    /// The earliest deadline that is not cancelled.
     pub(crate) fn next_at(&mut self) -> Option<Nanos> {
         while let Some(&Reverse((at, index))) = self.heap.peek() {
             if self.entries[index as usize].waker.is_some() {
@@ -105,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cancelled_deadlines_do_not_add_up() {
+    fn cancelled_timers_do_not_accumulate() {
         let mut timers = Timers::default();
         let lasting = timers.add(Nanos(1_000_000), Waker::noop().clone());
         for n in 0..100_000 {

@@ -1,11 +1,11 @@
-//! Whose turn it is among those that share a name: what must happen alone, and in the order in which it came.
+//! Per-key FIFO locks, for operations that must run one at a time and in arrival order.
 
 use crate::notify::Notify;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-/// Queues by name.
+/// A queue of waiters for each key.
 pub struct Turns<K> {
     queues: RefCell<BTreeMap<K, VecDeque<u64>>>,
     next: Cell<u64>,
@@ -18,7 +18,7 @@ impl<K> Default for Turns<K> {
     }
 }
 
-/// A place in a queue; given up when dropped.
+/// A position in the queue of a key. Dropping it leaves the queue.
 pub struct Turn<K: Ord> {
     turns: Rc<Turns<K>>,
     name: K,
@@ -26,7 +26,7 @@ pub struct Turn<K: Ord> {
 }
 
 impl<K: Ord + Clone> Turns<K> {
-    /// Takes a place; it is one's turn once `come` returns.
+    /// Joins the queue of `name`. The caller has exclusive access once `Turn::wait` returns.
     #[must_use]
     pub fn take(self: &Rc<Self>, name: K) -> Turn<K> {
         let ticket = self.next.get();
@@ -35,7 +35,7 @@ impl<K: Ord + Clone> Turns<K> {
         Turn { turns: Rc::clone(self), name, ticket }
     }
 
-    /// Whether someone has a place already.
+    /// Whether any `Turn` exists for `name`.
     #[must_use]
     pub fn has_queue(&self, name: &K) -> bool {
         let queues = self.queues.borrow();
@@ -44,8 +44,8 @@ impl<K: Ord + Clone> Turns<K> {
 }
 
 impl<K: Ord> Turn<K> {
-    /// Waits until all who came before have given up their places.
-    pub async fn come(&self) {
+    /// Waits until all earlier entries have left the queue.
+    pub async fn wait(&self) {
         let first = || {
             let queues = self.turns.queues.borrow();
             (queues[&self.name].front() == Some(&self.ticket)).then_some(())
@@ -57,7 +57,7 @@ impl<K: Ord> Turn<K> {
 impl<K: Ord> Drop for Turn<K> {
     fn drop(&mut self) {
         let mut queues = self.turns.queues.borrow_mut();
-        let queue = queues.get_mut(&self.name).expect("ours is in it");
+        let queue = queues.get_mut(&self.name).expect("a key's queue exists while it has a turn");
         queue.retain(|ticket| *ticket != self.ticket);
         if queue.is_empty() {
             queues.remove(&self.name);
@@ -74,17 +74,17 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     #[test]
-    fn those_of_one_name_come_one_after_another_and_who_goes_is_not_waited_for() {
+    fn turns_of_one_key_run_in_order_and_skip_dropped_turns() {
         let turns: Rc<Turns<u8>> = Rc::default();
         let cx = &mut Context::from_waker(Waker::noop());
         let (first, gone, last) = (turns.take(1), turns.take(1), turns.take(1));
         let other = turns.take(2);
-        assert!(pin!(first.come()).poll(cx).is_ready() && pin!(other.come()).poll(cx).is_ready());
-        assert!(pin!(last.come()).poll(cx).is_pending());
+        assert!(pin!(first.wait()).poll(cx).is_ready() && pin!(other.wait()).poll(cx).is_ready());
+        assert!(pin!(last.wait()).poll(cx).is_pending());
         drop(gone);
-        assert!(pin!(last.come()).poll(cx).is_pending() && turns.has_queue(&1));
+        assert!(pin!(last.wait()).poll(cx).is_pending() && turns.has_queue(&1));
         drop(first);
-        assert_eq!(pin!(last.come()).poll(cx), Poll::Ready(()));
+        assert_eq!(pin!(last.wait()).poll(cx), Poll::Ready(()));
         drop((last, other));
         assert!(!turns.has_queue(&1) && !turns.has_queue(&2));
     }

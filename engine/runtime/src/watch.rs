@@ -1,32 +1,33 @@
-//! The watchdog of turns: how long the loops of this process kept their rings waiting.
+//! Counts the event loop turns of this process that delayed I/O for a long time.
 //!
-//! A turn begins when the kernel was asked for what has happened and ends when it is asked again; what comes meanwhile
-//! waits. Nothing should keep a thread for longer than a few slices (`Slice`).
+//! A turn lasts from one poll for I/O to the next, and events that arrive meanwhile wait. No work
+//! should occupy a thread for more than a few time slices (`Slice`).
 
 use crate::clock::{self, Nanos};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Turns are counted from here on.
+/// Turns of at least this duration are counted.
 const LONG: Duration = Duration::from_millis(2);
-/// The lengths that are told apart, in ms: the first is `LONG`.
+/// The bucket thresholds in milliseconds. The first equals `LONG`.
 pub const LENGTHS_MS: [u64; 6] = [2, 10, 50, 200, 1000, 5000];
 
 static LONGER: [AtomicU64; LENGTHS_MS.len()] = [const { AtomicU64::new(0) }; LENGTHS_MS.len()];
 
-/// How many turns took longer than each of `LENGTHS_MS`, in all threads since the start.
+/// The number of turns that reached each threshold of `LENGTHS_MS`, over all threads since startup.
 #[must_use]
 pub fn long_turns() -> [u64; LENGTHS_MS.len()] {
     std::array::from_fn(|number| LONGER[number].load(Ordering::Relaxed))
 }
 
-/// Tests run on machines that give a thread its core only now and then: their builds measure CPU time, which costs a
-/// system call a turn. Others measure time as everybody who waits does.
+/// The clock that measures turns. Debug builds use the thread's CPU time, at one system call per
+/// turn, because test machines often deschedule threads. Release builds use elapsed time, which is
+/// what clients experience.
 pub(crate) fn clock() -> Nanos {
     if cfg!(debug_assertions) { clock::thread_cpu() } else { clock::now() }
 }
 
-/// Counts a turn.
+/// Records the duration of a turn.
 pub(crate) fn on_turn(began: Nanos, ended: Nanos) {
     let ns = ended.since(began);
     if ns < LONG.as_nanos() as u64 {

@@ -1,30 +1,31 @@
-//! Several simulated machines in one thread: each with threads, a disk, clocks and sockets of its own, and a network
-//! between them. Time is virtual, and equal seeds make equal worlds.
+//! Simulates several machines and their network on one real thread. Each machine has its own
+//! threads, disk, clocks and sockets. Time is virtual, and the seed determines the run.
 //!
-//! A thread of a machine has its turn when something is due there. A turn takes a little time, now and then much more,
-//! as on machines that others use too; so that what came first is not always done first.
+//! A simulated thread runs a turn when it has an event due. A turn takes a short random time, and
+//! occasionally much longer, as on a shared machine. Events are therefore not always handled in
+//! arrival order.
 
 use crate::clock::Nanos;
 use crate::generator::Random;
 use crate::reactor::{Main, Runtime, Turn};
 use crate::simulated::{
-    Birth, Body, CoreId, Disk, Link, MachineClock, MachineId, Place, Shared, SimulatedBackend,
+    Body, CoreId, Disk, Link, MachineClock, MachineId, Place, Shared, SimulatedBackend, ThreadSpawn,
 };
-use crate::thread_core::{Backend, with_twin};
+use crate::thread_core::{Backend, with_simulation};
 use std::future::Future;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A turn takes up to so long.
+/// The maximum random duration of a normal turn.
 const TURN_NS: u64 = 15_000;
-/// One turn in so many takes up to `PREEMPTED`.
+/// One in this many turns takes up to `PREEMPTED`.
 const PREEMPTED_ONE_IN: u64 = 300;
 const PREEMPTED: Duration = Duration::from_millis(3);
-/// From one thread of a machine to the other a wake-up takes up to so long.
+/// The maximum latency of a wake-up between two threads of a machine.
 const WAKE_NS: u64 = 30_000;
 
-/// One machine of a world.
+/// Identifies a machine in a `World`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MachineNumber(MachineId);
 
@@ -38,13 +39,14 @@ struct Thread {
     machine: MachineId,
     runtime: Runtime,
     main: Main,
-    /// It has more to do at once.
+    /// Whether the thread has more work to do immediately.
     is_ready: bool,
-    /// Another thread has something for it, from then on.
+    /// The time at which a wake-up from another thread arrives.
     woken_at: Option<Nanos>,
-    /// Its last turn goes on until then.
+    /// The time at which the thread's last turn ends.
     busy_until: Nanos,
-    /// When its next operation is done or its next timer fires: to ask every thread at every step takes long.
+    /// The time of the thread's next completion or timer. It is cached, because querying every
+    /// thread at every step is slow.
     due_at: Option<Nanos>,
 }
 
@@ -57,14 +59,18 @@ pub struct World {
     threads: Vec<Thread>,
 }
 
-/// Keeps a line that a machine says for whoever looks for what went wrong; false on a real machine.
+/// Records a log line of the current simulated machine, for diagnosing a failed run. Returns false
+/// outside a simulation.
 #[must_use]
-pub fn say(line: &str) -> bool {
-    with_twin(|twin| twin.place().map(|place| place.shared.say(place.machine, line))).is_some()
+pub fn record_log_line(line: &str) -> bool {
+    with_simulation(|simulation| {
+        simulation.place().map(|place| place.shared.log(place.machine, line))
+    })
+    .is_some()
 }
 
 impl World {
-    /// A world whose every chance is drawn from `seed`.
+    /// Creates a world whose random choices all derive from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
@@ -98,7 +104,7 @@ impl World {
         self.shared.now.get()
     }
 
-    /// A number over everything that happened in the network and on the disks: equal for equal histories.
+    /// A hash of all network and disk events so far, which is equal for equal histories.
     #[must_use]
     pub fn trace(&self) -> u64 {
         let disks = self.machines.iter().map(|machine| machine.disk.trace());
@@ -107,26 +113,26 @@ impl World {
         })
     }
 
-    /// Packets that were lost and connections that were refused so far.
+    /// The number of lost packets and refused connections so far.
     #[must_use]
     pub fn packets_lost(&self) -> u64 {
         self.shared.network.borrow().lost
     }
 
-    /// Whether something is still to come from connections that were closed: what was sent on them arrives late, as long
-    /// as a link was cut.
+    /// Whether any closed connection still has data to deliver. A network partition delays that
+    /// data for as long as it lasts.
     #[must_use]
-    pub fn has_last_words(&self) -> bool {
-        self.shared.network.borrow().has_last_words()
+    pub fn has_lingering_connections(&self) -> bool {
+        self.shared.network.borrow().has_lingering_connections()
     }
 
     /// Whether one of the most recent log lines of any machine contains this text.
     #[must_use]
     pub fn has_logged(&self, text: &str) -> bool {
-        self.shared.said.borrow().iter().any(|line| line.contains(text))
+        self.shared.log_lines.borrow().iter().any(|line| line.contains(text))
     }
 
-    /// Starts a program on a machine, which gets power for it.
+    /// Powers a machine on and starts a program on it.
     pub fn start<F: Future<Output = ()> + 'static>(
         &mut self,
         machine: MachineNumber,
@@ -135,19 +141,19 @@ impl World {
         self.shared.network.borrow_mut().on_power(machine.0);
         let core = self.shared.next_core();
         let make: Box<dyn FnOnce() -> Body> = Box::new(move || Box::pin(make()));
-        self.add_thread(Birth { machine: machine.0, core, make });
+        self.add_thread(ThreadSpawn { machine: machine.0, core, make });
     }
 
-    fn add_thread(&mut self, Birth { machine, core, make }: Birth) {
+    fn add_thread(&mut self, ThreadSpawn { machine, core, make }: ThreadSpawn) {
         let of = &self.machines[machine];
         let place =
             Place { shared: Rc::clone(&self.shared), machine, core, clock: Rc::clone(&of.clock) };
-        let twin = SimulatedBackend::in_world(of.disk.clone(), self.random.next_u64(), place);
+        let backend = SimulatedBackend::in_world(of.disk.clone(), self.random.next_u64(), place);
         self.threads.push(Thread {
             core,
             machine,
-            runtime: Runtime::with_backend(Backend::Simulated(twin)),
-            main: Main::Made(Some(make)),
+            runtime: Runtime::with_backend(Backend::Simulated(backend)),
+            main: Main::NotStarted(Some(make)),
             is_ready: true,
             woken_at: None,
             due_at: None,
@@ -155,14 +161,14 @@ impl World {
         });
     }
 
-    /// Whether a program runs there.
+    /// Whether a program is running on the machine.
     #[must_use]
     pub fn is_running(&self, machine: MachineNumber) -> bool {
         self.threads.iter().any(|thread| thread.machine == machine.0)
     }
 
-    /// Ends the programs of a machine at once, as SIGKILL does: writes under way may be done in part, and the kernel
-    /// closes their connections.
+    /// Kills the programs of a machine, as SIGKILL does. Writes in flight may be torn, and the
+    /// kernel closes the connections.
     pub fn kill(&mut self, machine: MachineNumber) {
         self.halt(machine);
         self.shared.network.borrow_mut().on_killed(machine.0);
@@ -170,7 +176,8 @@ impl World {
         self.machines[machine.0].disk.kill_torn(self.random.next_u64());
     }
 
-    /// Takes the power from a machine: nobody is told, and its disk keeps what it was made to keep.
+    /// Cuts the power of a machine. Its peers are not notified, and only fsynced data is certain to
+    /// survive.
     pub fn cut_power(&mut self, machine: MachineNumber) {
         self.halt(machine);
         self.shared.network.borrow_mut().on_power_cut(machine.0);
@@ -180,14 +187,14 @@ impl World {
 
     fn halt(&self, machine: MachineNumber) {
         for thread in self.threads.iter().filter(|thread| thread.machine == machine.0) {
-            thread.runtime.with_own_twin(SimulatedBackend::halt);
+            thread.runtime.with_simulated_backend(SimulatedBackend::halt);
         }
     }
 
     fn drop_threads(&mut self, machine: MachineNumber) {
         let is_of = |thread: &mut Thread| thread.machine == machine.0;
         let ended: Vec<Thread> = self.threads.extract_if(.., is_of).collect();
-        self.shared.births.borrow_mut().retain(|birth| birth.machine != machine.0);
+        self.shared.pending_spawns.borrow_mut().retain(|birth| birth.machine != machine.0);
         for thread in ended {
             self.end(thread);
         }
@@ -198,7 +205,7 @@ impl World {
         thread.runtime.end(thread.main);
     }
 
-    /// Has a machine stand still for so long.
+    /// Suspends all threads of a machine for `time`.
     pub fn pause(&mut self, machine: MachineNumber, time: Duration) {
         let until = self.now() + time;
         for thread in self.threads.iter_mut().filter(|thread| thread.machine == machine.0) {
@@ -206,7 +213,7 @@ impl World {
         }
     }
 
-    /// Sets how far a machine's wall clock is off, and by how many parts per million its time runs faster.
+    /// Sets the offset of a machine's wall clock, and the drift of its clocks in parts per million.
     pub fn set_clock(&mut self, machine: MachineNumber, offset_ms: i64, drift_ppm: i64) {
         let clock = &self.machines[machine.0].clock;
         clock.offset_ms.set(offset_ms);
@@ -214,23 +221,28 @@ impl World {
         self.threads.iter_mut().for_each(|thread| thread.due_at = thread.runtime.next_at());
     }
 
-    /// Loses everything from one machine to the other, or carries it again.
-    pub fn cut_link(&mut self, from: MachineNumber, to: MachineNumber, is_cut: bool) {
-        self.shared.network.borrow_mut().set_cut(from.0, to.0, is_cut);
+    /// Starts or heals a one-way network partition between two machines.
+    pub fn set_partitioned(
+        &mut self,
+        from: MachineNumber,
+        to: MachineNumber,
+        is_partitioned: bool,
+    ) {
+        self.shared.network.borrow_mut().set_partitioned(from.0, to.0, is_partitioned);
     }
 
-    /// How what goes from one machine to the other is carried.
+    /// Sets the delay and bandwidth from one machine to another.
     pub fn set_link(&mut self, from: MachineNumber, to: MachineNumber, link: Link) {
         self.shared.network.borrow_mut().set_link(from.0, to.0, link);
     }
 
-    /// Lets the world go on for so long, or until nothing runs that will ever do anything again.
+    /// Runs the simulation for `time` of virtual time.
     pub fn run_for(&mut self, time: Duration) {
         let until = self.now() + time;
         self.run_until(until, |_| false);
     }
 
-    /// The same, until that moment or until `is_over`.
+    /// Runs the simulation until the time `until`, or until `is_over` returns true.
     pub fn run_until(&mut self, until: Nanos, mut is_over: impl FnMut(&Self) -> bool) {
         while !is_over(self) {
             match self.next() {
@@ -243,9 +255,10 @@ impl World {
         }
     }
 
-    /// What is due next: the network, or a thread.
+    /// The time of the next event and the index of its thread, or `None` as the index for a network
+    /// event.
     fn next(&mut self) -> Option<(Nanos, Option<usize>)> {
-        let births = std::mem::take(&mut *self.shared.births.borrow_mut());
+        let births = std::mem::take(&mut *self.shared.pending_spawns.borrow_mut());
         births.into_iter().for_each(|birth| self.add_thread(birth));
         let of_network = self.shared.network.borrow().next_at().map(|at| (at, None));
         let of_threads = self.threads.iter().enumerate().filter_map(|(number, thread)| {
@@ -267,7 +280,7 @@ impl World {
         let done = std::mem::take(&mut self.shared.network.borrow_mut().done);
         for done in done {
             if let Some(thread) = self.threads.iter_mut().find(|thread| thread.core == done.core) {
-                thread.runtime.with_own_twin(|twin| twin.deliver(done));
+                thread.runtime.with_simulated_backend(|simulation| simulation.deliver(done));
                 thread.due_at = thread.runtime.next_at();
             }
         }
@@ -292,7 +305,7 @@ impl World {
         thread.busy_until = now + Duration::from_nanos(500 + self.random.below(most));
         thread.is_ready = turn == Turn::Ready;
         thread.due_at = thread.runtime.next_at();
-        if turn == Turn::Over {
+        if turn == Turn::Finished {
             let thread = self.threads.remove(number);
             self.end(thread);
         }
@@ -302,7 +315,7 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.shared.said.borrow().iter().for_each(|line| eprintln!("{line}"));
+            self.shared.log_lines.borrow().iter().for_each(|line| eprintln!("{line}"));
         }
         for machine in 0..self.machines.len() {
             self.halt(MachineNumber(machine));

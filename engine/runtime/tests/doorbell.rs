@@ -1,9 +1,9 @@
-//! Every order in which threads may see each other's stores: nobody sleeps while something waits for it.
+//! Checks under every memory ordering that no thread sleeps while work is pending for it.
 
 #[path = "../src/doorbell.rs"]
 mod doorbell;
 
-/// Loom's, which tries every value that a load may return.
+/// Loom's atomics, which try every value that a load may return.
 mod atomics {
     pub(crate) use loom::sync::atomic::{AtomicBool, Ordering, fence};
 }
@@ -13,14 +13,14 @@ use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::sync::{Arc, Notify};
 use loom::thread;
 
-/// A shard's end of a mesh of two, with queues that promise less about order than the real ones.
+/// One shard of a two-shard mesh. Its queue has weaker ordering guarantees than the real one.
 struct Shard {
-    /// Its ring: a wake-up stays until it is taken.
+    /// Models the io_uring: a wake-up stays pending until it is consumed.
     ring: Notify,
     bell: Doorbell,
-    /// Messages for it, of which there is room for one.
+    /// The number of queued messages, with a capacity of one.
     queue: AtomicUsize,
-    /// The sender into `queue` sleeps until there is room.
+    /// Set while the sender sleeps until `queue` has room.
     sender_waits: Doorbell,
 }
 
@@ -41,14 +41,14 @@ impl Shard {
     }
 }
 
-/// Sends `messages`, as `send`, `deliver` and `park` of the mailbox do.
+/// Sends `messages` messages, as the mailbox's `send`, `deliver` and `park` do.
 fn send_all(own: &Shard, to: &Shard, messages: usize) {
     let has_room = || to.queue.load(Ordering::Acquire) == 0;
     for _ in 0..messages {
         while !has_room() {
             own.bell.announce(true);
             to.sender_waits.announce(true);
-            Doorbell::look_again();
+            Doorbell::fence_before_recheck();
             if !has_room() {
                 own.ring.wait();
             }
@@ -59,13 +59,13 @@ fn send_all(own: &Shard, to: &Shard, messages: usize) {
     }
 }
 
-/// Receives `messages`, as `receive` and `park` of the mailbox do.
+/// Receives `messages` messages, as the mailbox's `receive` and `park` do.
 fn receive_all(own: &Shard, from: &Shard, messages: usize) {
     let is_empty = || own.queue.load(Ordering::Acquire) == 0;
     for _ in 0..messages {
         while is_empty() {
             own.bell.announce(true);
-            Doorbell::look_again();
+            Doorbell::fence_before_recheck();
             if is_empty() {
                 own.ring.wait();
             }
@@ -79,7 +79,7 @@ fn receive_all(own: &Shard, from: &Shard, messages: usize) {
 }
 
 #[test]
-fn a_message_is_never_slept_through() {
+fn receiver_never_misses_wake_up_for_message() {
     loom::model(|| {
         let (a, b) = (Shard::new(), Shard::new());
         let (from, to) = (Arc::clone(&a), Arc::clone(&b));
@@ -89,11 +89,12 @@ fn a_message_is_never_slept_through() {
     });
 }
 
-/// One message lies there already, so that the sender has to wait for room. (With two messages to send loom finds a
-/// deadlock that memory does not have: it orders a swap only against what its own thread has seen, and lets a thread
-/// read its old swap where the store that came after is the only one left.)
+/// The queue starts full, so that the sender has to wait for room. With two messages to send, Loom
+/// reports a deadlock that real memory cannot produce: it orders a swap only against the stores
+/// that its own thread has seen, and lets a thread read its old swap when only the later store is
+/// still visible.
 #[test]
-fn room_is_never_slept_through() {
+fn sender_never_misses_wake_up_for_free_space() {
     loom::model(|| {
         let (a, b) = (Shard::new(), Shard::new());
         b.queue.store(1, Ordering::Release);
@@ -105,7 +106,7 @@ fn room_is_never_slept_through() {
 }
 
 #[test]
-fn of_two_that_ring_one_wakes() {
+fn exactly_one_of_two_senders_wakes_the_sleeper() {
     loom::model(|| {
         let bell = Arc::new(Doorbell::new());
         bell.announce(true);

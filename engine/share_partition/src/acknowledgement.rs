@@ -1,24 +1,24 @@
-//! What members say of records that they were given.
+//! The acknowledgements that share group members send for acquired records.
 
 use model::Offset;
 
-/// What a member says of a record.
+/// A member's acknowledgement of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgeType {
-    /// There is no such record: compaction took it, or it is a marker.
+    /// The offset has no record to deliver: it was compacted or is a control record.
     Gap,
-    /// Done.
+    /// The record was processed successfully.
     Accept,
-    /// Somebody else, or the same member, is to try again.
+    /// The record is made available for another delivery attempt.
     Release,
-    /// Nobody is to try again.
+    /// The record cannot be processed and is not delivered again.
     Reject,
-    /// It is still being worked on: its lock begins anew (KIP-1222).
+    /// The record is still being processed, and its acquisition lock restarts (KIP-1222).
     Renew,
 }
 
 impl AcknowledgeType {
-    /// The one with this number in the protocol.
+    /// Parses the protocol's acknowledge type code.
     #[must_use]
     pub fn from_code(code: i8) -> Option<Self> {
         Some(match code {
@@ -32,19 +32,19 @@ impl AcknowledgeType {
     }
 }
 
-/// Offsets that follow on each other, and what a member says of them.
+/// The acknowledgements for a contiguous range of offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcknowledgedRecords {
     /// The first offset.
     pub first: Offset,
-    /// The last one.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// One for all of them, or one for each.
+    /// Either one type for the whole range, or one for each offset.
     pub types: Vec<AcknowledgeType>,
 }
 
 impl AcknowledgedRecords {
-    /// Whether it says one thing of all, or one of each.
+    /// Whether the range is valid and has either one type or one for each offset.
     pub(crate) fn is_well_formed(&self) -> bool {
         let fits = |count: i64| self.types.len() == 1 || self.types.len() as i64 == count;
         let count = self.last.0.checked_sub(self.first.0).and_then(|more| more.checked_add(1));
@@ -52,16 +52,17 @@ impl AcknowledgedRecords {
         is_offset && count.is_some_and(|count| count > 0 && fits(count))
     }
 
-    /// The same in pieces of which one thing is said: first and last offset, and what.
+    /// Splits the range into runs with a single type. Yields the first offset, the last offset and
+    /// the type.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = (Offset, Offset, AcknowledgeType)> {
         let (mut rest, mut next) = (&self.types[..], self.first);
         std::iter::from_fn(move || {
-            let said = *rest.first()?;
-            let alike = rest.iter().take_while(|other| **other == said).count();
+            let ack_type = *rest.first()?;
+            let alike = rest.iter().take_while(|other| **other == ack_type).count();
             rest = &rest[alike..];
             let first = next;
             next = if self.types.len() == 1 { self.last.plus(1) } else { first.plus(alike as i64) };
-            Some((first, next.plus(-1), said))
+            Some((first, next.plus(-1), ack_type))
         })
     }
 }

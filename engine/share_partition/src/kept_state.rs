@@ -1,23 +1,24 @@
-//! The state as it is kept: what a start, or another broker, goes on with.
+//! The persistent state of a share-partition, from which a restarted or new leader continues.
 
 use model::Offset;
 
-/// How far a record is, as it is kept. One that a member works on counts as available: its lock does not outlive the
-/// broker.
+/// The persistent delivery state of a record. An acquired record is stored as available, because
+/// locks do not survive the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeliveryState {
-    /// It is to be given to somebody.
+    /// The record can be delivered.
     Available,
-    /// It is done.
+    /// A member has processed the record.
     Acknowledged,
-    /// It is given to nobody any more, and on its way to the dead letter queue (KIP-1191).
+    /// The record is not delivered again, and is waiting to be written to the dead letter queue
+    /// (KIP-1191).
     Archiving,
-    /// It is given to nobody any more.
+    /// The record is not delivered again.
     Archived,
 }
 
 impl DeliveryState {
-    /// Its number in records and requests.
+    /// The state's code in records and requests.
     #[must_use]
     pub fn code(self) -> i8 {
         match self {
@@ -28,7 +29,7 @@ impl DeliveryState {
         }
     }
 
-    /// The one with this number; what is neither done nor given up is to be given to somebody.
+    /// Parses a state code. An unknown code is treated as available.
     #[must_use]
     pub fn from_code(code: i8) -> Self {
         match code {
@@ -40,30 +41,30 @@ impl DeliveryState {
     }
 }
 
-/// Offsets that follow on each other and are equally far.
+/// A contiguous range of offsets with the same state and delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateBatch {
     /// The first offset.
     pub first: Offset,
-    /// The last one.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// How far they are.
+    /// The delivery state.
     pub state: DeliveryState,
-    /// How often they were given to a member.
+    /// The delivery count.
     pub deliveries: i16,
 }
 
-/// All that is kept.
+/// The persistent state of one share-partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeptState {
-    /// Everything below is done with.
+pub struct PersistentState {
+    /// The share-partition start offset. All records below it are complete.
     pub start: Offset,
-    /// What is known of offsets from there on, ascending.
+    /// The state of the offsets from `start` on, in ascending order.
     pub batches: Vec<StateBatch>,
 }
 
-impl KeptState {
-    /// How many offsets from the start on are done with.
+impl PersistentState {
+    /// The number of offsets at or after the start offset that are acknowledged or archived.
     #[must_use]
     pub fn completed(&self) -> i64 {
         let is_done =

@@ -9,8 +9,8 @@ mod kept_state;
 mod share_partition;
 
 pub use acknowledgement::{AcknowledgeType, AcknowledgedRecords};
-pub use kept_state::{DeliveryState, KeptState, StateBatch};
+pub use kept_state::{DeliveryState, PersistentState, StateBatch};
 pub use share_partition::{
-    AcquiredRecords, DeadRecords, FoundBatch, GivenUp, MemberId, Refused, ShareCounts, ShareLimits,
-    SharePartition, Wanted,
+    AcknowledgeError, AcquireLimits, AcquiredRecords, DeadRecords, DiscardReason, FoundBatch,
+    MemberId, ShareCounts, ShareLimits, SharePartition,
 };

@@ -1,89 +1,92 @@
-//! Who works on which record: locks that end by acknowledgement or time, tries that are counted, and a start that moves
-//! on behind what is done.
+//! The in-flight records of a share-partition (KIP-932): acquisition locks that end by
+//! acknowledgement or timeout, delivery counts, and a start offset that advances past completed
+//! records.
 
 use crate::acknowledgement::{AcknowledgeType, AcknowledgedRecords};
-use crate::kept_state::{DeliveryState, KeptState, StateBatch};
+use crate::kept_state::{DeliveryState, PersistentState, StateBatch};
 use model::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A member of the group.
+/// The id of a share group member.
 pub type MemberId = Arc<str>;
 
-/// What holds for the group (`share.*`).
+/// The effective `share.*` settings of the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareLimits {
-    /// How long a member has for records that it is given.
+    /// The duration of an acquisition lock.
     pub lock_ms: u64,
-    /// How often a record is given to somebody.
+    /// The maximum number of delivery attempts for a record.
     pub deliveries_max: i16,
-    /// From the start on so many offsets are in work at most, and the rest of the batch that reaches this.
+    /// The maximum number of offsets between the start offset and the end offset. The batch that
+    /// reaches the limit may exceed it.
     pub in_flight_max: i64,
-    /// What is given up goes to a dead letter queue first.
+    /// Whether discarded records go to a dead letter queue before they are archived.
     pub has_dead_letters: bool,
 }
 
-/// A batch of the log, from where it was read.
+/// The offset range of a batch that was read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundBatch {
-    /// Its first offset.
+    /// The first offset.
     pub first: Offset,
-    /// Its last one.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// Whether it has records for members: no marker, and not of an aborted transaction.
-    pub is_given: bool,
+    /// Whether the records may be delivered: the batch is neither a control batch nor part of an
+    /// aborted transaction.
+    pub is_deliverable: bool,
 }
 
-/// How many records a member wants.
+/// The limits of one member's fetch.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
-    /// So many at most.
+pub struct AcquireLimits {
+    /// The maximum number of records to acquire.
     pub records_max: i64,
-    /// Not more, even if a batch must be cut for that.
+    /// Whether `records_max` is exact, even if only part of a batch is then acquired.
     pub is_strict: bool,
-    /// Batches are told together up to so many records.
+    /// Adjacent batches are reported as one range of up to this number of records.
     pub batch_records: i64,
 }
 
-/// Records that a member may work on.
+/// A range of records that a member has acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquiredRecords {
     /// The first offset.
     pub first: Offset,
-    /// The last one.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// How often they were given to a member, this time included.
+    /// The delivery count, including this delivery.
     pub deliveries: i16,
 }
 
-/// Why nobody is given a record any more.
+/// The reason why a record is no longer delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GivenUp {
-    /// A member said so.
+pub enum DiscardReason {
+    /// A member rejected the record.
     Rejected,
-    /// It was tried as often as may be.
+    /// The record reached the delivery count limit.
     TriedOften,
 }
 
-/// Records that nobody is given any more, and whose way to the dead letter queue is to be made.
+/// A range of discarded records that must be written to the dead letter queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadRecords {
     /// The first offset.
     pub first: Offset,
-    /// The last one.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// How often they were given to a member.
+    /// The delivery count.
     pub deliveries: i16,
-    /// Why they are given to nobody any more.
-    pub why: GivenUp,
+    /// The reason why the records were discarded.
+    pub why: DiscardReason,
 }
 
-/// Why acknowledgements are refused, all of them together.
+/// The reason why a set of acknowledgements is rejected as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
-    /// They contradict themselves, or speak of what nobody was given yet.
+pub enum AcknowledgeError {
+    /// The ranges are malformed, overlap or are out of order, or go beyond the end offset.
     Invalid,
-    /// The member does not have one of the records, or not any more.
+    /// The member does not hold the lock on one of the records.
     NotAcquired,
 }
 
@@ -92,18 +95,18 @@ enum State {
     Available,
     Acquired { by: MemberId, until_ms: u64 },
     Acknowledged,
-    Archiving(GivenUp),
+    Archiving(DiscardReason),
     Archived,
 }
 
 impl State {
-    /// Of what nobody is given any more.
-    fn given_up(why: GivenUp, limits: &ShareLimits) -> Self {
+    /// The state of a record that is no longer delivered.
+    fn discarded(why: DiscardReason, limits: &ShareLimits) -> Self {
         if limits.has_dead_letters { Self::Archiving(why) } else { Self::Archived }
     }
 }
 
-/// Offsets that follow on each other and are equally far.
+/// A contiguous range of offsets with the same state and delivery count.
 #[derive(Clone, Debug)]
 struct Run {
     last: Offset,
@@ -116,66 +119,72 @@ impl Run {
         matches!(self.state, State::Acknowledged | State::Archived)
     }
 
-    /// Nobody works on it any more: it is given to somebody again, unless that was tried often enough.
-    fn give_up(&mut self, limits: &ShareLimits) {
+    /// Ends the lock. The records become available again, or are discarded if they have reached the
+    /// delivery count limit.
+    fn unlock(&mut self, limits: &ShareLimits) {
         let is_last = self.deliveries >= limits.deliveries_max;
         self.state = match is_last {
-            true => State::given_up(GivenUp::TriedOften, limits),
+            true => State::discarded(DiscardReason::TriedOften, limits),
             false => State::Available,
         };
     }
 }
 
-/// Offsets that were given to members, and what these said, since the state was read.
+/// Counts of delivered and acknowledged offsets since the state was loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareCounts {
-    /// Each as often as it was given.
+    /// The deliveries, including redeliveries.
     pub delivered: i64,
-    /// Done.
+    /// The offsets that members accepted.
     pub accepted: i64,
-    /// Given back, for another try.
+    /// The offsets that members released for redelivery.
     pub released: i64,
-    /// Given back for good.
+    /// The offsets that members rejected.
     pub rejected: i64,
 }
 
-/// What a share group has done with one partition.
+/// The delivery state of one partition for one share group.
+///
+/// Invariant: `runs` covers exactly the offsets in `start..end`.
 #[derive(Clone, Debug, Default)]
 pub struct SharePartition {
     start: Offset,
-    /// The first offset that nobody was given yet.
+    /// The first offset that has never been acquired or tracked.
     end: Offset,
-    /// What lies between them, by first offsets, without gaps.
+    /// The runs between `start` and `end`, keyed by first offset, without gaps.
     runs: BTreeMap<Offset, Run>,
     counts: ShareCounts,
 }
 
 impl SharePartition {
-    /// Nothing was given to anybody; it begins here.
+    /// Creates a share-partition that starts at `start` and has no in-flight records.
     #[must_use]
     pub fn new(start: Offset) -> Self {
         Self { start, end: start, ..Self::default() }
     }
 
-    /// Goes on with what was kept, whoever wrote it.
+    /// Restores the persisted state, which another broker may have written. Invalid batches are
+    /// skipped.
     #[must_use]
-    pub fn restore(kept: &KeptState, limits: &ShareLimits) -> Self {
-        let mut partition = Self::new(kept.start);
-        for batch in &kept.batches {
+    pub fn restore(persisted: &PersistentState, limits: &ShareLimits) -> Self {
+        let mut partition = Self::new(persisted.start);
+        for batch in &persisted.batches {
             let is_known = batch.last < partition.end;
             if is_known || batch.last < batch.first || batch.last.0 == i64::MAX {
                 continue;
             }
-            // Of what is not spoken of nothing is known to be done.
+            // Offsets that no batch covers are not known to be complete, so they are available.
             partition.extend_to(batch.first, State::Available);
             let was_last = batch.deliveries >= limits.deliveries_max;
             let state = match batch.state {
                 DeliveryState::Available if !was_last => State::Available,
-                DeliveryState::Available => State::given_up(GivenUp::TriedOften, limits),
+                DeliveryState::Available => State::discarded(DiscardReason::TriedOften, limits),
                 DeliveryState::Acknowledged => State::Acknowledged,
-                // Why is not kept: who rejects a record seldom waits for its last try.
-                DeliveryState::Archiving if !was_last => State::given_up(GivenUp::Rejected, limits),
-                DeliveryState::Archiving => State::given_up(GivenUp::TriedOften, limits),
+                // The reason is not persisted. Below the delivery count limit, assume a rejection.
+                DeliveryState::Archiving if !was_last => {
+                    State::discarded(DiscardReason::Rejected, limits)
+                }
+                DeliveryState::Archiving => State::discarded(DiscardReason::TriedOften, limits),
                 DeliveryState::Archived => State::Archived,
             };
             partition.push(batch.last, state, batch.deliveries);
@@ -184,25 +193,25 @@ impl SharePartition {
         partition
     }
 
-    /// Everything below is done with.
+    /// The share-partition start offset. All records below it are complete.
     #[must_use]
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// The first offset that nobody was given yet.
+    /// The first offset after the tracked records.
     #[must_use]
     pub fn end(&self) -> Offset {
         self.end
     }
 
-    /// What has happened so far.
+    /// The delivery and acknowledgement counts.
     #[must_use]
     pub fn counts(&self) -> ShareCounts {
         self.counts
     }
 
-    /// How many offsets members work on just now.
+    /// The number of offsets that members currently hold locks on.
     #[must_use]
     pub fn in_flight(&self) -> i64 {
         let locked =
@@ -210,7 +219,8 @@ impl SharePartition {
         locked.map(|(first, run)| run.last.since(*first) + 1).sum()
     }
 
-    /// Where to look for records that can be given to somebody; `None` while too many are in work.
+    /// The offset from which to fetch deliverable records, or `None` if none is available and the
+    /// in-flight limit is reached.
     #[must_use]
     pub fn next_offset(&self, limits: &ShareLimits) -> Option<Offset> {
         let available = self.runs.iter().find(|(_, run)| run.state == State::Available);
@@ -218,7 +228,8 @@ impl SharePartition {
         available.map(|(first, _)| *first).or((!is_full).then_some(self.end))
     }
 
-    /// These batches were found from `from` on. Records before and between them are compacted away: nobody waits for them.
+    /// Handles the batches that a read at `from` returned. Available offsets before or between them
+    /// were compacted, so they are archived.
     pub fn on_found(&mut self, mut from: Offset, found: &[FoundBatch]) {
         for batch in found {
             let (first, last) = (from.max(self.start), batch.first.min(self.end).plus(-1));
@@ -234,14 +245,14 @@ impl SharePartition {
         self.move_start();
     }
 
-    /// Gives a member what it may work on, of batches that were found from `next_offset` on.
+    /// Acquires records for a member from the batches that were read at `next_offset`.
     pub fn acquire(
         &mut self,
         now_ms: u64,
         limits: &ShareLimits,
         member: &MemberId,
         found: &[FoundBatch],
-        wanted: Wanted,
+        wanted: AcquireLimits,
     ) -> Vec<AcquiredRecords> {
         let mut acquired: Vec<AcquiredRecords> = Vec::new();
         let mut left = wanted.records_max;
@@ -253,9 +264,9 @@ impl SharePartition {
             }
             let is_full = self.end.since(self.start) >= limits.in_flight_max;
             if batch.last >= self.end && !is_full {
-                // What lies between is no record any more: it was compacted away.
+                // The offsets before this batch were removed by compaction.
                 self.extend_to(batch.first, State::Archived);
-                let is_cut = wanted.is_strict && batch.is_given;
+                let is_cut = wanted.is_strict && batch.is_deliverable;
                 let new_from = at.max(self.end);
                 let last =
                     if is_cut { batch.last.min(new_from.plus(left - 1)) } else { batch.last };
@@ -268,7 +279,7 @@ impl SharePartition {
                     at = last.plus(1);
                     continue;
                 }
-                if !batch.is_given {
+                if !batch.is_deliverable {
                     self.set(at, last, |run| run.state = State::Archived);
                     at = last.plus(1);
                     continue;
@@ -298,56 +309,58 @@ impl SharePartition {
         acquired
     }
 
-    /// Takes in what a member says of its records: all of it, or nothing. Returns whether somebody may be given more
-    /// now.
+    /// Applies a member's acknowledgements atomically. Returns whether the start offset or the next
+    /// fetch offset changed, so that more records may be deliverable.
     ///
     /// # Errors
-    /// One of them cannot be said by this member.
+    /// An acknowledgement is invalid, or the member does not hold the record. Nothing is applied.
     pub fn acknowledge(
         &mut self,
         now_ms: u64,
         limits: &ShareLimits,
         member: &str,
         acknowledged: &[AcknowledgedRecords],
-    ) -> Result<bool, Refused> {
+    ) -> Result<bool, AcknowledgeError> {
         let mut next = Offset(i64::MIN);
         for records in acknowledged {
             if !records.is_well_formed() || records.first < next {
-                return Err(Refused::Invalid);
+                return Err(AcknowledgeError::Invalid);
             }
             next = records.last.plus(1);
-            // Deleted records may have taken the start past what members still have.
+            // Log deletion may have moved the start offset past records that members still hold.
             if records.last < self.start {
                 continue;
             }
             if records.last >= self.end {
-                return Err(Refused::Invalid);
+                return Err(AcknowledgeError::Invalid);
             }
             let first = records.first.max(self.start);
             let (from, _) = self.run_at(first);
             let has =
                 |run: &Run| matches!(&run.state, State::Acquired { by, .. } if **by == *member);
             if !self.runs.range(from..=records.last).all(|(_, run)| has(run)) {
-                return Err(Refused::NotAcquired);
+                return Err(AcknowledgeError::NotAcquired);
             }
         }
         let before = (self.start, self.next_offset(limits));
-        for (first, last, said) in acknowledged.iter().flat_map(AcknowledgedRecords::pieces) {
+        for (first, last, ack_type) in acknowledged.iter().flat_map(AcknowledgedRecords::pieces) {
             if last < self.start {
                 continue;
             }
             let offsets = last.since(first.max(self.start)) + 1;
-            match said {
+            match ack_type {
                 AcknowledgeType::Accept => self.counts.accepted += offsets,
                 AcknowledgeType::Release => self.counts.released += offsets,
                 AcknowledgeType::Reject => self.counts.rejected += offsets,
                 AcknowledgeType::Gap | AcknowledgeType::Renew => {}
             }
-            self.set(first.max(self.start), last, |run| match said {
+            self.set(first.max(self.start), last, |run| match ack_type {
                 AcknowledgeType::Accept => run.state = State::Acknowledged,
-                AcknowledgeType::Reject => run.state = State::given_up(GivenUp::Rejected, limits),
+                AcknowledgeType::Reject => {
+                    run.state = State::discarded(DiscardReason::Rejected, limits)
+                }
                 AcknowledgeType::Gap => run.state = State::Archived,
-                AcknowledgeType::Release => run.give_up(limits),
+                AcknowledgeType::Release => run.unlock(limits),
                 AcknowledgeType::Renew => {
                     if let State::Acquired { until_ms, .. } = &mut run.state {
                         *until_ms = now_ms + limits.lock_ms;
@@ -359,21 +372,25 @@ impl SharePartition {
         Ok(before != (self.start, self.next_offset(limits)))
     }
 
-    /// A member is gone: others may have its records. Returns whether it had any.
+    /// Releases the locks of a member that has left. Returns whether it held any.
     pub fn release(&mut self, limits: &ShareLimits, member: &str) -> bool {
-        self.give_up(limits, |by, _| **by == *member)
+        self.unlock_where(limits, |by, _| **by == *member)
     }
 
-    /// Locks that have run out end. Returns whether any has.
+    /// Releases expired locks. Returns whether any had expired.
     pub fn on_time(&mut self, now_ms: u64, limits: &ShareLimits) -> bool {
-        self.give_up(limits, |_, until_ms| until_ms <= now_ms)
+        self.unlock_where(limits, |_, until_ms| until_ms <= now_ms)
     }
 
-    fn give_up(&mut self, limits: &ShareLimits, ends: impl Fn(&MemberId, u64) -> bool) -> bool {
+    fn unlock_where(
+        &mut self,
+        limits: &ShareLimits,
+        ends: impl Fn(&MemberId, u64) -> bool,
+    ) -> bool {
         let mut any = false;
         for run in self.runs.values_mut() {
             if matches!(&run.state, State::Acquired { by, until_ms } if ends(by, *until_ms)) {
-                run.give_up(limits);
+                run.unlock(limits);
                 any = true;
             }
         }
@@ -381,7 +398,8 @@ impl SharePartition {
         any
     }
 
-    /// What is on its way to the dead letter queue, ascending; about so many records.
+    /// The records that wait for the dead letter queue, in ascending order. It stops after the run
+    /// that reaches `records` offsets.
     #[must_use]
     pub fn dead(&self, records: i64) -> Vec<DeadRecords> {
         let (mut dead, mut left): (Vec<DeadRecords>, _) = (Vec::new(), records);
@@ -403,10 +421,10 @@ impl SharePartition {
         dead
     }
 
-    /// They are in the dead letter queue, or cannot come there: nothing more is done with them.
+    /// Archives records that were written to the dead letter queue, or that cannot be.
     pub fn archive(&mut self, dead: &[DeadRecords]) {
         for records in dead {
-            // Deleted records may have taken the start past them.
+            // Log deletion may have moved the start offset past these records.
             let (first, last) = (records.first.max(self.start), records.last);
             if first > last || last >= self.end {
                 continue;
@@ -420,7 +438,7 @@ impl SharePartition {
         self.move_start();
     }
 
-    /// When the next lock runs out, if there is one (monotonic milliseconds).
+    /// The time at which the next lock expires, in monotonic milliseconds.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         let locks = self.runs.values().filter_map(|run| match &run.state {
@@ -430,7 +448,7 @@ impl SharePartition {
         locks.min()
     }
 
-    /// Records below are deleted. Returns whether that changes anything here.
+    /// Advances the start offset to a higher log start offset. Returns whether the state changed.
     pub fn on_log_start(&mut self, log_start: Offset) -> bool {
         if log_start <= self.start {
             return false;
@@ -439,16 +457,16 @@ impl SharePartition {
             *self = Self::new(log_start);
             return true;
         }
-        self.cut(log_start);
+        self.split_at(log_start);
         self.runs = self.runs.split_off(&log_start);
         self.start = log_start;
         self.move_start();
         true
     }
 
-    /// What is to be kept.
+    /// The state to persist.
     #[must_use]
-    pub fn kept(&self) -> KeptState {
+    pub fn persistent_state(&self) -> PersistentState {
         let mut batches: Vec<StateBatch> = Vec::new();
         for (&first, run) in &self.runs {
             let state = match run.state {
@@ -465,18 +483,18 @@ impl SharePartition {
                 None => batches.push(StateBatch { first, last, state, deliveries }),
             }
         }
-        KeptState { start: self.start, batches }
+        PersistentState { start: self.start, batches }
     }
 
-    /// The run that an offset is in, and where it begins.
+    /// The run that contains an offset, with the run's first offset.
     fn run_at(&self, at: Offset) -> (Offset, &Run) {
-        assert!(self.start <= at && at < self.end, "asked of what is known");
+        assert!(self.start <= at && at < self.end, "the offset is tracked");
         let (first, run) = self.runs.range(..=at).next_back().expect("runs have no gaps");
         (*first, run)
     }
 
-    /// Makes a run begin at an offset.
-    fn cut(&mut self, at: Offset) {
+    /// Splits the run that contains `at`, so that a run starts there.
+    fn split_at(&mut self, at: Offset) {
         if at >= self.end {
             return;
         }
@@ -488,28 +506,28 @@ impl SharePartition {
         }
     }
 
-    /// Changes what is known of these offsets.
+    /// Applies `change` to exactly the offsets in `first..=last`.
     fn set(&mut self, first: Offset, last: Offset, mut change: impl FnMut(&mut Run)) {
-        self.cut(first);
-        self.cut(last.plus(1));
+        self.split_at(first);
+        self.split_at(last.plus(1));
         self.runs.range_mut(first..=last).for_each(|(_, run)| change(run));
     }
 
-    /// Adds offsets at the end.
+    /// Appends a run that extends from the end offset to `last`.
     fn push(&mut self, last: Offset, state: State, deliveries: i16) {
         assert!(last >= self.end, "a run has offsets");
         self.runs.insert(self.end, Run { last, state, deliveries });
         self.end = last.plus(1);
     }
 
-    /// Fills up to `to`, if there is anything between.
+    /// Fills any gap between the end offset and `to` with a run in the given state.
     fn extend_to(&mut self, to: Offset, state: State) {
         if to > self.end {
             self.push(to.plus(-1), state, 0);
         }
     }
 
-    /// What is done at the start need not be known any more.
+    /// Advances the start offset past the leading completed runs, and drops them.
     fn move_start(&mut self) {
         while let Some(first) = self.runs.first_entry().filter(|first| first.get().is_done()) {
             self.start = first.remove().last.plus(1);

@@ -1,4 +1,4 @@
-//! What the disk did wrong: path, operation, errno; and whom it concerns.
+//! Storage errors, with the path, operation and errno, and the scope that each one affects.
 
 use std::fmt;
 use std::io;
@@ -24,59 +24,62 @@ const ENOBUFS: i32 = 105;
 const EDQUOT: i32 = 122;
 const ECANCELED: i32 = 125;
 
-/// Operations after which, if they fail, nothing is known of what was written before.
+/// The operations after whose failure the state of earlier writes is unknown.
 const SYNCS: [&str; 4] = ["fdatasync", "fsync", "sync", "syncfs"];
-/// Operations that change nothing, or one name: what they fail at is one partition.
-const OF_ONE_FILE: [&str; 6] = ["open", "stat", "list", "read", "mkdir", "unlink"];
+/// The operations that change nothing or only one directory entry. Their failure affects one
+/// partition.
+const SINGLE_FILE_OPERATIONS: [&str; 6] = ["open", "stat", "list", "read", "mkdir", "unlink"];
 
-/// Whom a failure concerns.
+/// What a storage error affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Concern {
-    /// Nobody for good: the same may succeed later (a full disk, too many open files).
-    Nobody,
-    /// One partition: others in the directory go on.
+pub enum ErrorScope {
+    /// Nothing permanently: the same operation may succeed later, as after a full disk or too many
+    /// open files.
+    Transient,
+    /// One partition. The others in the directory stay online.
     Partition,
-    /// Everything in the data directory.
+    /// The whole log directory.
     Directory,
 }
 
-/// A failure of the disk or of the bytes on it.
+/// An I/O error, or corrupt data on disk.
 #[derive(Clone, Debug)]
 pub enum StorageError {
-    /// The disk is full (ENOSPC, EDQUOT): nothing was lost, and writing may work again later.
+    /// The disk is full (ENOSPC, EDQUOT). Nothing was lost, and a later write may succeed.
     Full {
         /// The file that could not grow.
         path: PathBuf,
     },
-    /// A system call failed. For writes and syncs nothing is known of the data any more.
+    /// A system call failed. After a failed write or fsync, the state of the data is unknown.
     Io {
-        /// The file.
+        /// The file or directory of the call.
         path: PathBuf,
-        /// What was tried.
+        /// The name of the operation.
         operation: &'static str,
-        /// The system's number for the error.
+        /// The error number, or 0 if there is none.
         errno: i32,
     },
     /// An earlier failure took this log offline.
     Offline,
-    /// Bytes on disk are not what was written.
+    /// The bytes on disk differ from those that were written.
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// Byte position in it.
+        /// The byte position of the corruption in the file.
         position: u64,
-        /// What is wrong there.
+        /// A description of the defect.
         what: &'static str,
     },
-    /// The directory cannot be used; the text says why and what to do.
+    /// The directory cannot be used. The text has the reason and the remedy.
     Unusable(String),
     /// No readable log directory has a partition that this broker once hosted.
     Missing,
 }
 
 impl StorageError {
-    /// Classifies a failed system call. A sync that finds no space is no full disk that may be tried again:
-    /// the kernel tells it once, and has dropped what it could not write.
+    /// Classifies a failed system call. An fsync that fails for lack of space is not `Full`,
+    /// because it must not be retried: the kernel reports the error once, and has dropped the pages
+    /// that it could not write.
     #[must_use]
     pub fn of(path: &Path, operation: &'static str, error: &io::Error) -> Self {
         match error.raw_os_error() {
@@ -87,35 +90,37 @@ impl StorageError {
         }
     }
 
-    /// Whom it concerns.
+    /// What this error affects.
     #[must_use]
-    pub fn concern(&self) -> Concern {
+    pub fn scope(&self) -> ErrorScope {
         let Self::Io { operation, errno, .. } = self else {
-            return if self.is_full() { Concern::Nobody } else { Concern::Partition };
+            return if self.is_full() { ErrorScope::Transient } else { ErrorScope::Partition };
         };
         match *errno {
-            EINTR | EAGAIN | ENOMEM | ENFILE | EMFILE | ENOBUFS | ECANCELED => Concern::Nobody,
+            EINTR | EAGAIN | ENOMEM | ENFILE | EMFILE | ENOBUFS | ECANCELED => {
+                ErrorScope::Transient
+            }
             ENOENT | EPERM | EACCES | EEXIST | ENOTDIR | EISDIR | ENAMETOOLONG | ENOTEMPTY
-            | ELOOP => Concern::Partition,
-            EROFS => Concern::Directory,
-            _ if OF_ONE_FILE.contains(operation) => Concern::Partition,
-            _ => Concern::Directory,
+            | ELOOP => ErrorScope::Partition,
+            EROFS => ErrorScope::Directory,
+            _ if SINGLE_FILE_OPERATIONS.contains(operation) => ErrorScope::Partition,
+            _ => ErrorScope::Directory,
         }
     }
 
-    /// Whether the same may succeed later without anyone's help, and nothing was lost.
+    /// Whether nothing was lost and the same operation may succeed later.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
-        self.concern() == Concern::Nobody
+    pub fn is_transient(&self) -> bool {
+        self.scope() == ErrorScope::Transient
     }
 
-    /// Whether it says that a file is not there.
+    /// Whether the error is ENOENT.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { errno: ENOENT, .. })
     }
 
-    /// Whether there is no space.
+    /// Whether the disk is full.
     #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Full { .. })
@@ -155,19 +160,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_concerns_whom_it_must() {
+    fn error_scope_follows_from_errno_and_operation() {
         let of = |operation, errno| {
             StorageError::of(Path::new("/f"), operation, &io::Error::from_raw_os_error(errno))
         };
         for operation in ["open", "write", "fallocate", "fdatasync", "replace", "read"] {
             for errno in [EINTR, EAGAIN, ENOMEM, ENFILE, EMFILE, ECANCELED] {
-                assert_eq!(of(operation, errno).concern(), Concern::Nobody, "{operation} {errno}");
+                assert_eq!(
+                    of(operation, errno).scope(),
+                    ErrorScope::Transient,
+                    "{operation} {errno}"
+                );
             }
             for errno in [ENOENT, EACCES, EISDIR] {
-                let concern = of(operation, errno).concern();
-                assert_eq!(concern, Concern::Partition, "{operation} {errno}");
+                let concern = of(operation, errno).scope();
+                assert_eq!(concern, ErrorScope::Partition, "{operation} {errno}");
             }
-            assert_eq!(of(operation, EROFS).concern(), Concern::Directory);
+            assert_eq!(of(operation, EROFS).scope(), ErrorScope::Directory);
         }
         for errno in [ENOSPC, EDQUOT] {
             for operation in ["open", "write", "fallocate", "replace", "mkdir", "truncate"] {
@@ -175,12 +184,12 @@ mod tests {
             }
             for operation in SYNCS {
                 let late = of(operation, errno);
-                assert!(!late.is_full() && late.concern() == Concern::Directory, "{operation}");
+                assert!(!late.is_full() && late.scope() == ErrorScope::Directory, "{operation}");
             }
         }
         const EIO: i32 = 5;
-        assert_eq!(of("read", EIO).concern(), Concern::Partition);
-        assert_eq!(of("write", EIO).concern(), Concern::Directory);
-        assert_eq!(StorageError::Offline.concern(), Concern::Partition);
+        assert_eq!(of("read", EIO).scope(), ErrorScope::Partition);
+        assert_eq!(of("write", EIO).scope(), ErrorScope::Directory);
+        assert_eq!(StorageError::Offline.scope(), ErrorScope::Partition);
     }
 }

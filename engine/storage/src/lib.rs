@@ -1,7 +1,8 @@
-//! One partition's log on disk, and the directory that holds many.
+//! Stores partition logs on disk, and manages the log directories that hold them.
 //!
-//! In: validated record batches. Out: offsets, bytes of batches, what is written and durable.
-//! Never: requests, ISR, other replicas. On-disk format: docs/internals/storage-format.md.
+//! In: validated record batches. Out: offsets, the bytes of batches, and the written and durable
+//! positions. Never: requests, ISR, other replicas. On-disk format:
+//! docs/internals/storage-format.md.
 #![forbid(unsafe_code)]
 
 pub mod directory;
@@ -13,13 +14,13 @@ pub mod tools;
 pub use directory::log_dir::{Health, LogDir};
 pub use directory::log_manager::LogManager;
 pub use directory::reserve::Reserve;
-pub use error::{Concern, StorageError};
+pub use error::{ErrorScope, StorageError};
 pub use journal::journal::Journal;
 pub use journal::known::{JournalStart, KnownJournal, KnownJournals};
 pub use journal::replay::{PartitionNotes, Replay, replay, replay_known};
 pub use log::cache_budget::CacheBudget;
 pub use log::compact::{
-    AbortedSpan, CleanedBatches, Cleaning, CompactionDone, CompactionPlan, Dirt,
+    AbortedSpan, CleanedBatches, Cleaning, CompactionDone, CompactionPlan, DirtyStats,
 };
 pub use log::handover::LogHandover;
 pub use log::key_map::KeyMap;

@@ -1,4 +1,5 @@
-//! Once warm, produce and fetch allocate nothing per request, on one shard or across two.
+//! Checks that, after warm-up, Produce and Fetch requests cause no heap allocations, whether they
+//! stay on one shard or cross to another.
 #![allow(clippy::disallowed_methods)]
 
 mod common;
@@ -9,20 +10,21 @@ use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::sync::mpsc::channel;
 use wire::ApiKey;
-use wire::fetch::{FetchAsk, FetchLimits, put_request};
+use wire::fetch::{FetchLimits, FetchPosition, put_request};
 
 #[global_allocator]
 static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
 
 const REQUESTS: u64 = 3_000;
 
-/// Sends prepared bytes and reads the answer into prepared memory: the client allocates nothing.
+/// Sends a prepared frame and reads the response into a preallocated buffer, so that the client
+/// allocates nothing.
 fn exchange(client: &mut Client, frame: &[u8], memory: &mut [u8]) {
     client.stream.write_all(frame).unwrap();
-    answer(client, memory);
+    read_response_into(client, memory);
 }
 
-fn answer(client: &mut Client, memory: &mut [u8]) {
+fn read_response_into(client: &mut Client, memory: &mut [u8]) {
     client.stream.read_exact(&mut memory[..4]).unwrap();
     let length = u32::from_be_bytes(memory[..4].try_into().unwrap()) as usize;
     client.stream.read_exact(&mut memory[..length]).unwrap();
@@ -69,19 +71,21 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
             exchange(&mut client, &produce, &mut memory);
             let counted = runtime::allocations::count();
             let offset = (phase * REQUESTS + request) as i64 * 3;
-            let asks = [0, 1, 2, 3].map(|partition| FetchAsk { partition, offset });
+            let asks = [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset });
             let fetch = client.frame(ApiKey::Fetch, 12, |out| {
                 put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
             });
-            let next = [0, 1, 2, 3].map(|partition| FetchAsk { partition, offset: offset + 3 });
+            let next =
+                [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset: offset + 3 });
             let ahead = waiting.frame(ApiKey::Fetch, 12, |out| {
                 put_request(out, 12, limits, "t", model::TopicId::ZERO, &next);
             });
             own += runtime::allocations::count() - counted;
             exchange(&mut client, &fetch, &mut memory);
-            // One that waits: the next request's records answer it.
+            // The second client's fetch was parked in the previous round, and this round's records
+            // have completed it.
             if request > 0 {
-                answer(&mut waiting, &mut memory);
+                read_response_into(&mut waiting, &mut memory);
             }
             if request + 1 < REQUESTS {
                 waiting.stream.write_all(&ahead).unwrap();
@@ -89,11 +93,11 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
         }
         total[phase as usize] = runtime::allocations::count() - before - own;
     }
-    // Tables that grow with the data double now and then; a request that allocated would show as
-    // at least one for each.
+    // Tables that grow with the data reallocate occasionally, so a few allocations are allowed. An
+    // allocation on the request path would add at least one per request.
     let [cold, warm] = total;
     println!("allocations of the broker for {} requests: cold {cold}, warm {warm}", 2 * REQUESTS);
     assert!(warm < REQUESTS / 50, "warm: {warm} allocations for {} requests", 2 * REQUESTS);
-    // The broker serves until the process ends.
+    // The broker thread is not joined; it runs until the test process exits.
     drop(serving);
 }

@@ -61,7 +61,7 @@ impl LoginLimits {
 /// The authentication state of one connection. It admits ordinary requests only during a valid
 /// session.
 pub struct Login {
-    /// `None`: nobody has to log in here.
+    /// The enabled SASL mechanisms, or `None` if the listener does not use SASL.
     sasl: Option<Arc<Mechanisms>>,
     tokens: Option<Arc<TokenValidator>>,
     limits: LoginLimits,
@@ -72,10 +72,10 @@ pub struct Login {
     session_lifetime: Duration,
     /// The version of the last ApiVersions request before authentication.
     api_versions: Option<i16>,
-    who: Arc<Identity>,
+    identity: Arc<Identity>,
     state: State,
-    /// The mechanism by which it logged in, and when that ends.
-    known: Option<(Mechanism, Option<Nanos>)>,
+    /// The mechanism and the expiry of the SASL session, once the client has authenticated.
+    session: Option<(Mechanism, Option<Nanos>)>,
     has_failed: bool,
     /// The client's certificate, if a CRL can revoke it.
     pub certificate: Option<Arc<PeerCertificate>>,
@@ -101,8 +101,9 @@ impl Attempt<'_> {
 
 enum State {
     Idle,
-    /// `is_bare`: its messages come without a request around them, as by clients of before Kafka 1.0.
-    Proving {
+    /// A SASL exchange is in progress. With `is_bare`, its messages have no Kafka request header,
+    /// as with clients before Kafka 1.0.
+    Authenticating {
         proof: Box<SaslServer>,
         is_bare: bool,
     },
@@ -111,11 +112,12 @@ enum State {
 /// The authenticator's decision about one request frame.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// It is a request as any other.
+    /// The frame is an ordinary request, which the caller handles.
     Passes,
-    /// It was part of a login: to be answered with this frame.
+    /// The frame was part of authentication. The caller sends this response frame.
     Answered(Vec<u8>),
-    /// The same, and then the connection is to end, because of this.
+    /// Authentication failed. The caller sends this frame and closes the connection for this
+    /// reason.
     Refused(Vec<u8>, String),
 }
 
@@ -125,7 +127,7 @@ impl Login {
         sasl: Option<Arc<Mechanisms>>,
         tokens: Option<Arc<TokenValidator>>,
         limits: LoginLimits,
-        who: Identity,
+        identity: Identity,
     ) -> Self {
         Self {
             sasl,
@@ -135,9 +137,9 @@ impl Login {
             may_reauthenticate_at: Nanos(0),
             session_lifetime: Duration::ZERO,
             api_versions: None,
-            who: Arc::new(who),
+            identity: Arc::new(identity),
             state: State::Idle,
-            known: None,
+            session: None,
             has_failed: false,
             certificate: None,
             is_by_certificate: false,
@@ -148,25 +150,25 @@ impl Login {
     /// The time by which the client must have authenticated, until it has.
     #[must_use]
     pub fn deadline(&self) -> Option<Nanos> {
-        (!self.is_known()).then(|| self.opened_at + AUTHENTICATION_TIMEOUT)
+        (!self.is_authenticated()).then(|| self.opened_at + AUTHENTICATION_TIMEOUT)
     }
 
-    /// Who it is; before a login nobody in particular.
+    /// The client's identity. It is anonymous until the client has authenticated.
     #[must_use]
-    pub fn who(&self) -> &Arc<Identity> {
-        &self.who
+    pub fn identity(&self) -> &Arc<Identity> {
+        &self.identity
     }
 
-    /// Whether it has said who it is, or need not.
+    /// Whether the client has completed SASL authentication, or does not need to.
     #[must_use]
-    pub fn is_known(&self) -> bool {
-        self.sasl.is_none() || self.known.is_some()
+    pub fn is_authenticated(&self) -> bool {
+        self.sasl.is_none() || self.session.is_some()
     }
 
     /// Whether a SASL exchange is in progress.
     #[must_use]
     pub fn is_authenticating(&self) -> bool {
-        matches!(self.state, State::Proving { .. })
+        matches!(self.state, State::Authenticating { .. })
     }
 
     /// Why the client's token was rejected. Many clients disconnect before the second step of the
@@ -174,7 +176,7 @@ impl Login {
     #[must_use]
     pub fn rejection(&self) -> Option<&str> {
         match &self.state {
-            State::Proving { proof, .. } => proof.rejection(),
+            State::Authenticating { proof, .. } => proof.rejection(),
             State::Idle => None,
         }
     }
@@ -182,7 +184,7 @@ impl Login {
     /// The mechanism of the last completed SASL exchange.
     #[must_use]
     pub fn mechanism(&self) -> Option<Mechanism> {
-        self.known.map(|(mechanism, _)| mechanism)
+        self.session.map(|(mechanism, _)| mechanism)
     }
 
     /// The SCRAM credential that the client has proved.
@@ -200,25 +202,28 @@ impl Login {
     /// The SASL exchange that is in progress or has failed, or else the last successful one.
     #[must_use]
     pub fn attempt(&self) -> Attempt<'_> {
-        let (mechanism, user) = match (&self.state, self.known) {
-            (State::Proving { proof, .. }, _) => (proof.mechanism().name(), proof.claimed_user()),
+        let (mechanism, user) = match (&self.state, self.session) {
+            (State::Authenticating { proof, .. }, _) => {
+                (proof.mechanism().name(), proof.claimed_user())
+            }
             (State::Idle, Some((mechanism, _))) => {
-                (mechanism.name(), self.who.principal.strip_prefix("User:"))
+                (mechanism.name(), self.identity.principal.strip_prefix("User:"))
             }
             (State::Idle, None) => ("none", None),
         };
         Attempt { mechanism, user }
     }
 
-    /// Bytes of the frame at the front, as `wire::frame::frame_bytes`: who is not known may not send much.
+    /// The size of the first frame, as `wire::frame::frame_bytes`, but with a lower limit for an
+    /// unauthenticated client.
     ///
     /// # Errors
-    /// As there.
+    /// The frame's length is invalid or exceeds the limit.
     pub fn frame_bytes(&self, bytes: &[u8], max: usize) -> Result<Option<usize>, WireError> {
-        if self.is_known() {
+        if self.is_authenticated() {
             return frame_bytes(bytes, max);
         }
-        if let State::Proving { is_bare: true, .. } = self.state {
+        if let State::Authenticating { is_bare: true, .. } = self.state {
             let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
             let length = i32::from_be_bytes(*prefix);
             let found =
@@ -238,14 +243,14 @@ impl Login {
         payload: &'a [u8],
     ) -> Option<Pin<Box<dyn Future<Output = ()> + 'a>>> {
         let is_handshake = payload.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes());
-        if is_handshake && let Some((mechanism, Some(_))) = self.known {
+        if is_handshake && let Some((mechanism, Some(_))) = self.session {
             // Kafka rejects an early attempt. A delay bounds the rate without failing the client.
             let session = self.limits.session(mechanism).unwrap_or(Duration::MAX);
             let starts_at = self.may_reauthenticate_at.max(clock::now());
             self.may_reauthenticate_at = starts_at + REAUTHENTICATION_INTERVAL.min(session / 2);
             return Some(Box::pin(timer::sleep_until(starts_at)));
         }
-        let State::Proving { proof, is_bare } = &self.state else { return None };
+        let State::Authenticating { proof, is_bare } = &self.state else { return None };
         let awaits_token =
             proof.mechanism() == Mechanism::OauthBearer && proof.rejection().is_none();
         let tokens = self.tokens.as_ref().filter(|_| awaits_token)?;
@@ -257,10 +262,11 @@ impl Login {
         }))
     }
 
-    /// Looks at a frame's payload, before it is taken for a request. `credential` finds what is known of a user.
+    /// Examines a frame's payload before it is handled as a request. `credential` looks up a user's
+    /// SCRAM credential.
     ///
     /// # Errors
-    /// Why the connection is to end without an answer.
+    /// The reason to close the connection without a response.
     pub fn on_frame(
         &mut self,
         payload: &[u8],
@@ -277,7 +283,7 @@ impl Login {
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
     ) -> Result<Turn, AdmissionError> {
         let Some(sasl) = self.sasl.clone() else { return Ok(Turn::Passes) };
-        if let State::Proving { is_bare: true, .. } = self.state {
+        if let State::Authenticating { is_bare: true, .. } = self.state {
             return Ok(self.on_bare(payload, &sasl, credential));
         }
         let code = payload.first_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
@@ -286,7 +292,7 @@ impl Login {
         }
         let is_of_login =
             [ApiKey::SaslHandshake as i16, ApiKey::SaslAuthenticate as i16].contains(&code);
-        if code == ApiKey::ApiVersions as i16 && self.known.is_none() {
+        if code == ApiKey::ApiVersions as i16 && self.session.is_none() {
             return self.check_api_versions(payload).map(|()| Turn::Passes);
         }
         if !is_of_login {
@@ -300,8 +306,8 @@ impl Login {
                 SaslHandshakeRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
             let (error, why) = self.choose(&asked.mechanism, &sasl, version == 0);
             let mechanisms = sasl.served.iter().map(|one| one.name().to_owned()).collect();
-            let answer = SaslHandshakeResponse { error_code: error.code(), mechanisms };
-            let frame = framed(&answer, version, id);
+            let response = SaslHandshakeResponse { error_code: error.code(), mechanisms };
+            let frame = framed(&response, version, id);
             return Ok(why.map_or_else(
                 || Turn::Answered(frame.clone()),
                 |why| Turn::Refused(frame.clone(), why),
@@ -349,9 +355,9 @@ impl Login {
         }
     }
 
-    /// Whether a request that is no part of a login may pass.
+    /// Checks that a request that is not part of authentication is allowed now.
     fn check_other(&self, key: Option<ApiKey>) -> Result<(), AdmissionError> {
-        let ends_at = self.known.map(|(_, ends_at)| ends_at);
+        let ends_at = self.session.map(|(_, ends_at)| ends_at);
         match ends_at {
             _ if key == Some(ApiKey::ApiVersions) => Ok(()),
             None => Err(AdmissionError::NotAuthenticated),
@@ -360,7 +366,8 @@ impl Login {
         }
     }
 
-    /// A message of a mechanism as it is: answered in the same way, or not at all.
+    /// Handles a SASL message without a request header. The response has no header either, and a
+    /// failure gets no response.
     fn on_bare(
         &mut self,
         message: &[u8],
@@ -377,7 +384,8 @@ impl Login {
         }
     }
 
-    /// The client wants to log in by this mechanism. Beside the error why the connection is to end, if it is.
+    /// Handles the mechanism choice of a SaslHandshake. Returns the error code, and the reason if
+    /// the connection must be closed.
     fn choose(
         &mut self,
         name: &str,
@@ -394,12 +402,12 @@ impl Login {
                 )),
             );
         };
-        match self.known {
-            None if matches!(self.state, State::Proving { .. }) => {
+        match self.session {
+            None if matches!(self.state, State::Authenticating { .. }) => {
                 let why = "the client repeated SaslHandshake before it authenticated".to_owned();
                 return (ErrorCode::IllegalSaslState, Some(why));
             }
-            // Nobody has to log in again here.
+            // The session does not expire, so re-authentication is not allowed.
             Some((_, None)) => return (ErrorCode::IllegalSaslState, None),
             Some((before, _)) if before != wanted => {
                 let why = format!(
@@ -410,7 +418,7 @@ impl Login {
             }
             _ => {}
         }
-        self.state = State::Proving { proof: Box::new(SaslServer::new(wanted)), is_bare };
+        self.state = State::Authenticating { proof: Box::new(SaslServer::new(wanted)), is_bare };
         (ErrorCode::None, None)
     }
 
@@ -420,7 +428,7 @@ impl Login {
         sasl: &Mechanisms,
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
     ) -> Result<Vec<u8>, (ErrorCode, String)> {
-        let State::Proving { proof, .. } = &mut self.state else {
+        let State::Authenticating { proof, .. } = &mut self.state else {
             let why = "the client must send SaslHandshake before SaslAuthenticate";
             return Err((ErrorCode::IllegalSaslState, why.to_owned()));
         };
@@ -431,14 +439,14 @@ impl Login {
             tokens.expect("a listener with OAUTHBEARER has a validator").validate(token)
         };
         match proof.step(message, sasl, credential, validate, &nonce).map_err(failed)? {
-            Step::Answer(answer) => Ok(answer),
-            Step::Proved(answer, user) => {
+            Step::Continue(answer) => Ok(answer),
+            Step::Authenticated(answer, user) => {
                 let principal = format!("User:{user}");
-                if self.known.is_some() && self.who.principal != principal {
+                if self.session.is_some() && self.identity.principal != principal {
                     let why = format!(
                         "the principal changed from {} to {principal} during \
                              re-authentication",
-                        self.who.principal
+                        self.identity.principal
                     );
                     return Err(failed(why));
                 }
@@ -447,9 +455,9 @@ impl Login {
                     [self.limits.session(proof.mechanism()), of_token.map(Duration::from_millis)];
                 let session = limits.into_iter().flatten().min();
                 self.session_lifetime = session.unwrap_or_default();
-                self.known = Some((proof.mechanism(), session.map(|lasts| clock::now() + lasts)));
+                self.session = Some((proof.mechanism(), session.map(|lasts| clock::now() + lasts)));
                 self.credential = proof.credential().cloned().map(Box::new);
-                self.who = Arc::new(Identity { principal, host: self.who.host.clone() });
+                self.identity = Arc::new(Identity { principal, host: self.identity.host.clone() });
                 self.state = State::Idle;
                 Ok(answer)
             }
@@ -503,9 +511,9 @@ mod tests {
         login.on_frame(&out[PREFIX_BYTES..], |_, _| None)
     }
 
-    fn answer<M: Message>(turn: &Result<Turn, AdmissionError>, version: i16) -> M {
+    fn decode_response<M: Message>(turn: &Result<Turn, AdmissionError>, version: i16) -> M {
         let (Ok(Turn::Answered(frame)) | Ok(Turn::Refused(frame, _))) = turn else {
-            panic!("{turn:?} is no answer")
+            panic!("{turn:?} has no response")
         };
         let (id, mut body) = read_response_header(&frame[4..], M::KEY, version).unwrap();
         assert_eq!(id, 7);
@@ -513,23 +521,23 @@ mod tests {
     }
 
     fn handshake(login: &mut Login, mechanism: &str, version: i16) -> i16 {
-        let asked = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
-        answer::<SaslHandshakeResponse>(&ask(login, &asked, version), version).error_code
+        let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
+        decode_response::<SaslHandshakeResponse>(&ask(login, &request, version), version).error_code
     }
 
     fn authenticate(login: &mut Login, message: &[u8]) -> SaslAuthenticateResponse {
-        let asked = SaslAuthenticateRequest { auth_bytes: message.to_vec() };
-        answer(&ask(login, &asked, 2), 2)
+        let request = SaslAuthenticateRequest { auth_bytes: message.to_vec() };
+        decode_response(&ask(login, &request, 2), 2)
     }
 
-    fn in_twin(body: impl Future<Output = ()>) {
-        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
-        twin.block_on(body).expect("no power cut");
+    fn in_simulation(body: impl Future<Output = ()>) {
+        let runtime = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        runtime.block_on(body).expect("no power cut");
     }
 
     #[test]
-    fn nothing_is_served_before_a_login_but_versions() {
-        in_twin(async {
+    fn only_api_versions_is_served_before_authentication() {
+        in_simulation(async {
             let mut login = login(0);
             for (version, passes) in [(99, true), (3, true), (3, false)] {
                 let turn = ask(&mut login, &ApiVersionsRequest::default(), version);
@@ -544,16 +552,16 @@ mod tests {
             assert!(login.frame_bytes(&large, 100 << 20).is_err());
             let told = authenticate(&mut login, b"\0a\0x");
             assert_eq!((told.error_code, told.session_lifetime_ms), (0, 0));
-            assert_eq!((&*login.who().principal, login.deadline()), ("User:a", None));
+            assert_eq!((&*login.identity().principal, login.deadline()), ("User:a", None));
             assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
             assert!(login.frame_bytes(&large, 100 << 20).is_ok());
-            assert_eq!(handshake(&mut login, "PLAIN", 1), 34, "once is enough");
+            assert_eq!(handshake(&mut login, "PLAIN", 1), 34, "the session does not expire");
         });
     }
 
     #[test]
-    fn a_stranger_has_one_handshake() {
-        in_twin(async {
+    fn unauthenticated_client_gets_only_one_handshake() {
+        in_simulation(async {
             let mut login = login(0);
             assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
             for mechanism in ["PLAIN".to_owned(), "x".repeat(30_000)] {
@@ -565,21 +573,21 @@ mod tests {
 
     #[test]
     fn a_wrong_password_ends_the_connection() {
-        in_twin(async {
+        in_simulation(async {
             let mut login = login(0);
             handshake(&mut login, "PLAIN", 1);
-            let asked = SaslAuthenticateRequest { auth_bytes: b"\0a\0y".to_vec() };
-            let turn = ask(&mut login, &asked, 2);
+            let request = SaslAuthenticateRequest { auth_bytes: b"\0a\0y".to_vec() };
+            let turn = ask(&mut login, &request, 2);
             assert!(matches!(&turn, Ok(Turn::Refused(..))), "{turn:?}");
-            assert_eq!(answer::<SaslAuthenticateResponse>(&turn, 2).error_code, 58);
+            assert_eq!(decode_response::<SaslAuthenticateResponse>(&turn, 2).error_code, 58);
             assert_eq!(login.attempt(), Attempt { mechanism: "PLAIN", user: Some("a") });
             assert!(ask(&mut login, &MetadataRequest::default(), 9).is_err());
         });
     }
 
     #[test]
-    fn old_clients_send_their_messages_bare() {
-        in_twin(async {
+    fn handshake_v0_uses_sasl_messages_without_headers() {
+        in_simulation(async {
             let mut login = login(0);
             assert_eq!(handshake(&mut login, "PLAIN", 0), 0);
             assert_eq!(login.frame_bytes(&[0, 0, 0, 4], 100), Ok(Some(8)));
@@ -591,7 +599,7 @@ mod tests {
 
     #[test]
     fn a_connection_reauthenticates_at_most_once_a_second() {
-        in_twin(async {
+        in_simulation(async {
             let mut login = login(60_000);
             let (started_at, key) = (clock::now(), (ApiKey::SaslHandshake as i16).to_be_bytes());
             for _ in 0..5 {
@@ -607,15 +615,15 @@ mod tests {
     }
 
     #[test]
-    fn a_login_ends_unless_the_same_user_logs_in_again() {
-        in_twin(async {
+    fn session_expires_unless_same_principal_reauthenticates() {
+        in_simulation(async {
             let mut login = login(1000);
             handshake(&mut login, "PLAIN", 1);
             assert_eq!(authenticate(&mut login, b"\0a\0x").session_lifetime_ms, 1000);
             timer::sleep(Duration::from_millis(900)).await;
             assert_eq!(handshake(&mut login, "SCRAM-SHA-256", 1), 34);
             assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
-            assert_eq!(authenticate(&mut login, b"\0b\0y").error_code, 58, "somebody else");
+            assert_eq!(authenticate(&mut login, b"\0b\0y").error_code, 58, "another principal");
             handshake(&mut login, "PLAIN", 1);
             assert_eq!(authenticate(&mut login, b"\0a\0x").error_code, 0);
             timer::sleep(Duration::from_millis(900)).await;

@@ -23,45 +23,47 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-/// Who has not shaken hands by then goes.
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+/// A connection that has not completed the TLS handshake within this time is closed.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The security protocol, TLS configuration and SASL mechanisms of one listener.
 #[derive(Clone)]
 pub struct ListenerSecurity {
-    /// What it speaks.
+    /// The listener's security protocol.
     pub protocol: Protocol,
     tls: Option<Arc<Reloadable<ListenerTls>>>,
     names: NameRules,
-    /// What it knows of those who log in.
+    /// The enabled SASL mechanisms and the PLAIN passwords.
     sasl: Option<Arc<Mechanisms>>,
     /// Present if the listener enables OAUTHBEARER.
     tokens: Option<Arc<TokenValidator>>,
     limits: LoginLimits,
     /// Set once `check_ready` has succeeded.
     has_been_ready: Arc<AtomicBool>,
-    /// Who gives a wrong password hears of it after so long.
-    pub refuses_after: Duration,
-    /// Is told why a new certificate is not taken up.
-    tell: fn(&str),
+    /// The delay before a failed authentication is reported
+    /// (`connection.failed.authentication.delay.ms`).
+    pub failed_authentication_delay: Duration,
+    /// Called with the reason when a changed certificate cannot be loaded.
+    on_reload_error: fn(&str),
 }
 
 impl std::fmt::Debug for ListenerSecurity {
-    /// Without what is secret.
+    /// Omits secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {:?}", self.protocol.name(), self.sasl)
     }
 }
 
 impl ListenerSecurity {
-    /// One for this protocol, as the listener's properties say. `tell` is told what is wrong with a new certificate.
+    /// Builds the configuration from the listener's properties. `on_reload_error` is called when a
+    /// changed certificate cannot be loaded.
     ///
     /// # Errors
-    /// The property that is wrong, and what was expected.
+    /// The message names the invalid property and the expected value.
     pub fn new(
         protocol: Protocol,
         properties: &BTreeMap<String, String>,
-        tell: fn(&str),
+        on_reload_error: fn(&str),
     ) -> Result<Self, String> {
         let text = |name: &str| properties.get(name).map_or("", String::as_str);
         let ms = |name: &str| text(name).parse().map(Duration::from_millis).unwrap_or_default();
@@ -73,13 +75,13 @@ impl ListenerSecurity {
         Ok(Self {
             protocol,
             tls: tls.transpose()?.map(Arc::new),
-            tell,
+            on_reload_error,
             names: NameRules::read(text("ssl.principal.mapping.rules"))?,
             sasl: sasl.map(Arc::new),
             tokens: tokens.map(Arc::new),
             limits: LoginLimits::of(properties),
             has_been_ready: Arc::default(),
-            refuses_after: ms("connection.failed.authentication.delay.ms"),
+            failed_authentication_delay: ms("connection.failed.authentication.delay.ms"),
         })
     }
 
@@ -139,7 +141,7 @@ impl ListenerSecurity {
     /// since the Unix epoch. Like a handshake, this reloads a keystore that has changed.
     #[must_use]
     pub fn certificate_expiry_unix_seconds(&self) -> Option<i64> {
-        self.tls.as_ref()?.now(self.tell).expiry_unix_seconds
+        self.tls.as_ref()?.now(self.on_reload_error).expiry_unix_seconds
     }
 
     /// Lets somebody in: shakes hands if that is asked for. What comes is received in chunks of the pool.
@@ -155,12 +157,13 @@ impl ListenerSecurity {
         let stream = match &self.tls {
             None => Stream::plain(socket),
             Some(config) => {
-                let session = ServerConnection::new(Arc::clone(&config.now(self.tell).config));
+                let session =
+                    ServerConnection::new(Arc::clone(&config.now(self.on_reload_error).config));
                 let session =
                     session.map_err(|error| AdmissionError::Handshake(error.to_string()))?;
-                let shaking = Stream::within_tls(socket, session.into(), Rc::clone(pool));
-                let shaken = timer::before(Some(clock::now() + HANDSHAKE_WITHIN), shaking).await;
-                let shaken = shaken.ok_or(AdmissionError::TimedOut(HANDSHAKE_WITHIN.as_secs()))?;
+                let shaking = Stream::with_tls(socket, session.into(), Rc::clone(pool));
+                let shaken = timer::before(Some(clock::now() + HANDSHAKE_TIMEOUT), shaking).await;
+                let shaken = shaken.ok_or(AdmissionError::TimedOut(HANDSHAKE_TIMEOUT.as_secs()))?;
                 shaken.map_err(|error| match error.kind() {
                     ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => AdmissionError::Closed,
                     _ => AdmissionError::Handshake(error.to_string()),
@@ -178,15 +181,15 @@ impl ListenerSecurity {
                 format!("User:{}", name.map_err(AdmissionError::Certificate)?)
             }
         };
-        let who = Identity { principal, host: host.unwrap_or_default() };
-        let mut login = Login::new(self.sasl.clone(), self.tokens.clone(), self.limits, who);
+        let identity = Identity { principal, host: host.unwrap_or_default() };
+        let mut login = Login::new(self.sasl.clone(), self.tokens.clone(), self.limits, identity);
         login.certificate = certificate.transpose()?.flatten().map(Arc::new);
         login.is_by_certificate = !chain.is_empty() && !self.protocol.has_sasl();
         Ok((stream, login))
     }
 }
 
-/// What a listener knows of those who log in.
+/// Reads the enabled SASL mechanisms and the PLAIN passwords from a listener's properties.
 fn mechanisms(properties: &BTreeMap<String, String>) -> Result<Mechanisms, String> {
     let name = "sasl.enabled.mechanisms";
     let enabled = properties.get(name).map_or("", String::as_str);
@@ -218,10 +221,10 @@ fn mechanisms(properties: &BTreeMap<String, String>) -> Result<Mechanisms, Strin
     Ok(found)
 }
 
-/// What a listener's properties say of a mechanism.
+/// The JAAS configuration for a mechanism: its own `sasl.jaas.config`, or else the listener's.
 ///
 /// # Errors
-/// It is no login module's line.
+/// The value is not a valid JAAS login module entry.
 pub fn jaas_of(
     properties: &BTreeMap<String, String>,
     mechanism: &str,
@@ -235,15 +238,15 @@ pub fn jaas_of(
 mod tests {
     use super::*;
 
-    fn door(protocol: Protocol, text: &[(&str, &str)]) -> Result<ListenerSecurity, String> {
+    fn listener(protocol: Protocol, text: &[(&str, &str)]) -> Result<ListenerSecurity, String> {
         let of = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         ListenerSecurity::new(protocol, &text.iter().map(of).collect(), |_| ())
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn configuration_errors_name_the_missing_setting() {
         let plain = ("sasl.enabled.mechanisms", "PLAIN");
-        for (protocol, text, said) in [
+        for (protocol, text, expected) in [
             (Protocol::Ssl, &[][..], "ssl.keystore.location"),
             (Protocol::Ssl, &[("ssl.keystore.location", "/nope")], "/nope"),
             (Protocol::SaslPlaintext, &[], "sasl.enabled.mechanisms"),
@@ -252,12 +255,12 @@ mod tests {
             (Protocol::SaslPlaintext, &[plain, ("plain.sasl.jaas.config", "x")], "jaas"),
             (Protocol::Plaintext, &[("ssl.principal.mapping.rules", "x")], "mapping.rules"),
         ] {
-            let why = door(protocol, text).unwrap_err();
-            assert!(why.contains(said), "{why}");
+            let why = listener(protocol, text).unwrap_err();
+            assert!(why.contains(expected), "{why}");
         }
         let jaas =
             ("sasl.jaas.config", "a.PlainLoginModule required username=x user_alice=secret;");
-        let open = door(Protocol::SaslPlaintext, &[plain, jaas]).unwrap();
+        let open = listener(Protocol::SaslPlaintext, &[plain, jaas]).unwrap();
         assert_eq!(open.sasl.as_ref().unwrap().passwords["alice"], "secret");
         assert!(!format!("{open:?}").contains("secret"));
     }

@@ -1,4 +1,4 @@
-//! The bytes between two ends of a connection: as they are, or within TLS.
+//! The byte stream of a connection, in plaintext or over TLS.
 
 use crate::AdmissionError;
 use crate::Reloadable;
@@ -16,10 +16,11 @@ use std::io::{self, BufRead as _, Write as _};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// So much is encrypted at once: others have their turn while it is sent, and a large answer is not there twice.
+/// The number of bytes that are encrypted per send. Other tasks run between the sends, and a large
+/// response is never held twice in memory.
 const SEND_AT_ONCE_BYTES: usize = 256 * 1024;
 
-/// A connected socket, with TLS on it or without. One task may send while another receives.
+/// A connected socket, with or without TLS. One task may send while another receives.
 pub struct Stream {
     socket: Rc<Socket>,
     tls: Option<Tls>,
@@ -32,9 +33,9 @@ struct Tls {
     server: Option<Box<PeerCertificate>>,
 }
 
-/// What came and is not decrypted yet.
+/// The received bytes that are not decrypted yet.
 struct Received {
-    /// Away while it receives.
+    /// The buffer, or `None` while a receive is using it.
     buffer: RefCell<Option<ReceiveBuffer>>,
     pool: Rc<RefCell<ReceivePool>>,
 }
@@ -46,15 +47,15 @@ impl Received {
     }
 }
 
-/// A stream on its way to another thread.
+/// A stream in transit to another thread.
 pub struct PackedStream {
     socket: Socket,
-    /// With what came and is not decrypted yet.
+    /// The TLS session, and the received bytes that are not decrypted yet.
     tls: Option<(Session, Vec<u8>)>,
 }
 
 impl PackedStream {
-    /// The stream, on the thread whose pool this is.
+    /// Restores the stream on the thread that owns `pool`.
     #[must_use]
     pub fn unpack(self, pool: &Rc<RefCell<ReceivePool>>) -> Stream {
         let tls = self.tls.map(|(session, received)| Tls {
@@ -67,17 +68,18 @@ impl PackedStream {
 }
 
 impl Stream {
-    /// Bytes as they are.
+    /// A plaintext stream.
     #[must_use]
     pub fn plain(socket: Rc<Socket>) -> Self {
         Self { socket, tls: None }
     }
 
-    /// Shakes hands; everything from then on is encrypted. What comes is received in chunks of the pool.
+    /// Performs the TLS handshake and returns an encrypted stream. Encrypted bytes are received in
+    /// chunks from `pool`.
     ///
     /// # Errors
-    /// The socket's, or what is wrong with the other end's certificate or ours.
-    pub async fn within_tls(
+    /// The socket fails, or either side rejects the other's certificate.
+    pub async fn with_tls(
         socket: Rc<Socket>,
         mut session: Session,
         pool: Rc<RefCell<ReceivePool>>,
@@ -96,7 +98,8 @@ impl Stream {
                 return Ok(stream);
             }
             let received = stream.receive_more(tls).await;
-            // Silent connections are interrupted now and then; whoever shakes hands has a deadline of its own.
+            // Receives on idle connections are interrupted periodically. Ignore that, because the
+            // caller has its own handshake deadline.
             if received.as_ref().is_err_and(was_interrupted) {
                 continue;
             }
@@ -106,7 +109,7 @@ impl Stream {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, why));
             }
             if let Err(error) = tls.decrypt() {
-                // It is told why, if it still listens.
+                // Try to send the TLS alert, so that the peer learns the reason.
                 let _ = stream.flush(tls).await;
                 return Err(error);
             }
@@ -129,13 +132,13 @@ impl Stream {
         Ok(())
     }
 
-    /// Whether what is sent is encrypted.
+    /// Whether the stream uses TLS.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// The socket below.
+    /// The underlying socket.
     #[must_use]
     pub fn socket(&self) -> &Rc<Socket> {
         &self.socket
@@ -147,7 +150,7 @@ impl Stream {
         self.tls.as_ref().and_then(chain).unwrap_or_default()
     }
 
-    /// Sends all `pieces` in order; the vector comes back empty for reuse.
+    /// Sends all `pieces` in order, and leaves the vector empty for reuse.
     ///
     /// # Errors
     /// As `Socket::send`.
@@ -193,13 +196,15 @@ impl Stream {
         self.send(&mut next).await
     }
 
-    /// Receives into the buffer, which must have room; 0 means that the other end closed.
+    /// Receives into the buffer, which must have room. Returns 0 if the peer has closed the
+    /// connection.
     ///
     /// # Errors
-    /// As `Socket::receive`, or bytes that are not of the session.
+    /// As `Socket::receive`, or the bytes are not valid TLS records of this session.
     ///
     /// # Panics
-    /// When two receive at once, or after a receive that was dropped: the stream is to be given up then.
+    /// If two tasks receive at once, or after a pending receive was dropped. The stream must be
+    /// discarded in that case.
     pub async fn receive(
         &self,
         buffer: &mut ReceiveBuffer,
@@ -217,23 +222,23 @@ impl Stream {
         }
     }
 
-    /// Makes it ready for another thread. Nothing may be under way.
+    /// Prepares the stream to move to another thread. No operation may be pending.
     ///
     /// # Panics
-    /// When somebody else has its socket, too.
+    /// If another reference to the socket exists.
     #[must_use]
     pub fn pack(self) -> PackedStream {
         let tls = self.tls.map(|Tls { session, received, .. }| {
             let buffer = received.buffer.borrow();
-            (session.into_inner(), buffer.as_ref().expect("nobody receives now").bytes().to_vec())
+            (session.into_inner(), buffer.as_ref().expect("no receive is pending").bytes().to_vec())
         });
         PackedStream {
-            socket: Rc::into_inner(self.socket).expect("it is this stream's alone"),
+            socket: Rc::into_inner(self.socket).expect("the stream is the socket's only owner"),
             tls,
         }
     }
 
-    /// Ends both directions.
+    /// Shuts down both directions.
     pub fn shutdown(&self) {
         self.socket.shutdown();
     }
@@ -260,21 +265,21 @@ impl Stream {
         received
     }
 
-    /// Gives back the memory that it receives in, for as long as nothing comes.
-    pub fn rest(&self) {
+    /// Returns the TLS receive chunk to the pool while the connection is idle.
+    pub fn release_buffer(&self) {
         if let Some(tls) = &self.tls
             && let Some(buffer) = &mut *tls.received.buffer.borrow_mut()
         {
-            buffer.rest(&mut tls.received.pool.borrow_mut());
+            buffer.release_chunk(&mut tls.received.pool.borrow_mut());
         }
     }
 
-    /// Takes it again after `rest`.
-    pub fn wake(&self) {
+    /// Takes a TLS receive chunk from the pool again after `release_buffer`.
+    pub fn acquire_buffer(&self) {
         if let Some(tls) = &self.tls
             && let Some(buffer) = &mut *tls.received.buffer.borrow_mut()
         {
-            buffer.wake(&mut tls.received.pool.borrow_mut());
+            buffer.acquire_chunk(&mut tls.received.pool.borrow_mut());
         }
     }
 }
@@ -295,10 +300,11 @@ impl Tls {
         }
     }
 
-    /// Decrypts what came, as far as there is room for it. False: nothing was left to decrypt.
+    /// Decrypts received bytes until plaintext is available. Returns false if there was nothing to
+    /// decrypt.
     fn decrypt(&self) -> io::Result<bool> {
         let mut received = self.received.buffer.borrow_mut();
-        let buffer = received.as_mut().expect("nobody receives now");
+        let buffer = received.as_mut().expect("no receive is pending");
         let mut session = self.session.borrow_mut();
         let mut any = false;
         while !buffer.bytes().is_empty() {
@@ -306,7 +312,8 @@ impl Tls {
             let before = rest.len();
             session.read_tls(&mut rest)?;
             let read = before - rest.len();
-            // Behind the other end's close_notify the session takes nothing: it would be offered for ever.
+            // After the peer's close_notify the session accepts no bytes. Discard them, or this
+            // loop would never end.
             buffer.take(if read == 0 { before } else { read });
             let state = session.process_new_packets().map_err(to_io_error)?;
             any = true;
@@ -317,7 +324,8 @@ impl Tls {
         Ok(any)
     }
 
-    /// Moves decrypted bytes into the buffer: how many, 0 if the other end closed; `None` if more must come first.
+    /// Moves decrypted bytes into the buffer. Returns their number, 0 if the peer has closed the
+    /// connection, or `None` if more bytes must be received first.
     fn take(&self, into: &mut ReceiveBuffer) -> io::Result<Option<usize>> {
         let mut taken = 0;
         loop {

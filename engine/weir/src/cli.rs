@@ -1,4 +1,4 @@
-//! The command line of `weir`.
+//! Defines the `weir` command line and dispatches to its subcommands.
 
 use crate::{doctor, recovery, remote, serve, tools};
 use admin::output;
@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use storage::tools::repair::GivenUp;
+use storage::tools::repair::Discard;
 
 /// The definition of all commands and flags, which is also the source of the CLI reference.
 #[must_use]
@@ -121,9 +121,11 @@ fn repair_command() -> Command {
         )
 }
 
-/// Runs the program with these arguments. Exit codes: 0 done or stopped as asked, 1 could not start
-/// or go on, or the cluster refused, 2 wrong usage or settings, 3 damage found (`inspect`, `repair`,
-/// `remote check`).
+/// Runs the program with these arguments and returns its exit code:
+/// - 0: success, or a requested shutdown.
+/// - 1: the node could not start or continue, or the cluster rejected a request.
+/// - 2: invalid usage or settings.
+/// - 3: corruption was found (`inspect`, `repair`, `remote check`).
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     output::exit_code(run(args.into_iter().collect()))
 }
@@ -158,12 +160,12 @@ fn run(args: Vec<OsString>) -> ExitCode {
             let dirs: Vec<PathBuf> = args.get_many("dirs").into_iter().flatten().cloned().collect();
             let only: Vec<String> =
                 args.get_many("partition").into_iter().flatten().cloned().collect();
-            let give_up = if args.get_flag("truncate") {
-                Some(GivenUp::FromDamage)
+            let discard = if args.get_flag("truncate") {
+                Some(Discard::FromCorruption)
             } else {
-                args.get_flag("empty-unreadable").then_some(GivenUp::Unreadable)
+                args.get_flag("empty-unreadable").then_some(Discard::Unreadable)
             };
-            tools::repair(&dirs, &only, give_up)
+            tools::repair(&dirs, &only, discard)
         }
         (name @ ("recover-quorum" | "rejoin" | "promote"), args) => recovery::run(name, args),
         ("completion", args) => {

@@ -2,7 +2,7 @@
 //!
 //! Each command explains what it would do, and changes nothing without `--execute`.
 
-use crate::tools::{complain, on_runtime, say};
+use crate::tools::{on_runtime, print_error, say};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use client::{listens, within};
 use quorum::Survivor;
@@ -70,7 +70,7 @@ pub(crate) fn run(name: &str, args: &ArgMatches) -> ExitCode {
     match result {
         Some(Ok(())) => ExitCode::SUCCESS,
         Some(Err(why)) => {
-            complain(why);
+            print_error(why);
             ExitCode::FAILURE
         }
         None => ExitCode::FAILURE,
@@ -80,11 +80,11 @@ pub(crate) fn run(name: &str, args: &ArgMatches) -> ExitCode {
 async fn decide_alone(dir: &Path, execute: bool) -> Result<(), String> {
     let survivor = Survivor::open(dir).await?;
     let (node_id, (epoch, offset)) = (survivor.node_id(), survivor.end());
-    let (cluster_id, others) = (survivor.cluster_id(), survivor.others());
+    let (cluster_id, others) = (survivor.cluster_id(), survivor.other_voters());
     say!(
         "controller {node_id} of cluster {cluster_id} has the metadata up to offset {offset}, epoch {epoch}"
     );
-    if let Some(why) = survivor.damage() {
+    if let Some(why) = survivor.corruption() {
         say!("{why}; the controller can only continue from the intact part");
     } else if others.is_empty() {
         say!(
@@ -111,7 +111,7 @@ async fn decide_alone(dir: &Path, execute: bool) -> Result<(), String> {
         say!("Nothing was changed. --execute makes controller {node_id} the only voter.");
         return Ok(());
     }
-    survivor.decide_alone().await?;
+    survivor.recover_quorum().await?;
     say!("Controller {node_id} is now the only voter. Next:");
     say!("  1. Start it, and restart the other brokers that remain.");
     say!(
@@ -163,7 +163,7 @@ async fn rejoin(dirs: &[&Path], from_snapshot: bool, execute: bool) -> Result<()
     say!("This command does the following:");
     for (dir, controller) in &controllers {
         let (id, dir) = (controller.node_id(), dir.display());
-        if controller.others().is_empty() {
+        if controller.other_voters().is_empty() {
             say!(
                 "- Controller {id} is the only voter and keeps its log. It skips the leader epochs that a newer log may have used."
             );
@@ -193,8 +193,8 @@ async fn rejoin(dirs: &[&Path], from_snapshot: bool, execute: bool) -> Result<()
         remove(&data, STOPPED_IN_EPOCH).await?;
     }
     for (_, controller) in controllers {
-        if controller.others().is_empty() {
-            controller.decide_alone().await?;
+        if controller.other_voters().is_empty() {
+            controller.recover_quorum().await?;
         } else {
             say!("The old metadata log is in {}.", controller.retire().await?.display());
         }

@@ -1,7 +1,7 @@
 //! `weir remote restore`, `check` and `repair`: their arguments, and the text of their reports.
 
 use crate::serve;
-use crate::tools::{complain, on_runtime, say};
+use crate::tools::{on_runtime, print_error, say};
 use admin::units::{display_bytes, display_seconds};
 use admin::view::{View, print_json};
 use broker::remote_storage::restore::{
@@ -113,7 +113,7 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
     let config = match read_config(args) {
         Ok(config) => config,
         Err(why) => {
-            complain(why);
+            print_error(why);
             return ExitCode::from(USAGE);
         }
     };
@@ -124,7 +124,7 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
             _ => Box::pin(restore(&config, args)).await,
         }
     });
-    let code = result.and_then(|result| result.map_err(complain).ok());
+    let code = result.and_then(|result| result.map_err(print_error).ok());
     code.map_or(ExitCode::FAILURE, ExitCode::from)
 }
 

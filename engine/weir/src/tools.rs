@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
-use storage::tools::repair::{Examined, GivenUp, examine, mend, quarantine_kept};
+use storage::tools::repair::{Discard, Examined, examine, quarantine_kept, repair_partitions};
 use storage::{LeftTails, StorageError};
 
-const DAMAGED: u8 = 3;
+const EXIT_CORRUPT: u8 = 3;
 
 /// Prints one line, with control characters escaped.
 macro_rules! say {
@@ -22,27 +22,27 @@ macro_rules! say {
 }
 pub(crate) use say;
 
-pub(crate) fn complain(what: impl std::fmt::Display) {
+pub(crate) fn print_error(what: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "weir: {}", model::text::printable(&what.to_string()));
 }
 
 pub(crate) fn on_runtime<T>(body: impl Future<Output = T>) -> Option<T> {
     match Runtime::new(Io::Epoll) {
-        Ok(runtime) => Some(runtime.block_on(body).expect("only the twin stops")),
+        Ok(runtime) => Some(runtime.block_on(body).expect("only a simulated runtime stops")),
         Err(error) => {
-            complain(error);
+            print_error(error);
             None
         }
     }
 }
 
-/// Prints files in words.
+/// Decodes and prints storage files, and reports any corruption in them.
 pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
     let inspected = on_runtime(async {
         let mut worst = 0;
         for file in files {
             if file.is_dir() {
-                complain(format!(
+                print_error(format!(
                     "{0}: the path is a directory; specify files such as {0}/superblock.0 or \
                      {0}/partitions/*/*.log, or check the whole directory with `weir repair`",
                     file.display()
@@ -57,13 +57,13 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
                     for line in lines {
                         say!("{line}");
                     }
-                    for damage in &inspected.damage {
+                    for damage in &inspected.defects {
                         say!("  CORRUPT: {damage}");
-                        worst = worst.max(DAMAGED);
+                        worst = worst.max(EXIT_CORRUPT);
                     }
                 }
                 Err(error) => {
-                    complain(error);
+                    print_error(error);
                     worst = worst.max(1);
                 }
             }
@@ -73,15 +73,16 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
     ExitCode::from(inspected.unwrap_or(1))
 }
 
-/// Looks for damage, and cuts it off if told to.
-pub(crate) fn repair(dirs: &[PathBuf], only: &[String], give_up: Option<GivenUp>) -> ExitCode {
+/// Checks log directories for corruption. With `discard`, it truncates corrupt partitions or
+/// empties unreadable batches.
+pub(crate) fn repair(dirs: &[PathBuf], only: &[String], discard: Option<Discard>) -> ExitCode {
     let repaired = on_runtime(async {
         let paths: Vec<&Path> = dirs.iter().map(PathBuf::as_path).collect();
         let names = names_of(&paths).await?;
         let mut left = false;
         let mut seen = Vec::new();
         for dir in dirs {
-            left |= repair_dir(dir, &names, only, give_up, &mut seen).await?;
+            left |= repair_dir(dir, &names, only, discard, &mut seen).await?;
         }
         if let Some(unknown) = only.iter().find(|name| !seen.contains(*name)) {
             say!("{unknown}: no corruption found");
@@ -90,9 +91,9 @@ pub(crate) fn repair(dirs: &[PathBuf], only: &[String], give_up: Option<GivenUp>
     });
     match repaired {
         Some(Ok(false)) => ExitCode::SUCCESS,
-        Some(Ok(true)) => ExitCode::from(DAMAGED),
+        Some(Ok(true)) => ExitCode::from(EXIT_CORRUPT),
         Some(Err(error)) => {
-            complain(error);
+            print_error(error);
             ExitCode::FAILURE
         }
         None => ExitCode::FAILURE,
@@ -108,12 +109,12 @@ async fn repair_dir(
     dir: &Path,
     names: &BTreeMap<TopicId, TopicName>,
     only: &[String],
-    give_up: Option<GivenUp>,
+    discard: Option<Discard>,
     seen: &mut Vec<String>,
 ) -> Result<bool, StorageError> {
     let (_lock, superblock) = DataDir::hold(dir).await?;
     let (examined, found) = examine(dir, &superblock.journals).await?;
-    tell_read(dir, &examined, superblock.clean);
+    print_summary(dir, &examined, superblock.clean);
     let name_of = |id: TopicPartition| match names.get(&id.topic_id) {
         Some(name) => format!("{name}-{}", id.partition),
         None => id.to_string(),
@@ -130,15 +131,15 @@ async fn repair_dir(
             finding.keeps_below,
             finding.known_below
         );
-        if give_up == Some(GivenUp::FromDamage) && is_chosen(&name) {
-            chosen.insert(finding.partition, GivenUp::FromDamage);
+        if discard == Some(Discard::FromCorruption) && is_chosen(&name) {
+            chosen.insert(finding.partition, Discard::FromCorruption);
             save_memory(dir, &in_memory, finding.partition).await?;
         } else {
             left = true;
         }
         seen.push(name);
     }
-    let damaged = |partition| examined.findings.iter().any(|found| found.partition == partition);
+    let is_corrupt = |partition| examined.findings.iter().any(|found| found.partition == partition);
     for found in &examined.unreadable {
         let name = name_of(found.partition);
         say!(
@@ -148,34 +149,35 @@ async fn repair_dir(
             found.batches,
             found.first
         );
-        if give_up == Some(GivenUp::Unreadable) && is_chosen(&name) {
-            if damaged(found.partition) {
+        if discard == Some(Discard::Unreadable) && is_chosen(&name) {
+            if is_corrupt(found.partition) {
                 say!("  skipped: the partition is also corrupt; run --truncate first");
             } else if !in_memory.of(found.partition).is_empty() || is_hidden(dir, &in_memory) {
-                // They would not follow on a segment that has become shorter.
+                // The records in the tail cache would no longer continue a segment that has become
+                // shorter.
                 say!(
                     "  the tail cache may hold records of the partition, so nothing was removed; \
                      start and stop the broker, then repair as the broker's user"
                 );
                 left = true;
             } else {
-                chosen.insert(found.partition, GivenUp::Unreadable);
+                chosen.insert(found.partition, Discard::Unreadable);
             }
         }
         seen.push(name);
     }
     if !chosen.is_empty() {
-        for kept in mend(dir, &chosen, &found).await? {
+        for kept in repair_partitions(dir, &chosen, &found).await? {
             say!("  the original data is in {}", kept.display());
         }
-        tell_changed(&examined, &chosen, name_of);
-    } else if left && give_up.is_none() {
+        print_changes(&examined, &chosen, name_of);
+    } else if left && discard.is_none() {
         say!("nothing was changed; restore the files from a backup, or run with --truncate");
     }
     Ok(left)
 }
 
-fn tell_read(dir: &Path, examined: &Examined, is_clean: bool) {
+fn print_summary(dir: &Path, examined: &Examined, is_clean: bool) {
     say!(
         "{}: {} partitions, {} segments, {} bytes of batches read; {}",
         dir.display(),
@@ -186,7 +188,7 @@ fn tell_read(dir: &Path, examined: &Examined, is_clean: bool) {
     );
 }
 
-/// What a broker that was killed had in memory alone; it is told.
+/// Finds and reports the records that a killed broker left only in the shared-memory tail cache.
 async fn left_in_memory(dir: &Path, id: TopicId) -> LeftTails {
     let left = LeftTails::find(&[(dir.to_owned(), id)], None).await;
     if left.bytes() > 0 {
@@ -196,8 +198,11 @@ async fn left_in_memory(dir: &Path, id: TopicId) -> LeftTails {
             left.bytes()
         );
     }
-    if left.damaged > 0 {
-        say!("  {} slabs of the tail cache are corrupt, and their records are lost", left.damaged);
+    if left.corrupt_slabs > 0 {
+        say!(
+            "  {} slabs of the tail cache are corrupt, and their records are lost",
+            left.corrupt_slabs
+        );
     }
     if is_hidden(dir, &left) {
         say!(
@@ -208,7 +213,7 @@ async fn left_in_memory(dir: &Path, id: TopicId) -> LeftTails {
     left
 }
 
-/// Whether the broker ran as another user, who has left memory.
+/// Whether the broker ran as another user and left a tail cache that this user cannot read.
 #[allow(clippy::disallowed_methods)]
 fn is_hidden(dir: &Path, left: &LeftTails) -> bool {
     let user = |path: &Path| std::fs::metadata(path).ok().map(|file| file.uid());
@@ -217,7 +222,8 @@ fn is_hidden(dir: &Path, left: &LeftTails) -> bool {
     broker != user(Path::new("/proc/self")) && left.unusable.iter().any(is_brokers)
 }
 
-/// What memory has of a partition that is cut is copied, and told.
+/// Copies the cached tail of a partition to quarantine before the partition is truncated, and
+/// reports the path.
 async fn save_memory(dir: &Path, left: &LeftTails, id: TopicPartition) -> Result<(), StorageError> {
     let slabs = left.of(id);
     if !slabs.is_empty() {
@@ -232,10 +238,10 @@ async fn save_memory(dir: &Path, left: &LeftTails, id: TopicPartition) -> Result
     Ok(())
 }
 
-/// What was done to those that were chosen.
-fn tell_changed(
+/// Prints what the repair changed in each chosen partition.
+fn print_changes(
     examined: &Examined,
-    chosen: &BTreeMap<TopicPartition, GivenUp>,
+    chosen: &BTreeMap<TopicPartition, Discard>,
     name_of: impl Fn(TopicPartition) -> String,
 ) {
     for finding in &examined.findings {
@@ -244,7 +250,7 @@ fn tell_changed(
         }
     }
     for found in &examined.unreadable {
-        if chosen.get(&found.partition) == Some(&GivenUp::Unreadable) {
+        if chosen.get(&found.partition) == Some(&Discard::Unreadable) {
             say!("{}: {} batches are empty now", name_of(found.partition), found.batches);
         }
     }

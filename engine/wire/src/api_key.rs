@@ -1,20 +1,21 @@
-//! The APIs: key, versions, since when flexible. One table; ApiVersions is answered from it.
+//! The table of Kafka APIs, with each key's supported versions and first flexible version. The
+//! ApiVersions response is built from it.
 
-/// One row of the table.
+/// One row of the API table.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
     /// The API.
     pub key: ApiKey,
-    /// Kafka's name.
+    /// Kafka's name for the API.
     pub name: &'static str,
-    /// Lowest version in ApiVersions.
+    /// The lowest version that ApiVersions advertises.
     pub advertised_min: i16,
-    /// Lowest version that is really served. Below the advertised one only for Produce, where old
-    /// librdkafka wants to see 0 before it compresses (KAFKA-18659).
+    /// The lowest version that is served. It differs from `advertised_min` only for Produce,
+    /// because old librdkafka versions compress only if version 0 is advertised (KAFKA-18659).
     pub version_min: i16,
-    /// Highest version served.
+    /// The highest version that is served.
     pub version_max: i16,
-    /// First version with compact types and tagged fields (KIP-482).
+    /// The first version with compact types and tagged fields (KIP-482).
     pub flexible_since: i16,
 }
 
@@ -36,16 +37,16 @@ macro_rules! apis {
         $($asked:ident = $asked_key:literal, $asked_advertised:literal,
           $asked_min:literal..=$asked_max:literal, $asked_flexible:literal;)*
     }) => {
-        /// An API of the Kafka protocol that Weir serves, or asks controllers for.
+        /// A Kafka API that Weir's brokers or controllers serve.
         #[allow(missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(i16)]
         pub enum ApiKey { $($name = $key,)* $($asked = $asked_key,)* }
 
-        /// Every API served, by key.
+        /// The APIs that brokers serve.
         pub const APIS: &[Api] = apis!(@table $($name = $key, $advertised, $min..=$max, $flexible;)*);
 
-        /// What only controllers serve (KIP-500).
+        /// The APIs that only controllers serve (KIP-500).
         pub const ASKED: &[Api] = apis!(@table
             $($asked = $asked_key, $asked_advertised, $asked_min..=$asked_max, $asked_flexible;)*);
     };
@@ -139,19 +140,19 @@ apis! { served {
 } }
 
 impl ApiKey {
-    /// The API with this number, if it is served.
+    /// The API with this key, if brokers serve it.
     #[must_use]
     pub fn from_code(code: i16) -> Option<Self> {
         APIS.iter().find(|api| api.key as i16 == code).map(|api| api.key)
     }
 
-    /// The API with this number, if controllers serve it.
+    /// The API with this key, including those that only controllers serve.
     #[must_use]
     pub fn of_controllers(code: i16) -> Option<Self> {
         APIS.iter().chain(ASKED).find(|api| api.key as i16 == code).map(|api| api.key)
     }
 
-    /// Its row.
+    /// The API's row in the table.
     #[must_use]
     pub fn api(self) -> &'static Api {
         let mut all = APIS.iter().chain(ASKED);
@@ -164,8 +165,9 @@ impl ApiKey {
         version >= self.api().flexible_since
     }
 
-    /// Whether this version's response header ends in tagged fields. ApiVersions never has any,
-    /// because a client reads it before it knows what the broker speaks (KIP-511).
+    /// Whether this version's response header ends with tagged fields. An ApiVersions response
+    /// header never does, because the client reads it before it knows the broker's versions
+    /// (KIP-511).
     #[must_use]
     pub fn has_response_header_tags(self, version: i16) -> bool {
         self != Self::ApiVersions && self.is_flexible(version)

@@ -1,10 +1,10 @@
-//! What ordinary consumers say to each other through their group: subscriptions and assignments.
-//! Written in version 0, which every client reads; later versions only add behind what is read here.
+//! The embedded consumer protocol of classic groups: subscriptions and assignments. Both are
+//! written in version 0, which every client reads. Later versions only append fields.
 
 use crate::primitives::{Reader, put_count, put_string};
 use std::collections::BTreeMap;
 
-/// The metadata of a member that is subscribed to `topics`.
+/// Encodes a subscription to `topics`.
 #[must_use]
 pub fn subscription(topics: &[&str]) -> Vec<u8> {
     let mut out = 0i16.to_be_bytes().to_vec();
@@ -14,7 +14,7 @@ pub fn subscription(topics: &[&str]) -> Vec<u8> {
     out
 }
 
-/// The topics in a subscription; `None` for bytes that are none.
+/// The topics of an encoded subscription, or `None` if it is malformed.
 #[must_use]
 pub fn topics_of(subscription: &[u8]) -> Option<Vec<String>> {
     let mut reader = Reader::new(subscription);
@@ -23,18 +23,19 @@ pub fn topics_of(subscription: &[u8]) -> Option<Vec<String>> {
     (0..count).map(|_| reader.name(false).ok().flatten().map(str::to_owned)).collect()
 }
 
-/// What a subscription says.
+/// A decoded subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscription {
-    /// The topics wanted.
+    /// The subscribed topics.
     pub topics: Vec<String>,
-    /// Partitions that the member holds while it joins again, by topic; since version 1 (KIP-429).
+    /// The partitions that the member keeps while it rejoins, by topic. Present from version 1
+    /// (KIP-429).
     pub owned: BTreeMap<String, Vec<i32>>,
-    /// Where it is; since version 3 (KIP-881).
+    /// The member's rack. Present from version 3 (KIP-881).
     pub rack_id: Option<String>,
 }
 
-/// Reads a subscription, as far as its version says more than topics; `None` for bytes that are none.
+/// Decodes a subscription with the fields that its version has. Returns `None` if it is malformed.
 #[must_use]
 pub fn read_subscription(bytes: &[u8]) -> Option<Subscription> {
     let mut reader = Reader::new(bytes);
@@ -43,13 +44,13 @@ pub fn read_subscription(bytes: &[u8]) -> Option<Subscription> {
     for _ in 0..reader.count(false).ok()?? {
         read.topics.push(reader.name(false).ok()??.to_owned());
     }
-    // The assignor's own bytes.
+    // Skip the assignor's user data.
     reader.byte_string(false).ok()?;
     if version >= 1 {
         read.owned = read_partitions(&mut reader)?;
     }
     if version >= 2 {
-        // The generation that they were assigned in.
+        // Skip the generation of the owned partitions.
         reader.i32().ok()?;
     }
     if version >= 3 {
@@ -69,7 +70,7 @@ fn read_partitions(reader: &mut Reader<'_>) -> Option<BTreeMap<String, Vec<i32>>
     Some(found)
 }
 
-/// An assignment: partitions by topic.
+/// Encodes an assignment from partitions by topic.
 #[must_use]
 pub fn assignment(partitions: &BTreeMap<String, Vec<i32>>) -> Vec<u8> {
     let mut out = 0i16.to_be_bytes().to_vec();
@@ -83,7 +84,8 @@ pub fn assignment(partitions: &BTreeMap<String, Vec<i32>>) -> Vec<u8> {
     out
 }
 
-/// The partitions in an assignment; `None` for bytes that are none. Empty bytes assign nothing.
+/// The partitions of an encoded assignment, or `None` if it is malformed. Empty bytes are an empty
+/// assignment.
 #[must_use]
 pub fn partitions_of(assignment: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
     if assignment.is_empty() {
@@ -99,18 +101,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn subscriptions_and_assignments_round_trip() {
         assert_eq!(topics_of(&subscription(&["a", "b"])).unwrap(), ["a", "b"]);
         let partitions = BTreeMap::from([("t".to_owned(), vec![0, 3]), ("u".to_owned(), vec![])]);
         assert_eq!(topics_of(b"\0\0\0\0\0\x01\0\x01t\xff").unwrap(), ["t"]);
         assert_eq!(read_subscription(&subscription(&["a"])).unwrap().topics, ["a"]);
-        // Version 3 as a Java client writes it: topic t, no bytes of its own, owns t-1, generation 7, rack r.
+        // Version 3 as the Java client writes it: topic t, no user data, owned partition t-1,
+        // generation 7, rack r.
         let java = b"\0\x03\0\0\0\x01\0\x01t\xff\xff\xff\xff\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x01\0\0\0\x07\0\x01r";
         let read = read_subscription(java).unwrap();
         assert_eq!(read.owned, BTreeMap::from([("t".to_owned(), vec![1])]));
         assert_eq!((read.topics, read.rack_id), (vec!["t".to_owned()], Some("r".to_owned())));
         for cut in 0..java.len() {
-            assert_eq!(read_subscription(&java[..cut]), None, "cut at {cut}");
+            assert_eq!(read_subscription(&java[..cut]), None, "truncated at {cut}");
         }
         for garbage in [&b""[..], b"\0", b"\0\0\x7f\xff\xff\xff", b"\0\0\0\0\0\x01\0\x09t"] {
             assert_eq!(topics_of(garbage), None);

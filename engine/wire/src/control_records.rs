@@ -1,4 +1,4 @@
-//! Control records of a metadata log and its snapshots (KIP-595, KIP-630, KIP-853): what controllers say of themselves.
+//! The KRaft control records in the metadata log and its snapshots (KIP-595, KIP-630, KIP-853).
 
 use crate::WireError;
 use crate::message::TaggedFields;
@@ -13,7 +13,7 @@ message! {
     }
 }
 message! {
-    /// The first record of each epoch: who leads in it.
+    /// The first record of each leader epoch. It names the leader and the voters that elected it.
     LeaderChange {
         version: i16 = 0, _,
         leader_id: i32 = 0, _,
@@ -22,14 +22,14 @@ message! {
     }
 }
 message! {
-    /// How voters are known: 1, by records.
+    /// The finalized `kraft.version`. At level 1, the voter set is stored in `Voters` records.
     KRaftVersion {
         version: i16 = 0, _,
         k_raft_version: i16 = 0, _,
     }
 }
 message! {
-    /// Where a voter listens.
+    /// A listener of a voter.
     VoterEndpoint {
         name: String = String::new(), _,
         host: String = String::new(), _,
@@ -37,14 +37,14 @@ message! {
     }
 }
 message! {
-    /// Levels of kraft.version that a voter knows.
+    /// The range of `kraft.version` levels that a voter supports.
     KRaftVersions {
         min_supported_version: i16 = 0, _,
         max_supported_version: i16 = 0, _,
     }
 }
 message! {
-    /// A voter, and where it is.
+    /// A voter with its endpoints.
     VoterRecord {
         voter_id: i32 = 0, _,
         voter_directory_id: TopicId = TopicId::ZERO, _,
@@ -53,7 +53,7 @@ message! {
     }
 }
 message! {
-    /// All who vote.
+    /// The complete voter set.
     Voters {
         version: i16 = 0, _,
         voters: Vec<VoterRecord> = Vec::new(), _,
@@ -74,20 +74,20 @@ message! {
 }
 
 impl Voters {
-    /// Reads a control record, if it is this one.
+    /// Decodes a control record, or returns `None` if its key has another type.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The value is malformed.
     pub fn read_from(key: &[u8], value: &[u8]) -> Result<Option<Self>, WireError> {
         read_if(VOTERS, key, value)
     }
 }
 
 impl KRaftVersion {
-    /// Reads a control record, if it is this one.
+    /// Decodes a control record, or returns `None` if its key has another type.
     ///
     /// # Errors
-    /// It is malformed.
+    /// The value is malformed.
     pub fn read_from(key: &[u8], value: &[u8]) -> Result<Option<Self>, WireError> {
         read_if(K_RAFT_VERSION, key, value)
     }
@@ -98,12 +98,12 @@ fn read_if<T: Field>(kind: u8, key: &[u8], value: &[u8]) -> Result<Option<T>, Wi
     (key == [0, 0, 0, kind]).then(|| T::read(&mut Reader::new(value), version)).transpose()
 }
 
-/// The type of a record that says how voters are known.
+/// The control record type of `KRaftVersion`.
 const K_RAFT_VERSION: u8 = 5;
-/// The type of a record that names all voters.
+/// The control record type of `Voters`.
 const VOTERS: u8 = 6;
 
-/// One of them.
+/// A KRaft control record of any type.
 #[allow(missing_docs)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlRecord {
@@ -115,7 +115,7 @@ pub enum ControlRecord {
 }
 
 impl ControlRecord {
-    /// Key and value of the record.
+    /// Returns the record's encoded key and value.
     #[must_use]
     pub fn encode(&self) -> ([u8; 4], Vec<u8>) {
         let version = Version { number: 0, flexible: true };
@@ -153,7 +153,7 @@ mod tests {
     use kafka_protocol::protocol::Decodable;
 
     #[test]
-    fn they_are_read_by_an_independent_codec() {
+    fn control_records_are_decoded_by_an_independent_codec() {
         let voter = VoterRecord {
             voter_id: 7,
             voter_directory_id: TopicId([3; 16]),

@@ -1,36 +1,37 @@
-//! Why bytes from a peer are not a message: always the peer's fault.
+//! The errors for input from a peer that is malformed, unsupported or exceeds a limit.
 
 use model::limits::{ANSWER_BYTES_MAX, CONTROL_FRAME_BYTES_MAX};
 use std::fmt;
 
-/// Malformed input.
+/// The reason why a frame, message or record was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireError {
     /// The message ends inside a field.
     Truncated,
     /// A count or length is negative, or larger than the bytes that remain could hold.
     Count,
-    /// A varint has more bytes than its type.
+    /// A varint is longer than its type allows.
     Varint,
     /// A string is not UTF-8.
     Utf8,
-    /// A field that may not be null is.
+    /// A non-nullable field is null.
     Null,
-    /// A frame announces fewer bytes than a header has, or more than allowed.
+    /// The frame length is smaller than a header or larger than the limit.
     FrameLength(i32),
-    /// What is read would take many times its bytes in memory.
+    /// The decoded message would need more than four times its encoded size in memory.
     Memory,
-    /// A request of an API that has only small ones announces more bytes than those may have.
+    /// A request other than Produce exceeds the size limit for such requests. The fields are the
+    /// API key and the frame length.
     ControlFrameLength(i16, i32),
-    /// What is asked for would be a larger answer than any client takes.
+    /// The response to this request would exceed the maximum response size.
     AnswerTooLarge,
-    /// Clients that do not read their answers hold the memory for them.
+    /// No memory is left for the response, because other clients have not read their responses.
     NoMemory,
-    /// The API key is not one this side knows.
+    /// The API key is unknown.
     UnknownApi(i16),
-    /// The API is known, this version of it is not served.
+    /// The API key is known, but this version is not served.
     UnsupportedVersion(i16, i16),
-    /// A record of the metadata log of a type or version that this program does not know.
+    /// A metadata record has an unknown type or version.
     UnknownRecord(u32, i16),
 }
 
@@ -87,5 +88,5 @@ impl fmt::Display for WireError {
 
 impl std::error::Error for WireError {}
 
-// It is handed up from each field that is read: in a register.
+// Every field read returns this error type, so it must fit in a register.
 const _: () = assert!(size_of::<WireError>() <= 8);

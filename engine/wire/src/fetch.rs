@@ -1,74 +1,76 @@
-//! Path: hot. Fetch 4 to 18 over borrowed bytes; records are sent beside the response, not copied.
+//! Path: hot. The codec for Fetch versions 4 to 18, over borrowed bytes. Records are sent alongside
+//! the response buffer and are not copied into it.
 //!
-//! v5 log start offset, v7 sessions (KIP-227), v9 leader epochs, v11 rack,
-//! v12 flexible, v13 topic ids (KIP-516), v15 replica id becomes a tag, v16 who leads now (KIP-951, tagged), v17 and v18
-//! tags only.
+//! v5 adds the log start offset, v7 sessions (KIP-227), v9 leader epochs, v11 the rack, v12 the
+//! flexible encoding, and v13 topic ids (KIP-516). v15 moves the replica id to a tagged field, v16
+//! adds leader hints (KIP-951), and v17 and v18 add only tagged fields.
 
 use crate::WireError;
-use crate::leaders::{LeaderNow, ToldLeaders};
+use crate::leaders::{LeaderHint, LeaderHints};
 use crate::message::TaggedFields;
 use crate::primitives::{Field, Reader, Version, put_count, put_no_tags, put_string, put_topic};
 use model::varint::put_unsigned;
 use model::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition, TopicRef};
 
-/// From that version on topics are named by id.
+/// The first version that identifies topics by id.
 pub const BY_ID: i16 = 13;
-/// The session epoch of a request that is in no session, or ends its own.
+/// The session epoch of a request that uses no fetch session or closes its session.
 pub const FINAL_EPOCH: i32 = -1;
 
-/// The session epoch of the request after one with `epoch` (KIP-227).
+/// The session epoch that follows `epoch`. It wraps to 1 (KIP-227).
 #[must_use]
 pub fn next_session_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-/// A fetch request whose partitions are read as they are iterated.
+/// A Fetch request. Its partitions are decoded lazily during iteration.
 #[derive(Clone, Copy)]
 pub struct FetchRequest<'a> {
-    /// The broker that copies what it asks for; below 0 for consumers.
+    /// The broker id of the follower, or a negative value for a consumer.
     pub replica_id: i32,
-    /// In which epoch it is registered (KIP-903); -1 if it does not say.
+    /// The follower's broker epoch (KIP-903), or -1 if it is not given.
     pub replica_epoch: i64,
-    /// Longest wait for `min_bytes`.
+    /// The maximum time to wait for `min_bytes`.
     pub max_wait_ms: i32,
-    /// Answer once this many bytes are there.
+    /// The broker responds as soon as this number of bytes is available.
     pub min_bytes: i32,
-    /// Most bytes of all partitions together (the first batch may exceed it, KIP-74).
+    /// The size limit across all partitions. The first batch may exceed it (KIP-74).
     pub max_bytes: i32,
-    /// 0 read_uncommitted, 1 read_committed.
+    /// 0 for `read_uncommitted`, 1 for `read_committed`.
     pub isolation_level: i8,
-    /// The session asked for; 0 for none.
+    /// The fetch session id, or 0 for none.
     pub session_id: i32,
-    /// -1 no session, 0 new session, above 0 incremental.
+    /// -1 for no session, 0 for a new session, and a positive value for an incremental fetch.
     pub session_epoch: i32,
-    /// Where the consumer stands (KIP-392); empty if it does not say.
+    /// The consumer's rack (KIP-392), or an empty string if it is not given.
     pub rack_id: &'a str,
     topics: Reader<'a>,
     forgotten: Reader<'a>,
     version: i16,
 }
 
-/// One partition asked for.
+/// One partition of a Fetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPartition<'a> {
     /// The topic.
     pub topic: TopicRef<'a>,
-    /// The partition in it.
+    /// The partition index.
     pub partition: i32,
-    /// What the consumer believes, if it says so (KIP-320).
+    /// The leader epoch that the client knows, if it sends one (KIP-320).
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// First offset wanted.
+    /// The first offset to fetch.
     pub fetch_offset: i64,
-    /// The epoch of the record before, if the reader wants to know whether it is the leader's, too (KIP-595).
+    /// The epoch of the last fetched record, if the client wants the leader to check for log
+    /// divergence (KIP-595).
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// First offset that a replica keeps; -1 for consumers.
+    /// The follower's log start offset, or -1 for a consumer.
     pub log_start_offset: i64,
-    /// Most bytes of this partition (the first batch may exceed it).
+    /// The size limit for this partition. The first batch may exceed it.
     pub partition_max_bytes: i32,
 }
 
 impl<'a> FetchPartition<'a> {
-    /// The same of a topic that is named so.
+    /// A copy of this entry with a different topic reference.
     #[must_use]
     pub fn of(self, topic: TopicRef<'_>) -> FetchPartition<'_> {
         FetchPartition {
@@ -82,9 +84,9 @@ impl<'a> FetchPartition<'a> {
         }
     }
 
-    /// What a consumer asks.
+    /// A consumer's entry, which has no leader epochs and no log start offset.
     #[must_use]
-    pub fn of_consumer(topic: TopicRef<'a>, ask: FetchAsk, partition_max_bytes: i32) -> Self {
+    pub fn of_consumer(topic: TopicRef<'a>, ask: FetchPosition, partition_max_bytes: i32) -> Self {
         Self {
             topic,
             partition: ask.partition,
@@ -98,10 +100,11 @@ impl<'a> FetchPartition<'a> {
 }
 
 impl<'a> FetchRequest<'a> {
-    /// Reads the head and walks the rest once, so that iterating cannot fail later.
+    /// Decodes the top-level fields and validates the rest once, so that later iteration cannot
+    /// fail.
     ///
     /// # Errors
-    /// Malformed bytes anywhere in the request.
+    /// Any part of the request is malformed.
     pub fn read(mut reader: Reader<'a>, version: i16) -> Result<Self, WireError> {
         let replica_id = if version <= 14 { reader.i32()? } else { -1 };
         let (max_wait_ms, min_bytes, max_bytes) = (reader.i32()?, reader.i32()?, reader.i32()?);
@@ -167,7 +170,7 @@ impl<'a> FetchRequest<'a> {
         })
     }
 
-    /// Whether whoever asks takes records from followers, too (KIP-392).
+    /// Whether the request is from a consumer that supports fetching from followers (KIP-392).
     #[must_use]
     pub fn may_read_followers(&self) -> bool {
         self.replica_id < 0 && self.version >= 11
@@ -175,13 +178,15 @@ impl<'a> FetchRequest<'a> {
 
     /// The partitions in request order.
     pub fn partitions(&self) -> impl Iterator<Item = FetchPartition<'a>> + use<'a> {
-        let mut walk = self.walk().expect("walked when read");
-        std::iter::from_fn(move || walk.next_partition().expect("walked when read"))
+        let mut walk = self.walk().expect("validated when the message was decoded");
+        std::iter::from_fn(move || {
+            walk.next_partition().expect("validated when the message was decoded")
+        })
     }
 
-    /// Visits the partitions that leave the session.
+    /// Visits the partitions that the request removes from its fetch session.
     pub fn forgotten(&self, mut visit: impl FnMut(TopicRef<'a>, i32)) {
-        const WALKED: &str = "walked when read";
+        const WALKED: &str = "validated when the message was decoded";
         let (mut reader, flexible) = (self.forgotten, self.version >= 12);
         let topics = if self.version >= 7 { reader.count(flexible).expect(WALKED) } else { None };
         for _ in 0..topics.unwrap_or(0) {
@@ -194,7 +199,7 @@ impl<'a> FetchRequest<'a> {
     }
 }
 
-/// The tag of who copies, from v15 on.
+/// The tag of the follower's ReplicaState field, from v15 on.
 const REPLICA_STATE: u32 = 1;
 
 fn topic_ref<'a>(reader: &mut Reader<'a>, version: i16) -> Result<TopicRef<'a>, WireError> {
@@ -250,43 +255,47 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// What one partition's part of the response says; its records follow as `records_bytes` bytes.
+/// The result for one partition in a Fetch response. Its `records_bytes` bytes of records are sent
+/// separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchResult {
-    /// None, or why there are no records.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// First offset not yet visible; -1 if unknown.
+    /// The high watermark, or -1 if it is unknown.
     pub high_watermark: i64,
-    /// First offset that readers of committed records may not see yet (KIP-98); -1 if unknown.
+    /// The last stable offset, which bounds `read_committed` consumers (KIP-98), or -1 if it is
+    /// unknown.
     pub last_stable_offset: i64,
-    /// First offset kept; -1 if unknown.
+    /// The log start offset, or -1 if it is unknown.
     pub log_start_offset: i64,
-    /// Where the reader's log parts from the leader's: then there are no records.
+    /// The point at which the client's log diverges from the leader's. If it is set, there are no
+    /// records.
     pub diverging: Option<EpochEnd>,
-    /// Who is nearer to the consumer and has the records (KIP-392): then there are none here.
+    /// The replica from which the consumer should fetch instead (KIP-392). If it is set, there are
+    /// no records.
     pub preferred_read_replica: Option<BrokerId>,
-    /// Bytes of records.
+    /// The size of the records in bytes.
     pub records_bytes: usize,
 }
 
-/// An epoch, and the offset behind its last record.
+/// A leader epoch and its exclusive end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// -1: none.
+    /// The leader epoch, or -1 for none.
     pub epoch: i32,
-    /// -1 with no epoch.
+    /// The offset after the epoch's last record, or -1 if there is no epoch.
     pub end_offset: i64,
 }
 
 impl FetchResult {
-    /// Whether records may follow.
+    /// Whether the result may carry records: it has no error, divergence or preferred read replica.
     #[must_use]
     pub fn may_have_records(&self) -> bool {
         let is_elsewhere = self.diverging.is_some() || self.preferred_read_replica.is_some();
         self.error == ErrorCode::None && !is_elsewhere
     }
 
-    /// No records, because of `error`.
+    /// An error result without offsets or records.
     #[must_use]
     pub fn refused(error: ErrorCode) -> Self {
         Self {
@@ -301,24 +310,24 @@ impl FetchResult {
     }
 }
 
-/// An aborted transaction that has records in what is sent: its reader leaves them out.
+/// An aborted transaction that overlaps the returned records. The consumer filters out its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// Whose.
+    /// The producer id of the transaction.
     pub producer_id: i64,
-    /// Its first record.
+    /// The offset of the transaction's first record.
     pub first_offset: i64,
 }
 
-/// What a response says of the fetch as a whole.
+/// The top-level fields of a Fetch response.
 #[derive(Clone, Copy)]
 pub struct FetchHead<'s> {
-    /// None, or why there is nothing at all.
+    /// The top-level error code. With an error, the response has no partitions.
     pub error: ErrorCode,
-    /// The session to go on with; 0: none.
+    /// The fetch session id for the next request, or 0 for none.
     pub session_id: i32,
-    /// Which partitions, in request order, are worth telling; `None`: all.
-    pub told: Option<&'s [bool]>,
+    /// For each partition in request order, whether the response includes it. `None` includes all.
+    pub included: Option<&'s [bool]>,
 }
 
 /// Appends the body of a response without any topic, which a consumer over its quota gets.
@@ -332,9 +341,11 @@ pub fn put_empty_response(out: &mut Vec<u8>, version: i16, session_id: i32) {
     put_no_tags(out, version >= 12);
 }
 
-/// Appends the response body. `results` gives one result for each partition in request order;
-/// after the own bytes of each that is told `cut` gets the position in `out` where its records
-/// belong. `aborted` gives each one's aborted transactions by its place in the request.
+/// Appends the response body without its records.
+///
+/// `results` yields one result per partition in request order. For each included partition,
+/// `mark_records` receives the position in `out` at which its records must be inserted. `aborted`
+/// returns a partition's aborted transactions by its index in the request.
 pub fn put_response<'a>(
     out: &mut Vec<u8>,
     version: i16,
@@ -342,8 +353,8 @@ pub fn put_response<'a>(
     head: FetchHead<'_>,
     results: impl IntoIterator<Item = FetchResult>,
     aborted: impl Fn(usize) -> &'a [AbortedTransaction],
-    mut leaders: ToldLeaders<'a, impl Fn(TopicRef<'_>, i32) -> Option<LeaderNow<'a>>>,
-    mut cut: impl FnMut(usize),
+    mut leaders: LeaderHints<'a, impl Fn(TopicRef<'_>, i32) -> Option<LeaderHint<'a>>>,
+    mut mark_records: impl FnMut(usize),
 ) {
     let flexible = version >= 12;
     let mut results = results.into_iter();
@@ -354,48 +365,48 @@ pub fn put_response<'a>(
     }
     let mut walk = request.walk().expect(WALKED);
     let topics = if head.error == ErrorCode::None { walk.topics_left } else { 0 };
-    let told = |from: usize, count: usize| match head.told {
+    let count_included = |from: usize, count: usize| match head.included {
         Some(told) => told[from..from + count].iter().filter(|told| **told).count(),
         None => count,
     };
-    let topics_told = match head.told {
+    let topics_included = match head.included {
         None => topics,
-        Some(_) => topics_told(&walk, version, topics, told),
+        Some(_) => count_included_topics(&walk, version, topics, count_included),
     };
-    put_count(out, Some(topics_told), flexible);
+    put_count(out, Some(topics_included), flexible);
     let mut index = 0;
     for _ in 0..topics {
-        // Position the walk at the next topic's head by reading it here.
+        // Read the topic header directly, so that the walk continues at its partitions.
         let topic = topic_ref(&mut walk.reader, version).expect(WALKED);
         let partitions = walk.reader.count(flexible).expect(WALKED).unwrap_or(0);
-        let partitions_told = told(index, partitions);
-        if partitions_told > 0 || head.told.is_none() {
+        let partitions_included = count_included(index, partitions);
+        if partitions_included > 0 || head.included.is_none() {
             put_topic(out, topic, flexible);
-            put_count(out, Some(partitions_told), flexible);
+            put_count(out, Some(partitions_included), flexible);
         }
         walk.partitions_left = partitions;
         for _ in 0..partitions {
-            let asked = walk.next_partition().ok().flatten().expect(WALKED);
+            let requested = walk.next_partition().ok().flatten().expect(WALKED);
             let result = results.next().expect("one result for each partition");
             index += 1;
-            if head.told.is_some_and(|told| !told[index - 1]) {
+            if head.included.is_some_and(|told| !told[index - 1]) {
                 continue;
             }
-            // For read_uncommitted Kafka sends null.
+            // As in Kafka, the list is null for `read_uncommitted`.
             let aborted = (request.isolation_level == 1).then(|| aborted(index - 1));
-            put_result(out, version, asked.partition, result, aborted);
-            cut(out.len());
+            put_result(out, version, requested.partition, result, aborted);
+            mark_records(out.len());
             let mut fields = TaggedFields::default();
             if let Some(parts) = result.diverging {
                 fields.put(0, |out| put_epoch_end(out, parts));
             }
-            if version >= TELLS_LEADERS {
-                leaders.put(&mut fields, 1, result.error, (topic, asked.partition));
+            if version >= LEADER_HINTS_SINCE {
+                leaders.put(&mut fields, 1, result.error, (topic, requested.partition));
             }
             fields.finish(out, flexible);
         }
         walk.reader.skip_tags(flexible).expect(WALKED);
-        if partitions_told > 0 || head.told.is_none() {
+        if partitions_included > 0 || head.included.is_none() {
             put_no_tags(out, flexible);
         }
     }
@@ -404,9 +415,9 @@ pub fn put_response<'a>(
     fields.finish(out, flexible);
 }
 
-/// From that version on a refusal tells who leads.
-const TELLS_LEADERS: i16 = 16;
-const WALKED: &str = "walked when read";
+/// The first version that returns the current leader with an error (KIP-951).
+const LEADER_HINTS_SINCE: i16 = 16;
+const WALKED: &str = "validated when the message was decoded";
 
 fn put_epoch_end(out: &mut Vec<u8>, EpochEnd { epoch, end_offset }: EpochEnd) {
     out.extend_from_slice(&epoch.to_be_bytes());
@@ -414,19 +425,20 @@ fn put_epoch_end(out: &mut Vec<u8>, EpochEnd { epoch, end_offset }: EpochEnd) {
     put_no_tags(out, true);
 }
 
-/// How many of the next topics have a partition that is told; `told` counts those from a place in the request on.
-fn topics_told(
+/// Counts the topics that have at least one included partition. `count_included` counts the
+/// included partitions in a range, given its first index and length.
+fn count_included_topics(
     walk: &Walk<'_>,
     version: i16,
     topics: usize,
-    told: impl Fn(usize, usize) -> usize,
+    count_included: impl Fn(usize, usize) -> usize,
 ) -> usize {
     let flexible = version >= 12;
-    let (mut reader, mut index, mut topics_told) = (walk.reader, 0, 0);
+    let (mut reader, mut index, mut included) = (walk.reader, 0, 0);
     for _ in 0..topics {
         topic_ref(&mut reader, version).expect(WALKED);
         let count = reader.count(flexible).expect(WALKED).unwrap_or(0);
-        topics_told += usize::from(told(index, count) > 0);
+        included += usize::from(count_included(index, count) > 0);
         index += count;
         let mut topic = Walk { reader, partitions_left: count, ..*walk };
         for _ in 0..count {
@@ -435,7 +447,7 @@ fn topics_told(
         reader = topic.reader;
         reader.skip_tags(flexible).expect(WALKED);
     }
-    topics_told
+    included
 }
 
 fn put_result(
@@ -470,8 +482,8 @@ fn put_result(
     }
 }
 
-/// Writes the body of the full request that an incremental one stands for: limits of `request`,
-/// partitions of the session.
+/// Writes the body of the full request that is equivalent to an incremental one, with the limits of
+/// `request` and the partitions of the session.
 pub fn put_full_request<'p>(
     out: &mut Vec<u8>,
     version: i16,
@@ -482,7 +494,7 @@ pub fn put_full_request<'p>(
 }
 
 fn put_forgotten(out: &mut Vec<u8>, version: i16, forgotten: &[TopicPartition]) {
-    assert!(version >= BY_ID || forgotten.is_empty(), "what is forgotten is named by id");
+    assert!(version >= BY_ID || forgotten.is_empty(), "forgotten partitions require topic ids");
     let topics = || forgotten.chunk_by(|a, b| a.topic_id == b.topic_id);
     put_count(out, Some(topics().count()), version >= 12);
     for partitions in topics() {
@@ -512,7 +524,7 @@ fn put_any_request<'p>(
         out.extend_from_slice(&request.session_id.to_be_bytes());
         out.extend_from_slice(&request.session_epoch.to_be_bytes());
     }
-    // Neighbours of one topic share its head.
+    // Consecutive partitions of the same topic share one topic entry.
     let mut topics = 0;
     let mut last = None;
     for partition in partitions.clone() {
@@ -526,20 +538,20 @@ fn put_any_request<'p>(
         put_topic(out, first.topic, flexible);
         let same = rest.clone().take_while(|p| p.topic == first.topic).count();
         put_count(out, Some(same), flexible);
-        for asked in rest.by_ref().take(same) {
-            out.extend_from_slice(&asked.partition.to_be_bytes());
+        for requested in rest.by_ref().take(same) {
+            out.extend_from_slice(&requested.partition.to_be_bytes());
             if version >= 9 {
-                asked.current_leader_epoch.write(out, Version { number: version, flexible });
+                requested.current_leader_epoch.write(out, Version { number: version, flexible });
             }
-            out.extend_from_slice(&asked.fetch_offset.to_be_bytes());
+            out.extend_from_slice(&requested.fetch_offset.to_be_bytes());
             if version >= 12 {
                 let encoding = Version { number: version, flexible };
-                asked.last_fetched_epoch.write(out, encoding);
+                requested.last_fetched_epoch.write(out, encoding);
             }
             if version >= 5 {
-                out.extend_from_slice(&asked.log_start_offset.to_be_bytes());
+                out.extend_from_slice(&requested.log_start_offset.to_be_bytes());
             }
-            out.extend_from_slice(&asked.partition_max_bytes.to_be_bytes());
+            out.extend_from_slice(&requested.partition_max_bytes.to_be_bytes());
             put_no_tags(out, flexible);
         }
         put_no_tags(out, flexible);
@@ -560,65 +572,67 @@ fn put_any_request<'p>(
     }
 }
 
-/// The client's side: one partition to ask for.
+/// Client side: a partition and the offset to fetch from.
 #[derive(Clone, Copy, Debug)]
-pub struct FetchAsk {
-    /// The partition.
+pub struct FetchPosition {
+    /// The partition index.
     pub partition: i32,
-    /// First offset wanted.
+    /// The first offset to fetch.
     pub offset: i64,
 }
 
-/// The client's side: limits of a fetch.
+/// Client side: the limits and isolation level of a fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
-    /// Longest wait for `min_bytes`.
+    /// The maximum time to wait for `min_bytes`.
     pub max_wait_ms: i32,
-    /// Answer once this many bytes are there.
+    /// The broker responds as soon as this number of bytes is available.
     pub min_bytes: i32,
-    /// Most bytes in all.
+    /// The size limit across all partitions.
     pub max_bytes: i32,
-    /// Most bytes of one partition.
+    /// The size limit for each partition.
     pub partition_max_bytes: i32,
-    /// Only what is committed (isolation level 1).
+    /// Whether to use the `read_committed` isolation level.
     pub read_committed: bool,
 }
 
-/// The client's side: writes a sessionless request for one topic (v4 to v18).
+/// Client side: writes a sessionless request for one topic (v4 to v18).
 pub fn put_request(
     out: &mut Vec<u8>,
     version: i16,
     limits: FetchLimits,
     topic: &str,
     topic_id: TopicId,
-    partitions: &[FetchAsk],
+    partitions: &[FetchPosition],
 ) {
     let topic = if version >= 13 { TopicRef::Id(topic_id) } else { TopicRef::Name(topic) };
     put_topics_request(out, version, limits, partitions.iter().map(|ask| (topic, *ask)));
 }
 
-/// The client's side: as `put_request`, of several topics. Neighbours of one topic share its head.
+/// Client side: like `put_request`, for several topics. Consecutive partitions of the same topic
+/// share one topic entry.
 pub fn put_topics_request<'t>(
     out: &mut Vec<u8>,
     version: i16,
     limits: FetchLimits,
-    partitions: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
+    partitions: impl Iterator<Item = (TopicRef<'t>, FetchPosition)> + Clone,
 ) {
     put_rack_request(out, version, limits, "", partitions);
 }
 
-/// The client's side: as `put_topics_request`, for a consumer with this `client.rack`.
+/// Client side: like `put_topics_request`, for a consumer with this `client.rack`.
 pub fn put_rack_request<'t>(
     out: &mut Vec<u8>,
     version: i16,
     limits: FetchLimits,
     rack_id: &str,
-    partitions: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
+    partitions: impl Iterator<Item = (TopicRef<'t>, FetchPosition)> + Clone,
 ) {
     let bytes_max = limits.partition_max_bytes;
-    let asked = partitions.map(|(topic, ask)| FetchPartition::of_consumer(topic, ask, bytes_max));
+    let requested =
+        partitions.map(|(topic, ask)| FetchPartition::of_consumer(topic, ask, bytes_max));
     let request = FetchRequest { rack_id, ..sessionless(version, limits) };
-    put_any_request(out, version, &request, asked, &[]);
+    put_any_request(out, version, &request, requested, &[]);
 }
 
 /// The fields of a consumer's request, without its partitions.
@@ -639,22 +653,23 @@ fn sessionless(version: i16, limits: FetchLimits) -> FetchRequest<'static> {
     }
 }
 
-/// The client's side: a broker that copies what it asks for, and its session.
+/// Client side: the identity and fetch session of a follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Replica<'f> {
-    /// Its `node.id`.
+    /// The follower's `node.id`.
     pub id: i32,
-    /// In which it is registered (KIP-903).
+    /// The follower's broker epoch (KIP-903).
     pub epoch: i64,
-    /// As in `FetchRequest`.
+    /// The fetch session id, or 0 for none.
     pub session_id: i32,
-    /// As in `FetchRequest`.
+    /// The fetch session epoch, as in `FetchRequest`.
     pub session_epoch: i32,
-    /// What leaves the session; from `BY_ID` on.
+    /// The partitions to remove from the session. It must be empty in versions before `BY_ID`.
     pub forgotten: &'f [TopicPartition],
 }
 
-/// The client's side: as `put_topics_request`, of partitions each with an epoch and a bound of its own.
+/// Client side: like `put_topics_request`, with per-partition epochs and size limits, and
+/// optionally as a follower.
 pub fn put_partitions_request<'t>(
     out: &mut Vec<u8>,
     version: i16,
@@ -671,32 +686,32 @@ pub fn put_partitions_request<'t>(
     put_any_request(out, version, &request, partitions, forgotten);
 }
 
-/// The client's side: one partition's part of a response.
+/// Client side: one partition of a Fetch response.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetched<'a> {
     /// The topic.
     pub topic: TopicRef<'a>,
-    /// The partition in it.
+    /// The partition index.
     pub partition: i32,
-    /// None, or why there are no records.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// First offset not yet visible.
+    /// The high watermark.
     pub high_watermark: i64,
-    /// First offset that readers of committed records may not see yet.
+    /// The last stable offset, which bounds `read_committed` consumers.
     pub last_stable_offset: i64,
-    /// First offset kept; -1 if it is not told.
+    /// The log start offset, or -1 before v5.
     pub log_start_offset: i64,
-    /// Aborted transactions with records here, if only committed records were asked for.
+    /// The aborted transactions that overlap the records. It is empty for `read_uncommitted`.
     pub aborted: AbortedTransactions<'a>,
-    /// Where the reader's log parts from the leader's.
+    /// The point at which the client's log diverges from the leader's.
     pub diverging: Option<EpochEnd>,
     /// The broker from which a consumer should fetch instead (KIP-392).
     pub preferred_replica: Option<i32>,
-    /// Batches; the last may be cut.
+    /// The record batches. The last one may be incomplete.
     pub records: &'a [u8],
 }
 
-/// The aborted transactions of a response, read as they are iterated.
+/// The aborted transactions of one partition, decoded lazily during iteration.
 #[derive(Clone, Copy, Debug)]
 pub struct AbortedTransactions<'a> {
     reader: Reader<'a>,
@@ -708,7 +723,7 @@ impl Iterator for AbortedTransactions<'_> {
     type Item = AbortedTransaction;
 
     fn next(&mut self) -> Option<AbortedTransaction> {
-        const WALKED: &str = "walked when read";
+        const WALKED: &str = "validated when the message was decoded";
         self.left = self.left.checked_sub(1)?;
         let producer_id = self.reader.i64().expect(WALKED);
         let first_offset = self.reader.i64().expect(WALKED);
@@ -717,10 +732,10 @@ impl Iterator for AbortedTransactions<'_> {
     }
 }
 
-/// The client's side: the session that a response says to go on with; 0: none.
+/// Client side: the fetch session id of a response, or 0 for none.
 ///
 /// # Errors
-/// Malformed bytes.
+/// The response is malformed.
 pub fn read_session_id(mut reader: Reader<'_>, version: i16) -> Result<i32, WireError> {
     if version < 7 {
         return Ok(0);
@@ -730,18 +745,18 @@ pub fn read_session_id(mut reader: Reader<'_>, version: i16) -> Result<i32, Wire
     reader.i32()
 }
 
-/// The client's side: the throttle time of a response, in milliseconds.
+/// Client side: the throttle time of a response, in milliseconds.
 ///
 /// # Errors
-/// Malformed bytes.
+/// The response is malformed.
 pub fn throttle_time_ms(mut reader: Reader<'_>) -> Result<i32, WireError> {
     reader.i32()
 }
 
-/// The client's side: visits the partitions of a response; returns the top-level error.
+/// Client side: visits the partitions of a response, and returns the top-level error code.
 ///
 /// # Errors
-/// Malformed bytes.
+/// The response is malformed.
 pub fn read_response<'a>(
     mut reader: Reader<'a>,
     version: i16,
@@ -803,7 +818,7 @@ mod tests {
     use kafka_protocol::messages as theirs;
     use kafka_protocol::protocol::{Decodable, Encodable};
 
-    const LEADER: LeaderNow<'_> = LeaderNow {
+    const LEADER: LeaderHint<'_> = LeaderHint {
         id: BrokerId(9),
         epoch: LeaderEpoch(4),
         host: "nine",
@@ -811,7 +826,8 @@ mod tests {
         rack: Some("east"),
     };
 
-    const WHOLE: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, told: None };
+    const WHOLE: FetchHead<'_> =
+        FetchHead { error: ErrorCode::None, session_id: 0, included: None };
     const LIMITS: FetchLimits = FetchLimits {
         max_wait_ms: 500,
         min_bytes: 1,
@@ -824,8 +840,10 @@ mod tests {
     fn requests_and_responses_agree_with_an_independent_codec() {
         let id = TopicId::from_random([3; 16]);
         for version in 4..=18 {
-            let asks =
-                [FetchAsk { partition: 3, offset: 70 }, FetchAsk { partition: 1, offset: 0 }];
+            let asks = [
+                FetchPosition { partition: 3, offset: 70 },
+                FetchPosition { partition: 1, offset: 0 },
+            ];
             let mut ours = Vec::new();
             put_request(&mut ours, version, LIMITS, "topic", id, &asks);
             let request = theirs::FetchRequest::decode(&mut &ours[..], version).unwrap();
@@ -855,7 +873,7 @@ mod tests {
             let (mut head, mut cuts) = (Vec::new(), Vec::new());
             let gone = [1, 2].map(|n| AbortedTransaction { producer_id: n, first_offset: n * 3 });
             let aborted = |index: usize| &gone[..2 - index * 2];
-            let leaders = ToldLeaders::new(|_, partition| (partition == 1).then_some(LEADER));
+            let leaders = LeaderHints::new(|_, partition| (partition == 1).then_some(LEADER));
             put_response(&mut head, version, &request, WHOLE, results, aborted, leaders, |at| {
                 cuts.push(at);
             });
@@ -864,10 +882,10 @@ mod tests {
             let response = theirs::FetchResponse::decode(&mut &ours[..], version).unwrap();
             let preferred = response.responses[0].partitions[0].preferred_read_replica;
             assert_eq!(preferred, if version >= 11 { 4 } else { -1 }, "v{version}");
-            let told = &response.responses[0].partitions[1].current_leader;
+            let hint = &response.responses[0].partitions[1].current_leader;
             let nodes = response.node_endpoints.len();
             let expected = if version >= 16 { (9, 4, 1) } else { (-1, -1, 0) };
-            assert_eq!((told.leader_id.0, told.leader_epoch, nodes), expected, "v{version}");
+            assert_eq!((hint.leader_id.0, hint.leader_epoch, nodes), expected, "v{version}");
             let mut bytes = Vec::new();
             response.encode(&mut bytes, version).unwrap();
             assert_eq!(bytes, ours, "v{version}");
@@ -883,13 +901,13 @@ mod tests {
     }
 
     #[test]
-    fn replicas_say_who_they_are_and_are_told_where_logs_part() {
+    fn follower_identity_and_diverging_epoch_round_trip() {
         let ask = FetchPartition {
             last_fetched_epoch: Some(LeaderEpoch(4)),
             log_start_offset: 6,
             ..FetchPartition::of_consumer(
                 TopicRef::Id(TopicId([3; 16])),
-                FetchAsk { partition: 3, offset: 70 },
+                FetchPosition { partition: 3, offset: 70 },
                 9,
             )
         };
@@ -925,7 +943,7 @@ mod tests {
                 WHOLE,
                 [result],
                 |_| &[],
-                ToldLeaders::none(),
+                LeaderHints::none(),
                 |_| {},
             );
             let response = theirs::FetchResponse::decode(&mut &ours[..], version).unwrap();
@@ -939,16 +957,16 @@ mod tests {
     }
 
     #[test]
-    fn damage_never_panics() {
+    fn corrupt_request_never_panics() {
         for version in [4, 11, 12, 15, 18] {
             let mut bytes = Vec::new();
-            let asks = [FetchAsk { partition: 3, offset: 70 }];
+            let asks = [FetchPosition { partition: 3, offset: 70 }];
             put_request(&mut bytes, version, LIMITS, "topic", TopicId::ZERO, &asks);
             for at in 0..bytes.len() {
                 for value in [0, 1, 2, 0x7f, 0x80, 0xff] {
-                    let mut damaged = bytes.clone();
-                    damaged[at] = value;
-                    let Ok(request) = FetchRequest::read(Reader::new(&damaged), version) else {
+                    let mut corrupt = bytes.clone();
+                    corrupt[at] = value;
+                    let Ok(request) = FetchRequest::read(Reader::new(&corrupt), version) else {
                         continue;
                     };
                     let results =
@@ -961,7 +979,7 @@ mod tests {
                         WHOLE,
                         results,
                         |_| &[],
-                        ToldLeaders::none(),
+                        LeaderHints::none(),
                         |_| {},
                     );
                 }

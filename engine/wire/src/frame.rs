@@ -1,17 +1,17 @@
-//! Length-prefixed frames out of a growing buffer.
+//! Finds the boundaries of length-prefixed frames in a receive buffer.
 
 use crate::{ApiKey, WireError};
 use model::limits::{CONTROL_FRAME_BYTES_MAX, REQUEST_BYTES_MIN};
 
-/// Bytes of the length prefix.
+/// The size of the length prefix.
 pub const PREFIX_BYTES: usize = 4;
 
-/// Bytes of the frame at the front of `bytes`, prefix included; `None` until the prefix is there, and of a large one the
-/// API key.
+/// The size of the request frame at the start of `bytes`, including its prefix. Returns `None`
+/// until the prefix has arrived and, for a large frame, also the API key.
 ///
 /// # Errors
-/// A length below a request header's or above `frame_bytes_max`, or above what an API other than Produce may have: the
-/// stream cannot be trusted.
+/// The length is below the size of a request header, above `frame_bytes_max`, or above the limit
+/// for APIs other than Produce. The rest of the stream cannot be trusted.
 pub fn frame_bytes(bytes: &[u8], frame_bytes_max: usize) -> Result<Option<usize>, WireError> {
     let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
     let length = i32::from_be_bytes(*prefix);
@@ -29,10 +29,11 @@ pub fn frame_bytes(bytes: &[u8], frame_bytes_max: usize) -> Result<Option<usize>
     Ok(Some(found + PREFIX_BYTES))
 }
 
-/// Bytes of the response frame at the front of `bytes`, prefix included.
+/// The size of the response frame at the start of `bytes`, including its prefix. Returns `None`
+/// until the prefix has arrived.
 ///
 /// # Errors
-/// A length that cannot be a response's.
+/// The length is negative or too small for a correlation id.
 pub fn response_frame_bytes(bytes: &[u8]) -> Result<Option<usize>, WireError> {
     let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
     let length = i32::from_be_bytes(*prefix);
@@ -60,7 +61,7 @@ mod tests {
             frame_bytes(&bytes, 100 << 20)
         };
         let large = CONTROL_FRAME_BYTES_MAX + 1;
-        assert_eq!(announced(large, &[0]), Ok(None), "whose request it is comes next");
+        assert_eq!(announced(large, &[0]), Ok(None), "the API key is still incomplete");
         assert_eq!(announced(large, &[0, 0]), Ok(Some(large + 4)));
         assert_eq!(announced(large, &[0, 3]), Err(WireError::ControlFrameLength(3, large as i32)));
         assert_eq!(announced(large - 1, &[]), Ok(Some(large + 3)));

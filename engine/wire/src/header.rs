@@ -3,25 +3,26 @@
 use crate::primitives::{Reader, put_no_tags, put_string};
 use crate::{ApiKey, WireError};
 
-/// What precedes the body of a request.
+/// The header of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestHeader<'a> {
-    /// The API's number; perhaps one that is not served.
+    /// The API key as a number.
     pub api_code: i16,
     /// The API's version.
     pub version: i16,
-    /// What the response repeats.
+    /// The id that the response echoes.
     pub correlation_id: i32,
     /// The client's name for itself, which need not be UTF-8.
     pub client_id: Option<&'a [u8]>,
 }
 
 impl<'a> RequestHeader<'a> {
-    /// Reads the header of a frame's payload (without length prefix); returns the body's reader.
+    /// Decodes the header from a frame without its length prefix, and returns a reader for the
+    /// body.
     ///
     /// # Errors
-    /// Malformed bytes, an unknown API, or a version that is not served. ApiVersions of any
-    /// version is let through: it must be answered (KIP-511).
+    /// The header is malformed, the API is unknown, or the version is not served. ApiVersions is
+    /// accepted in any version, because it must always get a response (KIP-511).
     pub fn read(payload: &'a [u8]) -> Result<(ApiKey, Self, Reader<'a>), WireError> {
         let mut reader = Reader::new(payload);
         let api_code = reader.i16()?;
@@ -31,10 +32,10 @@ impl<'a> RequestHeader<'a> {
         Self::read_rest(reader, key, api_code, version, correlation_id)
     }
 
-    /// The same, at a controller.
+    /// Like `read`, but also accepts the APIs that only controllers serve.
     ///
     /// # Errors
-    /// As `read`.
+    /// As for `read`.
     pub fn read_at_controller(payload: &'a [u8]) -> Result<(ApiKey, Self, Reader<'a>), WireError> {
         let mut reader = Reader::new(payload);
         let (api_code, version, correlation_id) = (reader.i16()?, reader.i16()?, reader.i32()?);
@@ -55,7 +56,7 @@ impl<'a> RequestHeader<'a> {
             return Err(WireError::UnsupportedVersion(api_code, version));
         }
         if !served {
-            // The rest of a version from the future may look like anything.
+            // The rest of the header has an unknown format in an unsupported version.
             let header = Self { api_code, version, correlation_id, client_id: None };
             return Ok((key, header, reader));
         }
@@ -66,7 +67,8 @@ impl<'a> RequestHeader<'a> {
     }
 }
 
-/// Starts a request frame in `out`: length to be filled in by `finish_frame`, and the header.
+/// Starts a request frame in `out`: a length placeholder, which `finish_frame` fills in, and the
+/// header.
 pub fn begin_request(
     out: &mut Vec<u8>,
     key: ApiKey,
@@ -89,18 +91,19 @@ pub fn begin_response(out: &mut Vec<u8>, key: ApiKey, version: i16, correlation_
     put_no_tags(out, key.has_response_header_tags(version));
 }
 
-/// Fills in the length of the frame that starts at `start`; `beside` counts payload bytes that are
-/// sent with the frame but not held in `out`.
-pub fn finish_frame(out: &mut [u8], start: usize, beside: usize) {
-    let length = out.len() - start - 4 + beside;
+/// Fills in the length of the frame that starts at `start`. `external_bytes` counts the payload
+/// bytes that are sent with the frame but are not in `out`.
+pub fn finish_frame(out: &mut [u8], start: usize, external_bytes: usize) {
+    let length = out.len() - start - 4 + external_bytes;
     let length = i32::try_from(length).expect("a frame is below 2 GiB");
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Reads a response's header from its payload (without length prefix).
+/// Decodes a response header from a frame without its length prefix. Returns the correlation id and
+/// a reader for the body.
 ///
 /// # Errors
-/// Malformed bytes.
+/// The header is malformed.
 pub fn read_response_header(
     payload: &[u8],
     key: ApiKey,

@@ -1,46 +1,48 @@
-//! Who leads a partition now, told with the refusal (KIP-951): the client goes there at once, and asks for no metadata.
+//! Leader hints in error responses (KIP-951). They let a client switch to the current leader
+//! without a Metadata request.
 
 use crate::message::TaggedFields;
 use crate::primitives::{put_count, put_no_tags, put_string};
 use model::{BrokerId, ErrorCode, LeaderEpoch, TopicRef};
 
-/// A partition's leader, and where clients reach it.
+/// A partition's current leader and its advertised endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaderNow<'a> {
-    /// The broker, as clients know it.
+pub struct LeaderHint<'a> {
+    /// The broker id that clients know.
     pub id: BrokerId,
-    /// The epoch in which it leads.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Where it is.
+    /// The advertised host.
     pub host: &'a str,
-    /// The same.
+    /// The advertised port.
     pub port: u16,
-    /// The rack it stands in.
+    /// The broker's rack.
     pub rack: Option<&'a str>,
 }
 
-/// What one response tells of leaders: `find` is asked for each partition that was refused because its leader is another
-/// one than the client believed.
-pub struct ToldLeaders<'a, F> {
+/// Collects the leader hints of one response. `find` is called for each partition that failed with
+/// `NotLeaderOrFollower` or `FencedLeaderEpoch`.
+pub struct LeaderHints<'a, F> {
     find: F,
-    told: Vec<LeaderNow<'a>>,
+    leaders: Vec<LeaderHint<'a>>,
 }
 
-impl ToldLeaders<'static, fn(TopicRef<'_>, i32) -> Option<LeaderNow<'static>>> {
-    /// For who knows no leaders.
+impl LeaderHints<'static, fn(TopicRef<'_>, i32) -> Option<LeaderHint<'static>>> {
+    /// A collector that never adds a hint.
     #[must_use]
     pub fn none() -> Self {
-        Self { find: |_, _| None, told: Vec::new() }
+        Self { find: |_, _| None, leaders: Vec::new() }
     }
 }
 
-impl<'a, F: Fn(TopicRef<'_>, i32) -> Option<LeaderNow<'a>>> ToldLeaders<'a, F> {
-    /// Nothing is told yet.
+impl<'a, F: Fn(TopicRef<'_>, i32) -> Option<LeaderHint<'a>>> LeaderHints<'a, F> {
+    /// Creates an empty collector that looks up leaders with `find`.
     pub fn new(find: F) -> Self {
-        Self { find, told: Vec::new() }
+        Self { find, leaders: Vec::new() }
     }
 
-    /// Puts the leader among a partition's tagged fields, if the client should hear of it.
+    /// Adds the current leader to a partition's tagged fields, if the error calls for it and the
+    /// leader is known.
     pub(crate) fn put(
         &mut self,
         fields: &mut TaggedFields,
@@ -57,19 +59,19 @@ impl<'a, F: Fn(TopicRef<'_>, i32) -> Option<LeaderNow<'a>>> ToldLeaders<'a, F> {
             out.extend_from_slice(&leader.epoch.0.to_be_bytes());
             put_no_tags(out, true);
         });
-        if self.told.iter().all(|told| told.id != leader.id) {
-            self.told.push(leader);
+        if self.leaders.iter().all(|told| told.id != leader.id) {
+            self.leaders.push(leader);
         }
     }
 
-    /// Puts where these leaders are among the tagged fields of the response.
+    /// Adds the endpoints of the hinted leaders to the response's tagged fields.
     pub(crate) fn put_nodes(&self, fields: &mut TaggedFields) {
-        if self.told.is_empty() {
+        if self.leaders.is_empty() {
             return;
         }
         fields.put(0, |out| {
-            put_count(out, Some(self.told.len()), true);
-            for leader in &self.told {
+            put_count(out, Some(self.leaders.len()), true);
+            for leader in &self.leaders {
                 out.extend_from_slice(&leader.id.0.to_be_bytes());
                 put_string(out, Some(leader.host), true);
                 out.extend_from_slice(&i32::from(leader.port).to_be_bytes());

@@ -1,10 +1,11 @@
-//! What a control message is, and the one declaration that its reader and writer come from.
+//! The `Message` trait, and the `message!` macro that generates a struct with its encoder and
+//! decoder from one declaration.
 
 use crate::primitives::{Field, Reader, Version, with_bounded_memory};
 use crate::{ApiKey, WireError};
 use model::varint::put_unsigned;
 
-/// The tagged fields of a structure (KIP-482), as they are gathered.
+/// Collects the tagged fields of a struct while it is encoded (KIP-482).
 #[derive(Default)]
 pub(crate) struct TaggedFields {
     count: u64,
@@ -12,7 +13,7 @@ pub(crate) struct TaggedFields {
 }
 
 impl TaggedFields {
-    /// The next one, of a larger tag than the last.
+    /// Adds a field. Tags must be added in ascending order.
     pub(crate) fn put(&mut self, tag: u64, write: impl FnOnce(&mut Vec<u8>)) {
         let mut field = Vec::new();
         write(&mut field);
@@ -22,7 +23,7 @@ impl TaggedFields {
         self.count += 1;
     }
 
-    /// Appends them, if this encoding has any.
+    /// Appends the collected fields to `out` if the encoding is flexible.
     pub(crate) fn finish(&self, out: &mut Vec<u8>, flexible: bool) {
         if flexible {
             put_unsigned(out, self.count);
@@ -33,7 +34,7 @@ impl TaggedFields {
 
 /// A whole request or response body.
 pub trait Message: Field {
-    /// The API it belongs to.
+    /// The API that the message belongs to.
     const KEY: ApiKey;
 
     /// Appends the body in this version.
@@ -41,25 +42,27 @@ pub trait Message: Field {
         self.write(out, Version { number: version, flexible: Self::KEY.is_flexible(version) });
     }
 
-    /// Reads the body in this version.
+    /// Decodes the body in this version.
     ///
     /// # Errors
-    /// Malformed bytes.
+    /// The body is malformed.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, WireError> {
         Self::read(reader, Version { number: version, flexible: Self::KEY.is_flexible(version) })
     }
 
-    /// As `decode`, of someone who is not trusted: it takes four times its bytes in memory at most, and a little.
+    /// Like `decode`, for an untrusted peer. It allocates at most four times the encoded size plus
+    /// a fixed allowance.
     ///
     /// # Errors
-    /// Malformed bytes, or `Memory`.
+    /// The body is malformed, or it would exceed that bound (`Memory`).
     fn decode_untrusted(reader: &mut Reader<'_>, version: i16) -> Result<Self, WireError> {
         with_bounded_memory(reader, |reader| Self::decode(reader, version))
     }
 }
 
-/// `field: Type = default, versions in 3` is the tagged field 3: written only if it is not its default. Such fields are
-/// declared by their tags.
+/// Declares a wire struct. `field: Type = default, versions in 3` declares tagged field 3, which is
+/// written only if it differs from its default. Tagged fields must be declared in ascending tag
+/// order.
 macro_rules! message {
     (@errors error_code, $value:expr, $visit:ident) => { $visit($value) };
     (@errors acknowledge_error_code, $value:expr, $visit:ident) => { $visit($value) };
@@ -132,7 +135,7 @@ macro_rules! message {
     };
 }
 
-/// A structure that may be null: a byte before it says so.
+/// Implements `Field` for a nullable struct, which is preceded by a presence byte.
 macro_rules! nullable {
     ($name:ident) => {
         impl Field for Option<$name> {

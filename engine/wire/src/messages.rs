@@ -1,7 +1,9 @@
-//! The control messages, declared once each: fields in wire order with the versions that have them.
+//! The declarations of the request and response messages. Each lists its fields in wire order, with
+//! the versions that have them.
 //!
-//! `field: Type = default, FIRST..=LAST` is on the wire in those versions and has its default in all
-//! others. A `..` range means every version. Reader and writer both come from the declaration.
+//! `field: Type = default, FIRST..=LAST` is on the wire in those versions, and has its default in
+//! all others. `_` means every version. The encoder and decoder are both generated from the
+//! declaration.
 
 pub use crate::message::Message;
 use crate::message::TaggedFields;
@@ -34,7 +36,8 @@ pub use streams_groups::*;
 pub use transactions::*;
 
 message! {
-    /// KIP-35; v3 adds the client's software (KIP-511).
+    /// Requests the supported API versions (KIP-35). v3 adds the client's software name and version
+    /// (KIP-511).
     ApiVersionsRequest of ApiVersions {
         client_software_name: String = String::new(), 3..,
         client_software_version: String = String::new(), 3..,
@@ -42,14 +45,15 @@ message! {
 }
 
 message! {
-    /// A topic asked for: by name, from v10 also by id (KIP-516).
+    /// A requested topic, by name or, from v10, by id (KIP-516).
     MetadataRequestTopic {
         topic_id: TopicId = TopicId::ZERO, 10..,
         name: Option<String> = None, _,
     }
 }
 message! {
-    /// v0: empty means all; v1 on: null means all. v4 adds the auto-create flag.
+    /// Requests broker and topic metadata. An empty list means all topics in v0, and null means all
+    /// from v1. v4 adds the auto-creation flag.
     MetadataRequest of Metadata {
         topics: Option<Vec<MetadataRequestTopic>> = None, _,
         allow_auto_topic_creation: bool = true, 4..,
@@ -58,7 +62,7 @@ message! {
     }
 }
 message! {
-    /// A broker and where to reach it.
+    /// A broker and its advertised endpoint.
     MetadataBroker {
         node_id: i32 = 0, _,
         host: String = String::new(), _,
@@ -79,7 +83,7 @@ message! {
     }
 }
 message! {
-    /// One topic; the name is nullable from v12, when it was asked for by an unknown id.
+    /// A topic's metadata. From v12, the name is null if the topic was requested by an unknown id.
     MetadataTopic {
         error_code: i16 = 0, _,
         name: Option<String> = None, _,
@@ -90,7 +94,7 @@ message! {
     }
 }
 message! {
-    /// v13 adds a top-level error.
+    /// The brokers and the requested topics. v13 adds a top-level error code.
     MetadataResponse of Metadata {
         throttle_time_ms: i32 = 0, 3..,
         brokers: Vec<MetadataBroker> = Vec::new(), _,
@@ -103,7 +107,8 @@ message! {
 }
 
 message! {
-    /// A partition and the time looked for; -1 latest, -2 earliest, -3 largest timestamp.
+    /// A partition and the timestamp to look up: -1 is the latest offset, -2 the earliest, and -3
+    /// the largest timestamp.
     ListOffsetsPartition {
         partition_index: i32 = 0, _,
         current_leader_epoch: Option<LeaderEpoch> = None, 4..,
@@ -111,14 +116,15 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     ListOffsetsTopic {
         name: String = String::new(), _,
         partitions: Vec<ListOffsetsPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// v2 adds isolation, v4 leader epochs, v7 to v9 special timestamps, v10 a timeout.
+    /// Looks up offsets by timestamp. v2 adds the isolation level, v4 leader epochs, v7 to v9
+    /// special timestamps, and v10 a timeout.
     ListOffsetsRequest of ListOffsets {
         replica_id: i32 = -1, _,
         isolation_level: i8 = 0, 2..,
@@ -127,7 +133,7 @@ message! {
     }
 }
 message! {
-    /// The offset found, -1 if none.
+    /// The offset found for a partition, or -1 if there is none.
     ListOffsetsPartitionResponse {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -137,14 +143,14 @@ message! {
     }
 }
 message! {
-    /// A topic's answers.
+    /// The results for a topic's partitions.
     ListOffsetsTopicResponse {
         name: String = String::new(), _,
         partitions: Vec<ListOffsetsPartitionResponse> = Vec::new(), _,
     }
 }
 message! {
-    /// Answers per topic.
+    /// The results by topic.
     ListOffsetsResponse of ListOffsets {
         throttle_time_ms: i32 = 0, 2..,
         topics: Vec<ListOffsetsTopicResponse> = Vec::new(), _,
@@ -152,7 +158,7 @@ message! {
 }
 
 message! {
-    /// v4 on asks for several keys at once (KIP-699).
+    /// Looks up the coordinator of a key or, from v4, of several keys (KIP-699).
     FindCoordinatorRequest of FindCoordinator {
         key: String = String::new(), 0..=3,
         key_type: i8 = 0, 1..,
@@ -184,21 +190,22 @@ message! {
 }
 
 message! {
-    /// A partition placed by hand.
+    /// A manual replica assignment for one partition.
     CreatableReplicaAssignment {
         partition_index: i32 = 0, _,
         broker_ids: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// A topic setting.
+    /// A config of the new topic.
     CreatableTopicConfig {
         name: String = String::new(), _,
         value: Option<String> = None, _,
     }
 }
 message! {
-    /// A topic to create; no number of partitions or replicas means the broker's default (KIP-464).
+    /// A topic to create. Without a partition count or replication factor, the broker's default
+    /// applies (KIP-464).
     CreatableTopic {
         name: String = String::new(), _,
         num_partitions: Option<i32> = None, _,
@@ -208,7 +215,7 @@ message! {
     }
 }
 message! {
-    /// `validate_only` checks and creates nothing.
+    /// Creates topics. With `validate_only`, the request is only checked.
     CreateTopicsRequest of CreateTopics {
         topics: Vec<CreatableTopic> = Vec::new(), _,
         timeout_ms: i32 = 0, _,
@@ -216,7 +223,7 @@ message! {
     }
 }
 message! {
-    /// A setting of the new topic (KIP-525).
+    /// An effective config of the new topic (KIP-525).
     CreatableTopicConfigResult {
         name: String = String::new(), _,
         value: Option<String> = None, _,
@@ -226,7 +233,8 @@ message! {
     }
 }
 message! {
-    /// One topic's outcome; v5 adds what it got, v7 its id.
+    /// The result for one topic. v5 adds its partition count, replication factor and configs, and
+    /// v7 its id.
     CreatableTopicResult {
         name: String = String::new(), _,
         topic_id: TopicId = TopicId::ZERO, 7..,
@@ -239,7 +247,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes per topic.
+    /// The results by topic.
     CreateTopicsResponse of CreateTopics {
         throttle_time_ms: i32 = 0, _,
         topics: Vec<CreatableTopicResult> = Vec::new(), _,
@@ -254,7 +262,7 @@ message! {
     }
 }
 message! {
-    /// Names up to v5, states from v6.
+    /// Deletes topics, by name up to v5, and by name or id from v6.
     DeleteTopicsRequest of DeleteTopics {
         topics: Vec<DeleteTopicState> = Vec::new(), 6..,
         topic_names: Vec<String> = Vec::new(), 0..=5,
@@ -262,7 +270,7 @@ message! {
     }
 }
 message! {
-    /// One topic's outcome.
+    /// The result for one topic.
     DeletableTopicResult {
         name: Option<String> = None, _,
         topic_id: TopicId = TopicId::ZERO, 6..,
@@ -271,7 +279,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes per topic.
+    /// The results by topic.
     DeleteTopicsResponse of DeleteTopics {
         throttle_time_ms: i32 = 0, 1..,
         responses: Vec<DeletableTopicResult> = Vec::new(), _,
@@ -279,28 +287,29 @@ message! {
 }
 
 message! {
-    /// A partition, and the offset below which its records are deleted; -1: all that are committed.
+    /// A partition, and the offset below which its records are deleted. -1 means the high
+    /// watermark.
     DeleteRecordsPartition {
         partition_index: i32 = 0, _,
         offset: i64 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     DeleteRecordsTopic {
         name: String = String::new(), _,
         partitions: Vec<DeleteRecordsPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// KIP-107.
+    /// Deletes the records below the given offsets (KIP-107).
     DeleteRecordsRequest of DeleteRecords {
         topics: Vec<DeleteRecordsTopic> = Vec::new(), _,
         timeout_ms: i32 = 0, _,
     }
 }
 message! {
-    /// The first offset left.
+    /// A partition's log start offset after the deletion.
     DeleteRecordsPartitionResult {
         partition_index: i32 = 0, _,
         low_watermark: i64 = 0, _,
@@ -308,14 +317,14 @@ message! {
     }
 }
 message! {
-    /// A topic's outcomes.
+    /// The results for a topic's partitions.
     DeleteRecordsTopicResult {
         name: String = String::new(), _,
         partitions: Vec<DeleteRecordsPartitionResult> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes per partition.
+    /// The results by topic.
     DeleteRecordsResponse of DeleteRecords {
         throttle_time_ms: i32 = 0, _,
         topics: Vec<DeleteRecordsTopicResult> = Vec::new(), _,
@@ -323,7 +332,7 @@ message! {
 }
 
 message! {
-    /// The epoch asked about.
+    /// A partition and the leader epoch whose end offset is requested.
     OffsetForLeaderPartition {
         partition: i32 = 0, _,
         current_leader_epoch: Option<LeaderEpoch> = None, _,
@@ -331,21 +340,21 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     OffsetForLeaderTopic {
         topic: String = String::new(), _,
         partitions: Vec<OffsetForLeaderPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// KIP-101, KIP-320; v3 adds the replica id.
+    /// Requests the end offsets of leader epochs (KIP-101, KIP-320). v3 adds the replica id.
     OffsetForLeaderEpochRequest of OffsetForLeaderEpoch {
         replica_id: i32 = -2, 3..,
         topics: Vec<OffsetForLeaderTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// Where the asked epoch ended.
+    /// The end offset of the requested leader epoch.
     EpochEndOffset {
         error_code: i16 = 0, _,
         partition: i32 = 0, _,
@@ -354,14 +363,14 @@ message! {
     }
 }
 message! {
-    /// A topic's answers.
+    /// The results for a topic's partitions.
     OffsetForLeaderTopicResult {
         topic: String = String::new(), _,
         partitions: Vec<EpochEndOffset> = Vec::new(), _,
     }
 }
 message! {
-    /// Answers per topic.
+    /// The results by topic.
     OffsetForLeaderEpochResponse of OffsetForLeaderEpoch {
         throttle_time_ms: i32 = 0, _,
         topics: Vec<OffsetForLeaderTopicResult> = Vec::new(), _,
@@ -369,7 +378,7 @@ message! {
 }
 
 message! {
-    /// What to describe: type 2 a topic, 4 a broker; null keys mean all.
+    /// A resource to describe: type 2 is a topic, and 4 is a broker. Null keys mean all configs.
     DescribeConfigsResource {
         resource_type: i8 = 0, _,
         resource_name: String = String::new(), _,
@@ -377,7 +386,7 @@ message! {
     }
 }
 message! {
-    /// v3 adds documentation.
+    /// Requests the configs of resources. v3 adds documentation.
     DescribeConfigsRequest of DescribeConfigs {
         resources: Vec<DescribeConfigsResource> = Vec::new(), _,
         include_synonyms: bool = false, _,
@@ -385,7 +394,7 @@ message! {
     }
 }
 message! {
-    /// Where else a value could come from.
+    /// Another source of a config's value.
     DescribeConfigsSynonym {
         name: String = String::new(), _,
         value: Option<String> = None, _,
@@ -393,7 +402,7 @@ message! {
     }
 }
 message! {
-    /// One setting; source 1 topic, 4 static broker, 5 default.
+    /// One config. Source 1 is a topic config, 4 a static broker config, and 5 the default.
     DescribeConfigsEntry {
         name: String = String::new(), _,
         value: Option<String> = None, _,
@@ -406,7 +415,7 @@ message! {
     }
 }
 message! {
-    /// One resource's settings.
+    /// The configs of one resource.
     DescribeConfigsResult {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
@@ -416,7 +425,7 @@ message! {
     }
 }
 message! {
-    /// Results per resource.
+    /// The results by resource.
     DescribeConfigsResponse of DescribeConfigs {
         throttle_time_ms: i32 = 0, _,
         results: Vec<DescribeConfigsResult> = Vec::new(), _,
@@ -424,13 +433,13 @@ message! {
 }
 
 message! {
-    /// Where new partitions go.
+    /// The replicas of one new partition.
     CreatePartitionsAssignment {
         broker_ids: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// A topic and its new count of partitions.
+    /// A topic and its new total partition count.
     CreatePartitionsTopic {
         name: String = String::new(), _,
         count: i32 = 0, _,
@@ -438,7 +447,7 @@ message! {
     }
 }
 message! {
-    /// KIP-195.
+    /// Adds partitions to topics (KIP-195).
     CreatePartitionsRequest of CreatePartitions {
         topics: Vec<CreatePartitionsTopic> = Vec::new(), _,
         timeout_ms: i32 = 0, _,
@@ -446,7 +455,7 @@ message! {
     }
 }
 message! {
-    /// One topic's outcome.
+    /// The result for one topic.
     CreatePartitionsTopicResult {
         name: String = String::new(), _,
         error_code: i16 = 0, _,
@@ -454,7 +463,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes per topic.
+    /// The results by topic.
     CreatePartitionsResponse of CreatePartitions {
         throttle_time_ms: i32 = 0, _,
         results: Vec<CreatePartitionsTopicResult> = Vec::new(), _,
@@ -462,7 +471,8 @@ message! {
 }
 
 message! {
-    /// KIP-700; v1 adds the endpoint type, v2 fenced brokers.
+    /// Requests the cluster's description (KIP-700). v1 adds the endpoint type, and v2 fenced
+    /// brokers.
     DescribeClusterRequest of DescribeCluster {
         include_cluster_authorized_operations: bool = false, _,
         endpoint_type: i8 = 1, 1..,
@@ -470,7 +480,7 @@ message! {
     }
 }
 message! {
-    /// A broker and where to reach it.
+    /// A broker and its advertised endpoint.
     DescribeClusterBroker {
         broker_id: i32 = 0, _,
         host: String = String::new(), _,
@@ -510,8 +520,9 @@ mod tests {
     #[global_allocator]
     static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
 
-    /// Bytes of someone who is not trusted: nothing is taken for them beyond what is allowed, whatever they announce.
-    fn takes_little<Ours: Message>(bytes: &[u8], version: i16) {
+    /// Asserts that decoding untrusted bytes stays within the memory bound, whatever counts they
+    /// declare.
+    fn assert_decode_memory_is_bounded<Ours: Message>(bytes: &[u8], version: i16) {
         let mut reader = Reader::new(bytes);
         let (_, peak) =
             runtime::allocations::peak_bytes_of(|| Ours::decode_untrusted(&mut reader, version));
@@ -520,7 +531,8 @@ mod tests {
         assert!(peak <= allowed, "{name} v{version}: {peak} for {} bytes", bytes.len());
     }
 
-    /// The same bytes with a large count in them, and behind it what may pass for so many elements.
+    /// A prefix of `bytes`, followed by a large array count and filler that may parse as that
+    /// number of elements.
     fn grown(bytes: &[u8], elements_max: u64, random: &mut impl FnMut() -> u64) -> Vec<u8> {
         let mut grown = bytes[..random() as usize % (bytes.len() + 1)].to_vec();
         let count = (random() % elements_max) as usize;
@@ -535,8 +547,9 @@ mod tests {
         grown
     }
 
-    /// Every version of a message: ours, read by an independent codec, written by it, is ours; and
-    /// we read it back. Cut and damaged bytes never panic.
+    /// Checks each version of a message against an independent codec, which must decode Weir's
+    /// bytes and re-encode them identically. Also checks the round trip, and that truncated or
+    /// corrupt bytes never panic.
     fn agrees<Ours: Message + PartialEq + std::fmt::Debug, Theirs: Decodable + Encodable>(
         versions: std::ops::RangeInclusive<i16>,
     ) {
@@ -561,17 +574,20 @@ mod tests {
                 let back = Ours::decode(&mut Reader::new(&bytes), version).unwrap();
                 assert_eq!(back, ours, "{name} v{version} seed {seed}");
                 for _ in 0..20 {
-                    let mut damaged = bytes.clone();
-                    damaged.truncate(random() as usize % (bytes.len() + 1));
-                    if !damaged.is_empty() {
-                        let at = random() as usize % damaged.len();
-                        damaged[at] = random() as u8;
+                    let mut corrupt = bytes.clone();
+                    corrupt.truncate(random() as usize % (bytes.len() + 1));
+                    if !corrupt.is_empty() {
+                        let at = random() as usize % corrupt.len();
+                        corrupt[at] = random() as u8;
                     }
-                    takes_little::<Ours>(&damaged, version);
+                    assert_decode_memory_is_bounded::<Ours>(&corrupt, version);
                 }
-                // A few are so large that what is free for all of them does not matter.
+                // A few inputs are large enough that the fixed memory allowance is negligible.
                 let elements_max = if seed < 3 { 400_000 } else { 2_000 };
-                takes_little::<Ours>(&grown(&bytes, elements_max, &mut random), version);
+                assert_decode_memory_is_bounded::<Ours>(
+                    &grown(&bytes, elements_max, &mut random),
+                    version,
+                );
             }
         }
     }
@@ -632,7 +648,8 @@ mod tests {
         agrees::<ConsumerGroupDescribeResponse, theirs::ConsumerGroupDescribeResponse>(0..=1);
     }
 
-    /// Its ends at the versions of Kafka 4.1; what came later is in `share_messages_of_later_versions`.
+    /// The independent codec supports the versions of Kafka 4.1. `share_messages_of_later_versions`
+    /// covers the newer ones.
     #[test]
     fn share_messages_agree_with_an_independent_codec() {
         use kafka_protocol::messages as theirs;
@@ -670,7 +687,8 @@ mod tests {
         );
     }
 
-    /// The independent codec ends before these versions: where their new fields are, byte by byte.
+    /// The independent codec lacks these versions, so this test checks the bytes of their new
+    /// fields directly.
     #[test]
     fn share_messages_of_later_versions() {
         fn bytes_of(message: &impl Message, version: i16) -> Vec<u8> {
@@ -706,7 +724,8 @@ mod tests {
         assert_eq!(bytes[bytes.len() - 5..], *b"\0\0\0\x09\0");
     }
 
-    /// The independent codec has none of these: as Kafka 4.4 writes them.
+    /// The independent codec lacks these messages, so the expected bytes are those that Kafka 4.4
+    /// writes.
     #[test]
     fn streams_messages_are_as_kafka_writes_them() {
         fn check<T: Message + std::fmt::Debug + PartialEq>(
@@ -764,7 +783,7 @@ mod tests {
 
     #[test]
     fn offsets_name_topics_by_id_since_version_10() {
-        // The independent codec ends at version 9.
+        // The independent codec supports only versions up to 9.
         let partition =
             OffsetCommitPartition { partition_index: 1, committed_offset: 2, ..Default::default() };
         let topic = OffsetCommitTopic {
@@ -901,7 +920,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_count_takes_no_memory() {
+    fn huge_array_count_is_rejected_before_allocation() {
         let bytes = [0x7f, 0xff, 0xff, 0xff];
         assert_eq!(MetadataRequest::decode(&mut Reader::new(&bytes), 1), Err(WireError::Count));
         let bytes = [0xff, 0xff, 0xff, 0xff, 0x0f];
@@ -909,7 +928,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_of_a_byte_take_no_more_than_four_times_their_bytes() {
+    fn tiny_elements_cannot_exceed_the_decode_memory_bound() {
         let groups = |names: &[&str]| {
             let groups = names.iter().map(|name| (*name).to_owned()).collect();
             let mut bytes = Vec::new();

@@ -1,6 +1,8 @@
-//! The records of a cluster's metadata log (KIP-631): what controllers write and every broker follows.
+//! The records of the KRaft metadata log (KIP-631), which controllers write and every broker
+//! applies.
 //!
-//! A value is a frame version, the record's type and version, and its body in flexible encoding.
+//! A record's value consists of a frame version, the record's type and version, and its body in the
+//! flexible encoding.
 
 use crate::WireError;
 use crate::message::TaggedFields;
@@ -9,14 +11,15 @@ use crate::primitives::{Field, Reader, Version};
 use model::TopicId;
 use model::varint::put_unsigned;
 
-/// The directory of a replica from before directories were known (KIP-858). Weir's controllers also give it to a replica that
-/// an operator has elected without its disk.
+/// The directory id of a replica that predates directory tracking (KIP-858). Weir's controllers
+/// also assign it to a replica that an operator has elected without its original disk.
 pub const MIGRATING: TopicId = TopicId::ZERO;
-/// The directory of a replica that has told none (KIP-858).
+/// The directory id of a replica whose broker has not reported a directory yet (KIP-858).
 pub const UNASSIGNED: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
-/// Directories below this one stand for none in particular; this one for one that is lost.
+/// The directory id of a replica whose directory is lost. This id and the lower ones are reserved
+/// and identify no real directory.
 pub const LOST: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
-/// The only version of the frame.
+/// The only frame version.
 const FRAME: u32 = 1;
 
 macro_rules! records {
@@ -28,12 +31,12 @@ macro_rules! records {
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub enum MetadataRecord {
             $($name($name),)*
-            /// One that is known and means nothing here: its type and body.
+            /// A record of a known type that Weir does not use, as its type and raw body.
             Other(u32, Vec<u8>),
         }
 
         impl MetadataRecord {
-            /// Its type and the newest version of it that is known.
+            /// The record's type, and the newest version of that type that Weir supports.
             fn kind(&self) -> (u32, i16) {
                 match self {
                     $(Self::$name(_) => ($key, $newest),)*
@@ -76,11 +79,11 @@ macro_rules! records {
     };
 }
 
-/// Types of records that mean nothing here: delegation tokens, and the move from ZooKeeper.
+/// The record types that Weir does not use: delegation tokens and ZooKeeper migration state.
 const OTHERS: &[u32] = &[10, 21, 26];
 
 message! {
-    /// Where a node listens.
+    /// A listener of a node.
     Endpoint {
         name: String = String::new(), _,
         host: String = String::new(), _,
@@ -89,7 +92,7 @@ message! {
     }
 }
 message! {
-    /// Levels of a feature that a node can do.
+    /// The range of levels of a feature that a node supports.
     SupportedFeature {
         name: String = String::new(), _,
         min_supported_version: i16 = 0, _,
@@ -98,7 +101,7 @@ message! {
 }
 
 records! {
-    /// A broker began to be, or began anew.
+    /// Registers a broker, or a new incarnation of it.
     RegisterBrokerRecord = 0, 4 {
         broker_id: i32 = 0, _,
         is_migrating_zk_broker: bool = false, 2..,
@@ -112,17 +115,18 @@ records! {
         log_dirs: Vec<TopicId> = Vec::new(), 3.. in 0,
         cordoned_log_dirs: Option<Vec<TopicId>> = None, 4.. in 1,
     }
-    /// A broker is forgotten.
+    /// Removes a broker's registration.
     UnregisterBrokerRecord = 1, 0 {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = 0, _,
     }
-    /// A topic was made.
+    /// Creates a topic.
     TopicRecord = 2, 0 {
         name: String = String::new(), _,
         topic_id: TopicId = TopicId::ZERO, _,
     }
-    /// A partition was made, or is told as a whole in a snapshot. Leader -1: none.
+    /// Creates a partition, or holds its full state in a snapshot. Leader -1 means that there is no
+    /// leader.
     PartitionRecord = 3, 2 {
         partition_id: i32 = -1, _,
         topic_id: TopicId = TopicId::ZERO, _,
@@ -138,14 +142,14 @@ records! {
         eligible_leader_replicas: Option<Vec<i32>> = None, 2.. in 1,
         last_known_elr: Option<Vec<i32>> = None, 2.. in 2,
     }
-    /// What is set on a topic (type 2), a broker (4) or a group (32); no value: not any more.
+    /// Sets a config of a topic (type 2), a broker (4) or a group (32). A null value deletes it.
     ConfigRecord = 4, 0 {
         resource_type: i8 = 0, _,
         resource_name: String = String::new(), _,
         name: String = String::new(), _,
         value: Option<String> = None, _,
     }
-    /// What changed of a partition. Leader -2 and all that is null: as before.
+    /// Changes a partition. Leader -2 and null fields mean unchanged.
     PartitionChangeRecord = 5, 2 {
         partition_id: i32 = -1, _,
         topic_id: TopicId = TopicId::ZERO, _,
@@ -159,21 +163,21 @@ records! {
         last_known_elr: Option<Vec<i32>> = None, 2.. in 7,
         directories: Option<Vec<TopicId>> = None, 1.. in 8,
     }
-    /// A broker leads nothing from here on (old clusters).
+    /// Fences a broker. Only older clusters write this record.
     FenceBrokerRecord = 7, 0 {
         id: i32 = 0, _,
         epoch: i64 = 0, _,
     }
-    /// A broker may lead again (old clusters).
+    /// Unfences a broker. Only older clusters write this record.
     UnfenceBrokerRecord = 8, 0 {
         id: i32 = 0, _,
         epoch: i64 = 0, _,
     }
-    /// A topic was deleted.
+    /// Deletes a topic.
     RemoveTopicRecord = 9, 0 {
         topic_id: TopicId = TopicId::ZERO, _,
     }
-    /// What is kept of a user's password, for one SCRAM mechanism.
+    /// Sets a user's credential for one SCRAM mechanism.
     UserScramCredentialRecord = 11, 0 {
         name: String = String::new(), _,
         mechanism: i8 = 0, _,
@@ -182,25 +186,26 @@ records! {
         server_key: Vec<u8> = Vec::new(), _,
         iterations: i32 = 0, _,
     }
-    /// The level of a feature that holds for all; 0: none.
+    /// Sets the finalized level of a feature. Level 0 disables it.
     FeatureLevelRecord = 12, 0 {
         name: String = String::new(), _,
         feature_level: i16 = 0, _,
     }
-    /// A quota, or its end (KIP-546); its value is the bits of a double.
+    /// Sets or removes a client quota (KIP-546). The value is the bits of a double.
     ClientQuotaRecord = 14, 0 {
         entity: Vec<QuotaEntity> = Vec::new(), _,
         key: String = String::new(), _,
         value_bits: i64 = 0, _,
         remove: bool = false, _,
     }
-    /// Producer ids below the next one are given out.
+    /// Allocates a block of producer ids. All ids below `next_producer_id` are taken.
     ProducerIdsRecord = 15, 0 {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = -1, _,
         next_producer_id: i64 = 0, _,
     }
-    /// Whether a broker is fenced (-1 not any more, 1 from now on) or about to stop (1); 0: as before.
+    /// Changes a broker's registration. `fenced` is 1 to fence and -1 to unfence, and
+    /// `in_controlled_shutdown` is 1 to start a controlled shutdown. 0 means unchanged.
     BrokerRegistrationChangeRecord = 17, 3 {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = 0, _,
@@ -209,7 +214,7 @@ records! {
         log_dirs: Vec<TopicId> = Vec::new(), 2.. in 2,
         cordoned_log_dirs: Option<Vec<TopicId>> = None, 3.. in 3,
     }
-    /// A rule: who may do what.
+    /// Creates an ACL.
     AccessControlEntryRecord = 18, 0 {
         id: TopicId = TopicId::ZERO, _,
         resource_type: i8 = 0, _,
@@ -220,28 +225,28 @@ records! {
         operation: i8 = 0, _,
         permission_type: i8 = 0, _,
     }
-    /// A rule holds no more.
+    /// Deletes an ACL.
     RemoveAccessControlEntryRecord = 19, 0 {
         id: TopicId = TopicId::ZERO, _,
     }
-    /// Nothing: that the controller lives.
+    /// Changes nothing. It shows that the active controller is alive.
     NoOpRecord = 20, 0 {}
-    /// A user cannot log in any more by a mechanism.
+    /// Deletes a user's credential for one SCRAM mechanism.
     RemoveUserScramCredentialRecord = 22, 0 {
         name: String = String::new(), _,
         mechanism: i8 = 0, _,
     }
-    /// What follows counts together (KIP-868).
+    /// Starts a metadata transaction, whose records apply atomically (KIP-868).
     BeginTransactionRecord = 23, 0 {
         name: Option<String> = None, _ in 0,
     }
-    /// What began counts now.
+    /// Commits the open metadata transaction.
     EndTransactionRecord = 24, 0 {}
-    /// What began never counts.
+    /// Aborts the open metadata transaction.
     AbortTransactionRecord = 25, 0 {
         reason: Option<String> = None, _ in 0,
     }
-    /// A controller began to be.
+    /// Registers a controller.
     RegisterControllerRecord = 27, 0 {
         controller_id: i32 = 0, _,
         incarnation_id: TopicId = TopicId::ZERO, _,
@@ -249,21 +254,23 @@ records! {
         end_points: Vec<Endpoint> = Vec::new(), _,
         features: Vec<SupportedFeature> = Vec::new(), _,
     }
-    /// No replica of a topic may lead but those in sync; no name: of any topic (KIP-966).
+    /// Clears the eligible leader replicas of a topic, or of all topics if the name is empty
+    /// (KIP-966).
     ClearElrRecord = 28, 0 {
         topic_name: String = String::new(), _,
     }
-    /// A controller is forgotten.
+    /// Removes a controller's registration.
     UnregisterControllerRecord = 29, 0 {
         controller_id: i32 = 0, _,
     }
 }
 
 impl MetadataRecord {
-    /// Reads a record's value.
+    /// Decodes a record's value.
     ///
     /// # Errors
-    /// Malformed bytes, or a type or version that is not known: whoever skipped it would have a wrong image.
+    /// The value is malformed, or its type or version is unknown. Skipping such a record would
+    /// produce a wrong metadata image.
     pub fn decode(value: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(value);
         let (frame, key, number) = (reader.unsigned()?, reader.unsigned()?, reader.unsigned()?);
@@ -275,16 +282,17 @@ impl MetadataRecord {
         if reader.rest().is_empty() { Ok(record) } else { Err(WireError::Count) }
     }
 
-    /// A record's value, in the newest version that is known.
+    /// Encodes the record in the newest supported version.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.encode_in(self.kind().1)
     }
 
-    /// A record's value, as brokers read it that do not know the newest versions: without what only those have.
+    /// Encodes the record for brokers that do not support the newest versions, and omits the fields
+    /// that only those versions have.
     #[must_use]
     pub fn encode_for_brokers(&self) -> Vec<u8> {
-        // Both newer ones tell which directories take nothing new (KIP-1066).
+        // The newest versions of these two records only add cordoned log directories (KIP-1066).
         self.encode_in(match self {
             Self::RegisterBrokerRecord(_) => 3,
             Self::BrokerRegistrationChangeRecord(_) => 2,
@@ -307,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_read_back_and_damage_never_panics() {
+    fn records_round_trip_and_corrupt_values_never_panic() {
         let mut state = 1u64;
         let mut random = || {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(12_345);
@@ -318,16 +326,16 @@ mod tests {
                 let bytes = record.encode_in(version.number);
                 assert_eq!(MetadataRecord::decode(&bytes), Ok(record.clone()), "{version:?}");
                 for at in 0..bytes.len() {
-                    let mut damaged = bytes.clone();
-                    damaged[at] = random() as u8;
-                    let _ = MetadataRecord::decode(&damaged);
+                    let mut corrupt = bytes.clone();
+                    corrupt[at] = random() as u8;
+                    let _ = MetadataRecord::decode(&corrupt);
                     let _ = MetadataRecord::decode(&bytes[..at]);
                 }
             }
         }
     }
 
-    /// As Apache Kafka 4.4 writes them.
+    /// The expected bytes are those that Apache Kafka 4.4 writes.
     #[test]
     fn records_are_as_kafka_writes_them() {
         let topic = TopicRecord { name: "foo".to_owned(), topic_id: TopicId([7; 16]) };
@@ -346,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_an_error() {
+    fn unknown_record_type_or_version_is_an_error() {
         assert_eq!(MetadataRecord::decode(&[1, 99, 0, 0]), Err(WireError::UnknownRecord(99, 0)));
         assert_eq!(MetadataRecord::decode(&[1, 2, 1, 0]), Err(WireError::UnknownRecord(2, 1)));
         assert_eq!(MetadataRecord::decode(&[2, 2, 0, 0]), Err(WireError::UnknownRecord(2, 0)));

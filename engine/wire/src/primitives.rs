@@ -1,4 +1,5 @@
-//! The protocol's types: fixed integers, strings, arrays, tagged fields, in both encodings.
+//! The primitive types of the Kafka protocol (integers, strings, arrays and tagged fields), in the
+//! classic and flexible encodings.
 
 use crate::WireError;
 use model::limits::{DECODE_BYTES_FREE, STRING_BYTES_MAX};
@@ -7,7 +8,7 @@ use model::{LeaderEpoch, TopicId, TopicRef};
 use std::borrow::Cow;
 use std::cell::Cell;
 
-/// Which encoding a message uses.
+/// The version and encoding of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
     /// The API version.
@@ -16,20 +17,21 @@ pub struct Version {
     pub flexible: bool,
 }
 
-/// Reads a message front to back. No count is trusted before it is bounded by what remains.
+/// A cursor over the bytes of a message. Every count and length is checked against the remaining
+/// bytes before it is used.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the front of `bytes`.
+    /// Creates a reader at the start of `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes }
     }
 
-    /// What was not read yet.
+    /// The bytes that have not been read yet.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         self.bytes
@@ -92,16 +94,17 @@ impl<'a> Reader<'a> {
     /// The next unsigned varint of at most 32 bits.
     ///
     /// # Errors
-    /// `Varint` when it is longer or cut.
+    /// `Varint` if it is too long or truncated.
     pub fn unsigned(&mut self) -> Result<u32, WireError> {
         let value = take_unsigned(&mut self.bytes).ok_or(WireError::Varint)?;
         u32::try_from(value).map_err(|_| WireError::Varint)
     }
 
-    /// The count of an array whose elements take a byte at least; `None` is null.
+    /// The length of an array whose elements take at least one byte each, or `None` for a null
+    /// array.
     ///
     /// # Errors
-    /// `Count` when the bytes that remain cannot hold so many.
+    /// `Count` if the length is invalid or exceeds the remaining bytes.
     pub fn count(&mut self, flexible: bool) -> Result<Option<usize>, WireError> {
         let count = if flexible { i64::from(self.unsigned()?) - 1 } else { i64::from(self.i32()?) };
         self.bounded(count)
@@ -115,10 +118,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string (int16 or compact length); `None` is null.
+    /// A string with an int16 or compact length, or `None` for null.
     ///
     /// # Errors
-    /// `Count`, also above 32,767 bytes, which could not be written again in every version; `Utf8`.
+    /// `Utf8`, or `Count` for an invalid length. A length above 32,767 bytes is invalid, because
+    /// not every version could encode it again.
     pub fn string(&mut self, flexible: bool) -> Result<Option<&'a str>, WireError> {
         let text = self.raw_string(flexible)?.map(std::str::from_utf8);
         text.transpose().map_err(|_| WireError::Utf8)
@@ -157,7 +161,7 @@ impl<'a> Reader<'a> {
         self.take(length).map(Some)
     }
 
-    /// Bytes (int32 or compact length); `None` is null.
+    /// A byte string with an int32 or compact length, or `None` for null.
     ///
     /// # Errors
     /// `Count`.
@@ -184,10 +188,11 @@ impl<'a> Reader<'a> {
         self.tags(flexible, |_, _| Ok(()))
     }
 
-    /// Reads the tagged fields at the end of a structure, if this encoding has them: each tag, with a reader of its bytes.
+    /// Calls `read` with the tag and bytes of each tagged field at the end of a struct, if the
+    /// encoding is flexible.
     ///
     /// # Errors
-    /// `Count`, `Varint`, or what `read` says.
+    /// `Truncated`, `Varint`, or the error from `read`.
     #[inline]
     pub fn tags(
         &mut self,
@@ -206,13 +211,13 @@ impl<'a> Reader<'a> {
 }
 
 thread_local! {
-    /// Bytes that the message being decoded may still take in memory. Beside the reader, so that the hot paths, which
-    /// take no memory for what they read, carry nothing along.
+    /// The remaining allocation budget of the message being decoded. It is not a field of `Reader`,
+    /// so that the hot paths, which do not allocate, do not carry it.
     static MEMORY: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
-/// Decodes something of someone who is not trusted: what is read takes four times the reader's bytes at most, and a
-/// little. An array of empty strings would take many times its bytes.
+/// Decodes untrusted input with an allocation budget of four times its size plus a fixed allowance.
+/// Without the budget, an array of empty strings would take many times its encoded size.
 pub(crate) fn with_bounded_memory<T>(
     reader: &mut Reader<'_>,
     decode: impl FnOnce(&mut Reader<'_>) -> T,
@@ -223,21 +228,21 @@ pub(crate) fn with_bounded_memory<T>(
     decoded
 }
 
-/// Notes that so many bytes of memory are about to be taken for what was read.
+/// Deducts an upcoming allocation from the budget.
 ///
 /// # Errors
-/// `Memory`.
+/// `Memory` if the budget is exhausted.
 fn charge(bytes: usize) -> Result<(), WireError> {
     MEMORY.set(MEMORY.get().checked_sub(bytes).ok_or(WireError::Memory)?);
     Ok(())
 }
 
-/// What so many bytes of their own take, with what the allocator keeps beside them.
+/// The memory that an allocation of `bytes` takes, including the allocator's overhead.
 fn allocated(bytes: usize) -> usize {
     if bytes == 0 { 0 } else { bytes + 16 }
 }
 
-/// Appends a count: int32 or compact.
+/// Appends an array length, as an int32 or in the compact encoding. `None` is null.
 pub fn put_count(out: &mut Vec<u8>, count: Option<usize>, flexible: bool) {
     if flexible {
         put_unsigned(out, count.map_or(0, |count| count as u64 + 1));
@@ -246,7 +251,7 @@ pub fn put_count(out: &mut Vec<u8>, count: Option<usize>, flexible: bool) {
     }
 }
 
-/// A topic, as the request's version names it.
+/// Appends a topic's name or id.
 pub(crate) fn put_topic(out: &mut Vec<u8>, topic: TopicRef<'_>, flexible: bool) {
     match topic {
         TopicRef::Name(name) => put_string(out, Some(name), flexible),
@@ -254,7 +259,8 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: TopicRef<'_>, flexible: bool) 
     }
 }
 
-/// Appends a nullable string, as much of it as a string may have: an error's text can quote one of full length.
+/// Appends a nullable string, truncated to the maximum string length. An error message can exceed
+/// that length if it quotes a long string.
 pub fn put_string(out: &mut Vec<u8>, text: Option<&str>, flexible: bool) {
     let text = text.map(|text| &text[..text.floor_char_boundary(STRING_BYTES_MAX)]);
     if flexible {
@@ -265,28 +271,28 @@ pub fn put_string(out: &mut Vec<u8>, text: Option<&str>, flexible: bool) {
     out.extend_from_slice(text.unwrap_or_default().as_bytes());
 }
 
-/// Appends "no tagged fields", if this encoding has them.
+/// Appends an empty section of tagged fields, if the encoding is flexible.
 pub fn put_no_tags(out: &mut Vec<u8>, flexible: bool) {
     if flexible {
         out.push(0);
     }
 }
 
-/// A type that can be a field of a control message.
+/// A type that can be a field of a `message!` struct.
 pub trait Field: Sized {
-    /// Appends its bytes.
+    /// Appends the encoded value.
     fn write(&self, out: &mut Vec<u8>, version: Version);
 
-    /// Reads it.
+    /// Decodes a value.
     ///
     /// # Errors
-    /// As `Reader`.
+    /// The errors of `Reader`.
     fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, WireError>;
 
     /// Calls `visit` with every error code in this value, including those that mean success.
     fn visit_error_codes(&self, _visit: &mut impl FnMut(i16)) {}
 
-    /// Some value, for tests that compare codecs.
+    /// A random value, for tests that compare codecs.
     #[cfg(test)]
     fn sample(random: &mut dyn FnMut() -> u64, version: Version) -> Self;
 }
@@ -318,7 +324,7 @@ fixed_field! {
     i64, Reader::i64;
 }
 
-/// Where -1 on the wire says that there is none.
+/// Implements `Field` for optional integers that encode `None` as -1.
 macro_rules! field_or_none {
     ($($type:ty, $inner:ty, $of:expr, $to:expr;)*) => {$(
         impl Field for Option<$type> {
@@ -506,7 +512,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_string_is_no_longer_than_every_version_can_write_it() {
+    fn string_longer_than_int16_max_is_rejected() {
         let read = |bytes: usize| {
             let text = "s".repeat(bytes);
             let mut out = Vec::new();
@@ -521,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_too_long_is_cut_between_characters() {
+    fn oversized_string_is_truncated_at_a_character_boundary() {
         for flexible in [false, true] {
             let mut out = Vec::new();
             put_string(&mut out, Some(&"é".repeat(20_000)), flexible);

@@ -1,24 +1,26 @@
-//! Path: hot. Produce 3 to 13 over borrowed bytes: nothing is allocated, nothing copied.
+//! Path: hot. The codec for Produce versions 3 to 13, over borrowed bytes. Decoding neither
+//! allocates nor copies.
 //!
-//! v5 adds log start offset, v7 zstd, v8 record errors (KIP-467), v9 flexible, v10 who leads now
-//! (KIP-951, tagged), v11 and v12
-//! nothing on the wire (KIP-890), v13 topic ids (KIP-516).
+//! v5 adds the log start offset, v7 zstd, v8 record errors (KIP-467), v9 the flexible encoding, v10
+//! leader hints (KIP-951), and v13 topic ids (KIP-516). v11 and v12 do not change the format
+//! (KIP-890).
 
 use crate::WireError;
-use crate::leaders::{LeaderNow, ToldLeaders};
+use crate::leaders::{LeaderHint, LeaderHints};
 use crate::message::TaggedFields;
 use crate::primitives::{Reader, put_count, put_no_tags, put_string, put_topic};
 use model::{ErrorCode, Offset, TopicRef};
 use std::sync::Arc;
 
-/// From that version on a refusal tells who leads.
-const TELLS_LEADERS: i16 = 10;
+/// The first version that returns the current leader with an error (KIP-951).
+const LEADER_HINTS_SINCE: i16 = 10;
 
-/// A produce request whose partitions are read as they are iterated.
+/// A Produce request. Its partitions are decoded lazily during iteration.
 #[derive(Clone, Copy)]
 pub struct ProduceRequest<'a> {
     transactional_id: Option<&'a [u8]>,
-    /// -1 all, 0 none, 1 leader; anything else is the client's error.
+    /// -1 waits for the ISR, 1 for the leader, and 0 gets no response. Any other value is a client
+    /// error.
     pub acks: i16,
     /// How long the broker may wait for replicas.
     pub timeout_ms: i32,
@@ -29,11 +31,11 @@ pub struct ProduceRequest<'a> {
 /// One partition's records.
 #[derive(Clone, Copy)]
 pub struct ProducePartition<'a> {
-    /// The topic: by name, from v13 by id.
+    /// The topic, by name or, from v13, by id.
     pub topic: TopicRef<'a>,
-    /// The partition in it.
+    /// The partition index.
     pub partition: i32,
-    /// Its batch, if any.
+    /// The record batch, or `None` if the field is null.
     pub records: Option<&'a [u8]>,
 }
 
@@ -44,10 +46,11 @@ impl<'a> ProduceRequest<'a> {
         self.transactional_id.map(String::from_utf8_lossy)
     }
 
-    /// Reads the head and walks the rest once, so that iterating cannot fail later.
+    /// Decodes the top-level fields and validates the rest once, so that later iteration cannot
+    /// fail.
     ///
     /// # Errors
-    /// Malformed bytes anywhere in the request.
+    /// Any part of the request is malformed.
     pub fn read(mut reader: Reader<'a>, version: i16) -> Result<Self, WireError> {
         let flexible = version >= 9;
         // This checks the length of the decoded id.
@@ -70,8 +73,10 @@ impl<'a> ProduceRequest<'a> {
 
     /// The partitions in request order.
     pub fn partitions(&self) -> impl Iterator<Item = ProducePartition<'a>> + use<'a> {
-        let mut walk = self.walk().expect("walked when read");
-        std::iter::from_fn(move || walk.next_partition().expect("walked when read"))
+        let mut walk = self.walk().expect("validated when the message was decoded");
+        std::iter::from_fn(move || {
+            walk.next_partition().expect("validated when the message was decoded")
+        })
     }
 }
 
@@ -114,26 +119,26 @@ fn topic_ref<'a>(reader: &mut Reader<'a>, version: i16) -> Result<TopicRef<'a>, 
     Ok(TopicRef::Name(reader.name(version >= 9)?.ok_or(WireError::Null)?))
 }
 
-/// What became of one partition's batch.
+/// The result of appending one partition's batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceResult {
-    /// None, or why not.
+    /// The partition's error code.
     pub error: ErrorCode,
-    /// Offset of the batch's first record; -1 on error.
+    /// The offset of the batch's first record, or -1 on an error.
     pub base_offset: i64,
-    /// The broker's timestamp for LogAppendTime topics, else -1.
+    /// The broker's timestamp if the topic uses `LogAppendTime`, and otherwise -1.
     pub log_append_time: i64,
-    /// The partition's first offset; -1 if unknown.
+    /// The log start offset, or -1 if it is unknown.
     pub log_start_offset: i64,
-    /// Why, in words (v8 on).
+    /// The error message, sent from v8 on.
     pub message: Option<&'static str>,
-    /// The records, by their place in the batch, for which it was refused, where that is known
-    /// (v8 on, KIP-467).
+    /// The indexes in the batch of the records that caused the rejection, if known. Sent from v8 on
+    /// (KIP-467).
     pub bad_records: Option<Arc<[i32]>>,
 }
 
 impl ProduceResult {
-    /// A refusal.
+    /// An error result.
     #[must_use]
     pub fn refused(error: ErrorCode, message: Option<&'static str>) -> Self {
         Self {
@@ -146,7 +151,8 @@ impl ProduceResult {
         }
     }
 
-    /// An append at `base_offset`; `log_append_time` is -1 unless the broker stamps.
+    /// A successful append at `base_offset`. `log_append_time` is -1 unless the topic uses
+    /// `LogAppendTime`.
     #[must_use]
     pub fn appended(base_offset: Offset, log_start: Offset, log_append_time: i64) -> Self {
         Self {
@@ -160,13 +166,13 @@ impl ProduceResult {
     }
 }
 
-/// Appends the response body: one result for each partition of the request, in its order.
+/// Appends the response body. `results` yields one result per partition, in request order.
 pub fn put_response<'a>(
     out: &mut Vec<u8>,
     version: i16,
     request: &ProduceRequest<'_>,
     results: impl IntoIterator<Item = ProduceResult>,
-    mut leaders: ToldLeaders<'a, impl Fn(TopicRef<'_>, i32) -> Option<LeaderNow<'a>>>,
+    mut leaders: LeaderHints<'a, impl Fn(TopicRef<'_>, i32) -> Option<LeaderHint<'a>>>,
 ) {
     let flexible = version >= 9;
     let mut results = results.into_iter();
@@ -174,12 +180,12 @@ pub fn put_response<'a>(
     let topics = walk.count(flexible).ok().flatten().unwrap_or(0);
     put_count(out, Some(topics), flexible);
     for _ in 0..topics {
-        let topic = topic_ref(&mut walk, version).expect("walked when read");
+        let topic = topic_ref(&mut walk, version).expect("validated when the message was decoded");
         put_topic(out, topic, flexible);
         let partitions = walk.count(flexible).ok().flatten().unwrap_or(0);
         put_count(out, Some(partitions), flexible);
         for _ in 0..partitions {
-            let index = walk.i32().expect("walked when read");
+            let index = walk.i32().expect("validated when the message was decoded");
             walk.byte_string(flexible).and_then(|_| walk.skip_tags(flexible)).expect("walked");
             let result = results.next().expect("one result for each partition");
             out.extend_from_slice(&index.to_be_bytes());
@@ -200,12 +206,12 @@ pub fn put_response<'a>(
                 put_string(out, result.message, flexible);
             }
             let mut fields = TaggedFields::default();
-            if version >= TELLS_LEADERS {
+            if version >= LEADER_HINTS_SINCE {
                 leaders.put(&mut fields, 0, result.error, (topic, index));
             }
             fields.finish(out, flexible);
         }
-        walk.skip_tags(flexible).expect("walked when read");
+        walk.skip_tags(flexible).expect("validated when the message was decoded");
         put_no_tags(out, flexible);
     }
     out.extend_from_slice(&0i32.to_be_bytes());
@@ -214,8 +220,8 @@ pub fn put_response<'a>(
     fields.finish(out, flexible);
 }
 
-/// The client's side: writes a request for one topic, named as the version asks. `partitions` gives
-/// index and batch.
+/// Client side: writes a request for one topic. `topic` must be a name or an id as the version
+/// requires, and `partitions` yields each partition index with its batch.
 pub fn put_request<'b>(
     out: &mut Vec<u8>,
     version: i16,
@@ -228,7 +234,7 @@ pub fn put_request<'b>(
     put_topics_request(out, version, None, acks, timeout_ms, parts);
 }
 
-/// The client's side: as `put_request` with acks=all, in a transaction.
+/// Client side: like `put_request`, in a transaction and with `acks=all`.
 pub fn put_transactional_request<'b>(
     out: &mut Vec<u8>,
     version: i16,
@@ -241,8 +247,8 @@ pub fn put_transactional_request<'b>(
     put_topics_request(out, version, Some(transactional_id), -1, timeout_ms, parts);
 }
 
-/// The client's side: as `put_request`, to several topics, in a transaction if it has an id. Neighbours of one topic
-/// share its head.
+/// Client side: like `put_request`, for several topics and with an optional transactional id.
+/// Consecutive partitions of the same topic share one topic entry.
 pub fn put_topics_request<'t, 'b>(
     out: &mut Vec<u8>,
     version: i16,
@@ -289,11 +295,11 @@ pub fn put_request_around<'t, 'b>(
     put_no_tags(out, flexible);
 }
 
-/// The client's side: visits (partition, error, base offset) of a response, and returns its
-/// throttle time in milliseconds.
+/// Client side: visits the topic, partition, error code and base offset of each result, and returns
+/// the throttle time in milliseconds.
 ///
 /// # Errors
-/// Malformed bytes.
+/// The response is malformed.
 pub fn read_response<'a>(
     mut reader: Reader<'a>,
     version: i16,
@@ -371,22 +377,22 @@ mod tests {
                 ProduceResult::refused(ErrorCode::NotLeaderOrFollower, None),
             ];
             let mut ours = Vec::new();
-            let leader = LeaderNow {
+            let leader = LeaderHint {
                 id: BrokerId(9),
                 epoch: LeaderEpoch(4),
                 host: "nine",
                 port: 9092,
                 rack: None,
             };
-            let leaders = ToldLeaders::new(|_, partition| (partition == 2).then_some(leader));
+            let leaders = LeaderHints::new(|_, partition| (partition == 2).then_some(leader));
             put_response(&mut ours, version, &request, results, leaders);
             let response = theirs::ProduceResponse::decode(&mut &ours[..], version).unwrap();
-            let told = &response.responses[0].partition_responses[2].current_leader;
+            let hint = &response.responses[0].partition_responses[2].current_leader;
             let nodes: Vec<_> =
                 response.node_endpoints.iter().map(|n| (n.node_id.0, &*n.host, n.port)).collect();
             let expected =
                 if version >= 10 { (9, 4, vec![(9, "nine", 9092)]) } else { (-1, -1, vec![]) };
-            assert_eq!((told.leader_id.0, told.leader_epoch, nodes), expected, "v{version}");
+            assert_eq!((hint.leader_id.0, hint.leader_epoch, nodes), expected, "v{version}");
             let mut bytes = Vec::new();
             response.encode(&mut bytes, version).unwrap();
             assert_eq!(bytes, ours, "v{version}");
@@ -404,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_is_an_error_and_no_damage_panics() {
+    fn truncated_request_is_an_error_and_corrupt_request_never_panics() {
         let mut bytes = Vec::new();
         put_request(&mut bytes, 9, 1, 1, TopicRef::Name("t"), [(0, &b"records"[..])].into_iter());
         for cut in 0..bytes.len() {
@@ -415,19 +421,19 @@ mod tests {
         }
         for at in 0..bytes.len() {
             for value in [0, 1, 0x7f, 0x80, 0xff] {
-                let mut damaged = bytes.clone();
-                damaged[at] = value;
-                if let Ok(request) = ProduceRequest::read(Reader::new(&damaged), 9) {
+                let mut corrupt = bytes.clone();
+                corrupt[at] = value;
+                if let Ok(request) = ProduceRequest::read(Reader::new(&corrupt), 9) {
                     let results =
                         request.partitions().map(|_| ProduceResult::refused(ErrorCode::None, None));
-                    put_response(&mut Vec::new(), 9, &request, results, ToldLeaders::none());
+                    put_response(&mut Vec::new(), 9, &request, results, LeaderHints::none());
                 }
             }
         }
     }
 
     #[test]
-    fn neighbours_of_a_topic_share_its_head() {
+    fn consecutive_partitions_of_a_topic_share_one_topic_entry() {
         let (a, b) = (TopicRef::Name("a"), TopicRef::Name("b"));
         let parts = [(a, 0, &b"x"[..]), (a, 3, &b"y"[..]), (b, 0, &b"z"[..])];
         for version in [3, 8, 9, 12] {

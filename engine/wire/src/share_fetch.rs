@@ -1,17 +1,18 @@
-//! Path: hot. The response of ShareFetch, written around records that stay where they are.
+//! Path: hot. Encodes a ShareFetch response without copying its records.
 
 use crate::ApiKey;
 use crate::messages::{ShareFetchPartitionResponse, ShareFetchResponse};
 use crate::primitives::{Field, Version, put_count, put_no_tags};
 
-/// Appends the body of a response whose partitions have no records in them. `records_bytes` says, partition by partition,
-/// how many bytes of records go to the position in `out` that `cut` gets.
+/// Appends the response body without its records. `records_bytes` yields the size of each
+/// partition's records, and `mark_records` receives the position in `out` at which they must be
+/// inserted.
 pub fn put_share_fetch_response(
     out: &mut Vec<u8>,
     version: i16,
     response: &ShareFetchResponse,
     records_bytes: impl IntoIterator<Item = usize>,
-    mut cut: impl FnMut(usize),
+    mut mark_records: impl FnMut(usize),
 ) {
     let mut records_bytes = records_bytes.into_iter();
     let version = Version { number: version, flexible: ApiKey::ShareFetch.is_flexible(version) };
@@ -24,8 +25,8 @@ pub fn put_share_fetch_response(
         topic.topic_id.write(out, version);
         put_count(out, Some(topic.partitions.len()), version.flexible);
         for partition in &topic.partitions {
-            let bytes = records_bytes.next().expect("said for each partition");
-            put_partition(out, version, partition, bytes, &mut cut);
+            let bytes = records_bytes.next().expect("one size for each partition");
+            put_partition(out, version, partition, bytes, &mut mark_records);
         }
         put_no_tags(out, version.flexible);
     }
@@ -38,7 +39,7 @@ fn put_partition(
     version: Version,
     partition: &ShareFetchPartitionResponse,
     records_bytes: usize,
-    cut: &mut impl FnMut(usize),
+    mark_records: &mut impl FnMut(usize),
 ) {
     partition.partition_index.write(out, version);
     partition.error_code.write(out, version);
@@ -47,7 +48,7 @@ fn put_partition(
     partition.acknowledge_error_message.write(out, version);
     partition.current_leader.write(out, version);
     put_count(out, Some(records_bytes), version.flexible);
-    cut(out.len());
+    mark_records(out.len());
     partition.acquired_records.write(out, version);
     put_no_tags(out, version.flexible);
 }
@@ -58,7 +59,7 @@ mod tests {
     use crate::messages::Message;
 
     #[test]
-    fn records_beside_the_response_are_as_if_they_were_in_it() {
+    fn spliced_records_match_the_fully_encoded_response() {
         for seed in 0..200u64 {
             let mut state = seed | 1;
             let mut random = || {

@@ -124,7 +124,7 @@ pub(super) async fn run(
         let (mut figures, mut attempts) = (Vec::<Checked>::new(), 0);
         while attempts == 0 || attempts < ATTEMPTS && figures.iter().any(|one| !one.is_right) {
             attempts += 1;
-            let dir = output.part(&format!("{name}-{attempts}"))?;
+            let dir = output.subdirectory(&format!("{name}-{attempts}"))?;
             figures = check(case, has_agents.then(|| addresses.clone()), session, &dir).await?;
             if session.is_interrupted() {
                 return Ok(ExitStatus::Interrupted);
@@ -143,5 +143,5 @@ pub(super) async fn run(
     }
     let json = json!({ "format": "weir-loadgen-accuracy", "format_version": 1, "cases": all });
     output.write("accuracy.json", &pretty(&json))?;
-    Ok(if wrong == 0 { ExitStatus::Fine } else { ExitStatus::Invalid })
+    Ok(if wrong == 0 { ExitStatus::Success } else { ExitStatus::Invalid })
 }

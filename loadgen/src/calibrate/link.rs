@@ -20,7 +20,7 @@ use std::time::Duration;
 use wire::ApiKey;
 use wire::frame::frame_bytes;
 use wire::header::{RequestHeader, begin_response, finish_frame};
-use wire::leaders::ToldLeaders;
+use wire::leaders::LeaderHints;
 use wire::produce::{ProduceRequest, ProduceResult, put_response};
 
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -211,7 +211,7 @@ impl Shaper {
         let (mut out, done) = (Vec::new(), ProduceResult::appended(Offset(0), Offset(0), -1));
         begin_response(&mut out, key, header.version, header.correlation_id);
         let results = request.partitions().map(|_| done.clone());
-        put_response(&mut out, header.version, &request, results, ToldLeaders::none());
+        put_response(&mut out, header.version, &request, results, LeaderHints::none());
         finish_frame(&mut out, 0, 0);
         (now, Some(out))
     }

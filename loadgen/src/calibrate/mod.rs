@@ -1,4 +1,4 @@
-//! loadgen measured by itself.
+//! Calibration: loadgen measures its own speed and accuracy against a stub broker.
 
 mod accuracy;
 mod cases;

@@ -1,5 +1,5 @@
-//! `loadgen selftest`: how fast this generator is here, what measuring costs, and whether it tells the
-//! truth about a stall of known length.
+//! `loadgen selftest`: measures the generator's maximum rate on this machine and the CPU cost of
+//! latency measurement, and checks that a stall of known length is reported correctly.
 
 use crate::calibrate::accuracy;
 use crate::calibrate::sink::{Sink, Stall};
@@ -16,11 +16,12 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The stall that must show: 1 s of 4 s at a steady rate.
-const STALL: Stall = Stall { at: Duration::from_millis(1500), long: Duration::from_secs(1) };
+/// The injected stall: 1 s of a 4 s run at a constant rate.
+const STALL: Stall = Stall { at: Duration::from_millis(1500), duration: Duration::from_secs(1) };
 const STALL_FLAGS: &str = "--rate 5000 --duration 4s --warmup 0s --partitions 4 --producers 1 \
                            --consumers 0 --acks 1 --linger-ms 1 --record-size 100";
-/// Where percentiles of latencies from 0 to 1 s, had by a quarter of the records, must be.
+/// The accepted ranges of p90 and p99. The stall gives a quarter of the records a latency between 0
+/// and 1 s.
 const STALL_P90_MS: (f64, f64) = (500.0, 750.0);
 const STALL_P99_MS: (f64, f64) = (880.0, 1150.0);
 const CEILING_FLAGS: &str = "--rate max --duration 4s --warmup 1s --partitions 12 --producers 1 \
@@ -41,14 +42,14 @@ pub(crate) struct SelftestArgs {
     output: Option<PathBuf>,
 }
 
-/// Median rate and cost of some runs.
+/// The median rate and CPU cost of the runs with one record size.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
 struct Ceiling {
     record_bytes: u32,
     timed: bool,
     records_per_s: f64,
     cpu_s_per_million_records: f64,
-    /// Of one core fully used.
+    /// The records per second that one fully used core generates.
     records_per_core_s: f64,
 }
 
@@ -64,12 +65,12 @@ async fn against_sink(
     let sink = Sink::start(run.partitions, stall).map_err(Failure::unreachable)?;
     run.bootstrap_server = Some(sink.address().to_owned());
     run.broker_pid = Some(sink.pid().into());
-    let dir = output.part(name)?;
+    let dir = output.subdirectory(name)?;
     let target = Target::of(&run)?;
     execute(&run, &target, session, &dir).await
 }
 
-/// What the runs of each size of record come to.
+/// Computes the medians for each configuration that has at least one run.
 fn ceilings_of(measured: &[(u32, bool, Vec<RunResult>)]) -> Vec<Ceiling> {
     measured
         .iter()
@@ -92,7 +93,7 @@ fn ceilings_of(measured: &[(u32, bool, Vec<RunResult>)]) -> Vec<Ceiling> {
 }
 
 pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStatus, Failure> {
-    let output = Output::make(args.output.as_deref(), "selftest")?;
+    let output = Output::create(args.output.as_deref(), "selftest")?;
     match &args.accuracy {
         Some(only) => {
             accuracy::run(only, &session, &output).await.inspect_err(|_| output.abandon())
@@ -126,7 +127,7 @@ async fn speed(
     let within = |found: Option<f64>, (low, high): (f64, f64)| {
         found.is_some_and(|ms| low <= ms && ms <= high)
     };
-    let honest = within(p90, STALL_P90_MS) && within(p99, STALL_P99_MS);
+    let is_accurate = within(p90, STALL_P90_MS) && within(p99, STALL_P99_MS);
     let measuring = match &ceilings[..] {
         [timed, untimed, ..] => {
             timed.cpu_s_per_million_records / untimed.cpu_s_per_million_records - 1.0
@@ -155,16 +156,16 @@ async fn speed(
         ms(p90),
         ms(p99),
         stalled.latency.produce.max_ms,
-        if honest { "measured correctly" } else { "MEASURED INCORRECTLY" }
+        if is_accurate { "measured correctly" } else { "MEASURED INCORRECTLY" }
     );
     let json = serde_json::json!({
         "format": "weir-loadgen-selftest", "format_version": 1,
         "commit": crate::run::environment::commit(),
         "ceilings": ceilings, "measuring_share": measuring,
-        "stall": { "p90_ms": p90, "p99_ms": p99, "max_ms": stalled.latency.produce.max_ms, "honest": honest },
+        "stall": { "p90_ms": p90, "p99_ms": p99, "max_ms": stalled.latency.produce.max_ms, "honest": is_accurate },
     });
     output.write("selftest.json", &pretty(&json))?;
     output.write("report.txt", &text)?;
     let _ = std::io::stdout().write_all(text.as_bytes());
-    Ok(if honest { ExitStatus::Fine } else { ExitStatus::Invalid })
+    Ok(if is_accurate { ExitStatus::Success } else { ExitStatus::Invalid })
 }

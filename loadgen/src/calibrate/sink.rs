@@ -1,6 +1,6 @@
-//! A server that only answers: it speaks just enough Kafka for producers and keeps nothing. What
-//! loadgen does against it is loadgen's own limit; and it can be told to stall, so that loadgen's
-//! honesty is seen with a delay that is known exactly.
+//! A stub broker that implements just enough of the Kafka protocol for producers and stores
+//! nothing. The throughput against the stub is loadgen's own limit. The stub can also stall, which
+//! tests loadgen's latency measurement with an exactly known delay.
 #![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use runtime::buffer::{ChunkPool, SharedBytes};
@@ -17,27 +17,28 @@ use wire::ApiKey;
 use wire::api_key::APIS;
 use wire::frame::frame_bytes;
 use wire::header::{RequestHeader, begin_response, finish_frame};
-use wire::leaders::ToldLeaders;
+use wire::leaders::LeaderHints;
 use wire::messages::{
     ApiVersion, ApiVersionsResponse, Message, MetadataBroker, MetadataPartition, MetadataRequest,
     MetadataResponse, MetadataTopic,
 };
 use wire::produce::{ProduceRequest, ProduceResult, put_response};
 
-const ASKED: &str = "embedded-sink";
+const SUBCOMMAND: &str = "embedded-sink";
 const CHUNK_BYTES: usize = 1024 * 1024 + 64 * 1024;
 
-/// When it stands still, counted from the first produce request.
+/// A period in which the stub sends no responses. `at` counts from the first Produce request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stall {
     pub(crate) at: Duration,
-    pub(crate) long: Duration,
+    pub(crate) duration: Duration,
 }
 
-/// Becomes the sink if this process was started as one: `embedded-sink PARTITIONS [AT_MS LONG_MS]`.
-pub(crate) fn serve_if_asked() -> Option<ExitCode> {
+/// Runs the stub broker if this process was started as `embedded-sink PARTITIONS [AT_MS
+/// DURATION_MS]`.
+pub(crate) fn serve_if_requested() -> Option<ExitCode> {
     let mut args = std::env::args().skip(1);
-    if args.next()? != ASKED {
+    if args.next()? != SUBCOMMAND {
         return None;
     }
     runtime::process::die_with_parent();
@@ -45,7 +46,7 @@ pub(crate) fn serve_if_asked() -> Option<ExitCode> {
     let partitions = numbers.first().map_or(1, |n| *n as i32);
     let stall = match numbers[..] {
         [_, at, long] => {
-            Some(Stall { at: Duration::from_millis(at), long: Duration::from_millis(long) })
+            Some(Stall { at: Duration::from_millis(at), duration: Duration::from_millis(long) })
         }
         _ => None,
     };
@@ -55,7 +56,7 @@ pub(crate) fn serve_if_asked() -> Option<ExitCode> {
     Some(if ran.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// A running sink; dropping it ends it.
+/// A running stub broker. Dropping the value kills the child process.
 pub(crate) struct Sink {
     child: Child,
     address: String,
@@ -65,9 +66,10 @@ impl Sink {
     pub(crate) fn start(partitions: i32, stall: Option<Stall>) -> Result<Self, String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut command = Command::new(program);
-        command.arg(ASKED).arg(partitions.to_string());
+        command.arg(SUBCOMMAND).arg(partitions.to_string());
         if let Some(stall) = stall {
-            command.args([stall.at.as_millis().to_string(), stall.long.as_millis().to_string()]);
+            command
+                .args([stall.at.as_millis().to_string(), stall.duration.as_millis().to_string()]);
         }
         let mut child = command
             .stdin(Stdio::null())
@@ -102,7 +104,7 @@ struct Shared {
     partitions: i32,
     port: i32,
     stall: Option<Stall>,
-    first: Cell<Option<Nanos>>,
+    first_produce_at: Cell<Option<Nanos>>,
 }
 
 async fn accept(partitions: i32, stall: Option<Stall>) {
@@ -111,7 +113,7 @@ async fn accept(partitions: i32, stall: Option<Stall>) {
     let address = listener.local_address().expect("bound");
     let _ = writeln!(std::io::stdout(), "listening on {address}");
     let port = i32::from(address.port());
-    let shared = Rc::new(Shared { partitions, port, stall, first: Cell::new(None) });
+    let shared = Rc::new(Shared { partitions, port, stall, first_produce_at: Cell::new(None) });
     let pool = Rc::new(RefCell::new(ReceivePool::new(CHUNK_BYTES, 16)));
     while let Ok(socket) = listener.accept().await {
         let (shared, pool) = (Rc::clone(&shared), Rc::clone(&pool));
@@ -135,11 +137,11 @@ async fn serve(socket: Socket, shared: &Shared, pool: &RefCell<ReceivePool>) {
                 break;
             }
             let frame = buffer.take(total).slice(4..total);
-            answer(&frame, shared, &mut out);
+            respond(&frame, shared, &mut out);
         }
         if !out.is_empty() {
-            if let (Some(stall), Some(first)) = (shared.stall, shared.first.get()) {
-                let (from, to) = (first + stall.at, first + stall.at + stall.long);
+            if let (Some(stall), Some(first)) = (shared.stall, shared.first_produce_at.get()) {
+                let (from, to) = (first + stall.at, first + stall.at + stall.duration);
                 if (from..to).contains(&clock::now()) {
                     timer::sleep_until(to).await;
                 }
@@ -159,17 +161,19 @@ async fn serve(socket: Socket, shared: &Shared, pool: &RefCell<ReceivePool>) {
     }
 }
 
-fn answer(frame: &SharedBytes, shared: &Shared, out: &mut Vec<u8>) {
+fn respond(frame: &SharedBytes, shared: &Shared, out: &mut Vec<u8>) {
     let Ok((key, header, mut body)) = RequestHeader::read(frame) else { return };
     let (version, start) = (header.version, out.len());
     begin_response(out, key, version, header.correlation_id);
     match key {
         ApiKey::Produce => {
-            shared.first.set(Some(shared.first.get().unwrap_or_else(clock::now)));
+            shared
+                .first_produce_at
+                .set(Some(shared.first_produce_at.get().unwrap_or_else(clock::now)));
             let Ok(request) = ProduceRequest::read(body, version) else { return };
             let done = ProduceResult::appended(model::Offset(0), model::Offset(0), -1);
             let results = request.partitions().map(|_| done.clone());
-            put_response(out, version, &request, results, ToldLeaders::none());
+            put_response(out, version, &request, results, LeaderHints::none());
         }
         ApiKey::Metadata => {
             let Ok(asked) = MetadataRequest::decode(&mut body, version) else { return };
@@ -195,10 +199,10 @@ fn answer(frame: &SharedBytes, shared: &Shared, out: &mut Vec<u8>) {
             response.encode(out, version);
         }
         _ => {
-            // What else is asked is not spoken here.
-            let spoken = [ApiKey::Produce, ApiKey::Metadata, ApiKey::ApiVersions];
+            // Every other request gets an ApiVersions response with the supported APIs.
+            let supported = [ApiKey::Produce, ApiKey::Metadata, ApiKey::ApiVersions];
             let ranges =
-                APIS.iter().filter(|api| spoken.contains(&api.key)).map(|api| ApiVersion {
+                APIS.iter().filter(|api| supported.contains(&api.key)).map(|api| ApiVersion {
                     api_key: api.key as i16,
                     min_version: api.version_min,
                     max_version: api.version_max,

@@ -18,7 +18,7 @@ pub(super) fn dry_run<'r>(
         text += &format!("\n{}\n{}", redacted(&name), run.args.outline());
     }
     print_lines(&text);
-    Ok(ExitStatus::Fine)
+    Ok(ExitStatus::Success)
 }
 
 /// Prints a line of progress, unless `--quiet` is set.

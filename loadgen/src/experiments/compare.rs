@@ -24,10 +24,11 @@ use crate::terminal::status;
 use crate::verdict::result::{LatencyFound, RunResult};
 use model::text::redacted;
 
-/// With fewer rounds no verdict is given: the rank test, asked of eight figures, could not reach 5 %.
+/// The minimum number of rounds for a verdict. With fewer rounds, the rank test cannot reach 5 %
+/// after the correction for eight metrics.
 const ROUNDS_MIN: u32 = 6;
-/// Rounds that are made at most, for each that is wanted.
-const TRIES: u32 = 2;
+/// The maximum number of attempted rounds per requested round.
+const ATTEMPTS_PER_ROUND: u32 = 2;
 const SIGNIFICANT: f64 = 0.05;
 
 /// Options of `loadgen compare`.
@@ -62,7 +63,7 @@ struct Metric {
 }
 
 /// A percentile, unless it mostly measures loadgen's own delay.
-fn unspoiled(latency: &LatencyFound, name: &str) -> Option<f64> {
+fn reliable_percentile(latency: &LatencyFound, name: &str) -> Option<f64> {
     latency.named().find(|(other, _)| *other == name && !latency.is_spoiled(name))?.1
 }
 
@@ -74,27 +75,27 @@ static METRICS: [Metric; 8] = [
     },
     Metric {
         name: "produce p50 ms",
-        of: |r| unspoiled(&r.latency.produce, "p50"),
+        of: |r| reliable_percentile(&r.latency.produce, "p50"),
         more_is_better: false,
     },
     Metric {
         name: "produce p99 ms",
-        of: |r| unspoiled(&r.latency.produce, "p99"),
+        of: |r| reliable_percentile(&r.latency.produce, "p99"),
         more_is_better: false,
     },
     Metric {
         name: "end-to-end p50 ms",
-        of: |r| unspoiled(&r.latency.end_to_end, "p50"),
+        of: |r| reliable_percentile(&r.latency.end_to_end, "p50"),
         more_is_better: false,
     },
     Metric {
         name: "end-to-end p99 ms",
-        of: |r| unspoiled(&r.latency.end_to_end, "p99"),
+        of: |r| reliable_percentile(&r.latency.end_to_end, "p99"),
         more_is_better: false,
     },
     Metric {
         name: "end-to-end p99.9 ms",
-        of: |r| unspoiled(&r.latency.end_to_end, "p99.9"),
+        of: |r| reliable_percentile(&r.latency.end_to_end, "p99.9"),
         more_is_better: false,
     },
     Metric {
@@ -109,25 +110,25 @@ static METRICS: [Metric; 8] = [
     },
 ];
 
-/// One line of the comparison.
+/// The comparison of one metric.
 #[derive(Clone, Debug, serde::Serialize)]
 struct Compared {
     metric: String,
     a: f64,
     b: f64,
-    /// B over A, and its 95 % interval.
+    /// The ratio B / A of the medians. `low` and `high` bound its 95 % confidence interval.
     ratio: f64,
     low: f64,
     high: f64,
-    /// A's odd runs over its even ones: what nothing but noise does.
+    /// The ratio of A's odd runs to its even runs, which shows the effect of noise alone.
     noise: f64,
     p: f64,
-    /// "B better", "B worse", "~" (not told apart) or "too few rounds".
+    /// "B better", "B worse", "~" (no significant difference) or "too few rounds".
     verdict: String,
     regression: bool,
 }
 
-/// Compares one figure over the rounds; `None` if a run did not have it.
+/// Compares one metric, given its value in each round and the corrected p-value.
 fn compare(metric: &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f64) -> Compared {
     let rounds: Vec<f64> = (0..a.len()).map(|round| round as f64).collect();
     let of = |values: &[f64], drawn: &[f64]| {
@@ -188,7 +189,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
         );
         return batch::dry_run(&summary, ["A", "B"].map(str::to_owned).into_iter().zip(&sides));
     }
-    let output = Output::make(args.run.output.as_deref(), "compare")?;
+    let output = Output::create(args.run.output.as_deref(), "compare")?;
     if args.rounds < ROUNDS_MIN {
         status!(
             "{} rounds show only a tendency; a significant result requires at least {ROUNDS_MIN}",
@@ -197,13 +198,13 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
     }
     let mut found: [Vec<RunResult>; 2] = [Vec::new(), Vec::new()];
     let (mut left_out, mut tally) = (0, Tally::default());
-    for round in 0..(args.rounds * TRIES) as usize {
+    for round in 0..(args.rounds * ATTEMPTS_PER_ROUND) as usize {
         if session.is_interrupted() || found[0].len() == args.rounds as usize {
             break;
         }
         let [mut a, mut b] = [None, None];
         for at in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
-            let result = one(&args.run, &sides, at, round, &session, &output).await?;
+            let result = run_side(&args.run, &sides, at, round, &session, &output).await?;
             if !session.is_interrupted() {
                 tally.count(at, &result);
             }
@@ -237,12 +238,12 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
         Some(ending) => ending,
         None if found[0].is_empty() => ExitStatus::Invalid,
         None if found[0].len() < args.rounds.min(ROUNDS_MIN) as usize => ExitStatus::Inconclusive,
-        None => ExitStatus::Fine,
+        None => ExitStatus::Success,
     })
 }
 
-/// One run of a side.
-async fn one(
+/// Performs one run of side `at` (0 for A, 1 for B).
+async fn run_side(
     base: &Args,
     sides: &[Variant; 2],
     at: usize,
@@ -250,7 +251,7 @@ async fn one(
     session: &Session,
     output: &Output,
 ) -> Result<RunResult, Failure> {
-    let dir = output.part(&format!("{}-{:02}", ["a", "b"][at], round + 1))?;
+    let dir = output.subdirectory(&format!("{}-{:02}", ["a", "b"][at], round + 1))?;
     let target = Target::of(&sides[at].args)?;
     let result = execute(&sides[at].args, &target, session, &dir).await?;
     let line = format!(
@@ -266,7 +267,7 @@ async fn one(
     Ok(result)
 }
 
-/// Options and topic settings that the two sides do not share.
+/// Lists the options and topic settings in which the two sides differ.
 fn differences(a: &RunResult, b: &RunResult) -> Vec<String> {
     let mut lines = Vec::new();
     for name in a.options.keys().filter(|name| *name != "seed") {
@@ -395,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn real_differences_are_told_and_noise_is_not() {
+    fn compare_detects_real_differences_and_ignores_noise() {
         let mut random = Random::new(3);
         let (mut false_claims, mut missed) = (0, 0);
         for _ in 0..200 {
@@ -411,12 +412,12 @@ mod tests {
             missed += u32::from(found.verdict != "B worse");
             assert!(found.low <= found.ratio && found.ratio <= found.high);
         }
-        assert!(false_claims <= 14, "{false_claims} of 200 claims about nothing");
-        assert!(missed <= 2, "{missed} of 200 differences of a fifth missed");
+        assert!(false_claims <= 14, "{false_claims} of 200 comparisons were false positives");
+        assert!(missed <= 2, "{missed} of 200 differences of 20 % were missed");
     }
 
     #[test]
-    fn few_rounds_give_no_verdict_and_more_is_better_where_it_is() {
+    fn few_rounds_give_no_verdict_and_lower_throughput_is_a_regression() {
         let few = compare(&METRICS[2], &[1.0; 5], &[9.0; 5], 0.1, 0.01);
         assert_eq!(few.verdict, "too few rounds");
         let (a, b) = ([10.0, 10.1, 10.2, 10.3, 10.4, 10.5], [8.0, 8.1, 8.2, 8.3, 8.4, 8.5]);

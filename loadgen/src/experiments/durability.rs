@@ -17,7 +17,8 @@ use crate::session::Session;
 use crate::verdict::result::RunResult;
 use model::text::redacted;
 
-/// What an answer of the broker promises to survive.
+/// The values of `weir.durability`, which selects the failures that an acknowledged record
+/// survives.
 const LEVELS: [&str; 3] = ["memory", "os", "disk"];
 const LEVEL_SETTING: &str = "weir.durability=";
 
@@ -44,33 +45,38 @@ struct Cell {
     /// The verdict for readers, which names overload and throttling.
     #[serde(skip)]
     shown_verdict: String,
-    /// Of the run with kill -9 of the broker, of several the one that leads most: acknowledged (with acks=0: sent) and not
-    /// there afterwards.
+    /// The records that were acknowledged (with acks=0, sent) but missing after kill -9. In a
+    /// cluster, the run kills the broker that leads the most partitions.
     killed_lost: Option<u64>,
     killed_outage_s: Option<f64>,
     killed_verdict: Option<String>,
-    /// The same where all brokers lose their power at once.
+    /// The records that were missing after all brokers lost power at once.
     power_cut_lost: Option<u64>,
     power_cut_outage_s: Option<f64>,
     power_cut_verdict: Option<String>,
-    /// Of each of these runs: records that were lost, repeated, out of order or damaged; `None`: it has proved nothing.
+    /// For each run with a fault, the number of lost, duplicated, reordered or corrupt records.
+    /// `None` means that the fault was not injected or verification was incomplete.
     wrong: Vec<Option<u64>>,
 }
 
-/// What befalls an embedded cluster in the middle of a run of its own.
+/// The run name and kind of each fault. Each is injected into an embedded cluster in the middle of
+/// a separate run.
 const FAULTS: [(&str, &str); 2] = [("killed", "kill"), ("power-cut", "power-cut")];
 
 impl Cell {
-    /// What went wrong in the runs with a fault, besides loss.
-    fn otherwise_wrong(&self) -> Option<u64> {
+    /// The number of duplicated, reordered or corrupt records in the runs with a fault.
+    fn violations_besides_loss(&self) -> Option<u64> {
         let all: Option<u64> = self.wrong.iter().copied().sum();
         Some(all? - self.killed_lost? - self.power_cut_lost?)
     }
 
-    /// What went wrong in each run whose records were promised to survive; `None` where that is not known. kill -9 is survived
-    /// by all but memory, a power cut only by the disk. acks=0 promises nothing, and acks=1 nothing of `brokers` of which
-    /// another one may lead then.
-    fn promised(&self, brokers: u32) -> impl Iterator<Item = Option<u64>> {
+    /// The violation count of each run in which the settings guarantee durability, or `None` where
+    /// the count is unknown.
+    ///
+    /// Every level except `memory` survives kill -9, and only `disk` survives power loss. acks=0
+    /// guarantees nothing. Neither does acks=1 with several `brokers`, because another replica may
+    /// become the leader.
+    fn guarantee_violations(&self, brokers: u32) -> impl Iterator<Item = Option<u64>> {
         let is_promised = self.acks == "all" || (self.acks == "1" && brokers == 1);
         let survives = [self.level != "memory", self.level == "disk"];
         let runs = self.wrong.iter().zip(survives);
@@ -78,15 +84,16 @@ impl Cell {
     }
 }
 
-/// How the whole matrix ends.
-fn ending_of(cells: &[Cell], brokers: u32) -> ExitStatus {
-    let all: Vec<Option<u64>> = cells.iter().flat_map(|cell| cell.promised(brokers)).collect();
+/// The exit status for all combinations together.
+fn exit_status(cells: &[Cell], brokers: u32) -> ExitStatus {
+    let all: Vec<Option<u64>> =
+        cells.iter().flat_map(|cell| cell.guarantee_violations(brokers)).collect();
     if all.iter().flatten().any(|wrong| *wrong > 0) {
         ExitStatus::RecordsLostOrRepeated
     } else if all.contains(&None) {
         ExitStatus::Invalid
     } else {
-        ExitStatus::Fine
+        ExitStatus::Success
     }
 }
 
@@ -118,7 +125,7 @@ impl Combination {
         let run = |flags: &[String]| {
             let run = Variant::of_flags(&base, flags).map_err(|failure| {
                 let remedy = "--acks and --key select the combinations to run";
-                Failure::usage(format!("in the combination {name}: {}; {remedy}", failure.why))
+                Failure::usage(format!("in the combination {name}: {}; {remedy}", failure.message))
             });
             run.map(|run| Variant::from(run.args))
         };
@@ -197,7 +204,7 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
         let summary = format!("{} combinations take {} runs.", combinations.len(), runs.len());
         return batch::dry_run(&summary, runs.into_iter().map(|(name, run)| (name.clone(), run)));
     }
-    let output = Output::make(args.run.output.as_deref(), "durability")?;
+    let output = Output::create(args.run.output.as_deref(), "durability")?;
     let (mut cells, mut results) = (Vec::new(), Vec::new());
     for Combination { acks, level, keyed, runs } in &combinations {
         if session.is_interrupted() {
@@ -205,7 +212,7 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
         }
         let first = results.len();
         for (name, run) in runs {
-            let dir = output.part(name)?;
+            let dir = output.subdirectory(name)?;
             let target = Target::of(&run.args)?;
             results.push(execute(&run.args, &target, &session, &dir).await?);
         }
@@ -218,8 +225,8 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
             if *keyed { "keyed" } else { "unkeyed" },
             thousands(cell.acknowledged_per_s),
             cell.produce_p99_ms.map_or("-".to_owned(), |ms| format!("{ms:.2}")),
-            told(cell.killed_lost),
-            told(cell.power_cut_lost)
+            format_count(cell.killed_lost),
+            format_count(cell.power_cut_lost)
         );
         batch::progress(&args.run, &line);
         cells.push(cell);
@@ -229,11 +236,11 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
     batch::write_junit(&args.run, names.zip(&results))?;
     Ok(match session.is_interrupted() {
         true => ExitStatus::Interrupted,
-        false => ending_of(&cells, args.run.brokers),
+        false => exit_status(&cells, args.run.brokers),
     })
 }
 
-fn told(lost: Option<u64>) -> String {
+fn format_count(lost: Option<u64>) -> String {
     lost.map_or("unknown".to_owned(), |lost| thousands(lost as f64))
 }
 
@@ -242,20 +249,20 @@ fn cell(
     level: &str,
     keyed: bool,
     result: &RunResult,
-    suffered: &[RunResult],
+    fault_runs: &[RunResult],
 ) -> Cell {
     let acked = acks != "0";
     let level = LEVELS.iter().copied().find(|known| *known == level).unwrap_or("as it is");
     let outage = |run: &RunResult| run.faults.first()?.outage_s.map(|(from, to)| to - from);
     let lost = |run: &RunResult| {
-        let was_made = run.faults.first().is_some_and(|fault| fault.error.is_none());
-        (was_made && run.verification.complete).then_some(run.verification.lost)
+        let was_injected = run.faults.first().is_some_and(|fault| fault.error.is_none());
+        (was_injected && run.verification.complete).then_some(run.verification.lost)
     };
     let wrong = |run: &RunResult| {
         let found = &run.verification;
         Some(lost(run)? + found.duplicated + found.out_of_order + found.damaged)
     };
-    let (killed, power_cut) = (suffered.first(), suffered.get(1));
+    let (killed, power_cut) = (fault_runs.first(), fault_runs.get(1));
     Cell {
         acks,
         level,
@@ -278,7 +285,7 @@ fn cell(
         power_cut_lost: power_cut.and_then(lost),
         power_cut_outage_s: power_cut.and_then(outage),
         power_cut_verdict: power_cut.map(|run| run.verdict.clone()),
-        wrong: suffered.iter().map(wrong).collect(),
+        wrong: fault_runs.iter().map(wrong).collect(),
     }
 }
 
@@ -316,11 +323,11 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
                 ms(cell.produce_p99_ms),
                 ms(cell.end_to_end_p99_ms),
                 ms(cell.broker_cpu_s_per_million_records),
-                told(cell.killed_lost),
+                format_count(cell.killed_lost),
                 cell.killed_outage_s.map_or("-".to_owned(), |s| format!("{s:.2}")),
-                told(cell.power_cut_lost),
+                format_count(cell.power_cut_lost),
                 cell.power_cut_outage_s.map_or("-".to_owned(), |s| format!("{s:.2}")),
-                told(cell.otherwise_wrong()),
+                format_count(cell.violations_besides_loss()),
                 cell.shown_verdict.clone(),
             ]
         })
@@ -362,11 +369,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_promised_can_be_broken() {
+    fn data_loss_fails_only_combinations_that_guarantee_durability() {
         let lost = |acks, level, by_kill, by_power_cut, brokers| {
             let wrong = vec![Some(by_kill), Some(by_power_cut)];
-            let ending = ending_of(&[Cell { acks, level, wrong, ..Cell::default() }], brokers);
-            assert_ne!(ending, ExitStatus::Invalid, "all is known");
+            let ending = exit_status(&[Cell { acks, level, wrong, ..Cell::default() }], brokers);
+            assert_ne!(ending, ExitStatus::Invalid, "every violation count is known");
             ending == ExitStatus::RecordsLostOrRepeated
         };
         for acks in ["1", "all"] {
@@ -374,10 +381,10 @@ mod tests {
             assert!(!lost(acks, "os", 0, 1, 1) && !lost(acks, "memory", 1, 1, 1));
         }
         assert!(!lost("0", "disk", 1, 1, 1));
-        assert!(!lost("1", "disk", 1, 1, 3), "another one leads, which may lack it");
+        assert!(!lost("1", "disk", 1, 1, 3), "the new leader may not have acks=1 records");
         assert!(lost("all", "disk", 1, 0, 3) && lost("all", "disk", 0, 1, 3));
         let unknown =
             Cell { acks: "all", level: "disk", wrong: vec![Some(0), None], ..Cell::default() };
-        assert_eq!(ending_of(&[unknown], 1), ExitStatus::Invalid);
+        assert_eq!(exit_status(&[unknown], 1), ExitStatus::Invalid);
     }
 }

@@ -7,7 +7,7 @@ use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, faults};
 use crate::report::charts::escape;
-use crate::report::multi_run::{NamedRun, laid_over};
+use crate::report::multi_run::{NamedRun, overlay_charts};
 use crate::report::output::Output;
 use crate::report::{html, markdown, summary};
 use crate::run::execute::execute;
@@ -75,22 +75,22 @@ fn has_duplicate<'n>(mut names: impl Iterator<Item = &'n str>) -> bool {
     names.any(|name| !seen.insert(name.trim()))
 }
 
-/// Runs all loads side by side; they begin to measure at the same moment.
+/// Runs all workloads concurrently. Their measurements start at the same time.
 pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, Failure> {
     let loads = args.variants()?;
     if args.run.dry_run {
         let summary = format!("{} loads run concurrently on one cluster.", loads.len());
         return batch::dry_run(&summary, (1..).map(|number| format!("load {number}")).zip(&loads));
     }
-    let output = Output::make(args.run.output.as_deref(), "mix")?;
+    let output = Output::create(args.run.output.as_deref(), "mix")?;
     let target = Target::of(&args.cluster(&loads)).inspect_err(|_| output.abandon())?;
     let together = Rc::new(StartBarrier::of(loads.len()));
     let found: RefCell<Vec<Option<Result<RunResult, Failure>>>> =
         RefCell::new(loads.iter().map(|_| None).collect());
     batch::progress(&args.run, &format!("running {} workloads concurrently", loads.len()));
     let one = async |number: usize, load: &Args| {
-        let dir = output.part(&format!("load-{}", number + 1))?;
-        let session = session.together_with(&together);
+        let dir = output.subdirectory(&format!("load-{}", number + 1))?;
+        let session = session.with_barrier(&together);
         execute(load, &target, &session, &dir).await
     };
     let all = loads.iter().enumerate().map(|(number, load)| {
@@ -98,7 +98,7 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, F
         async move {
             let result = one(number, &load.args).await;
             if result.is_err() {
-                // The others do not wait for it.
+                // The other workloads must not wait for the failed one.
                 together.leave();
             }
             found.borrow_mut()[number] = Some(result);
@@ -107,16 +107,19 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, F
     runtime::all(all.collect()).await;
     let mut runs = Vec::new();
     for (text, result) in args.loads.iter().zip(found.into_inner()) {
-        runs.push(NamedRun { name: redacted(text), result: result.expect("all have ended")? });
+        runs.push(NamedRun {
+            name: redacted(text),
+            result: result.expect("every workload has finished")?,
+        });
     }
     report(&runs, &output)?;
     batch::write_junit(&args.run, runs.iter().map(|run| (run.name.clone(), &run.result)))?;
-    let endings = runs.iter().map(|run| ExitStatus::of(run.result.exit_code));
-    Ok(endings.max_by_key(|ending| gravity(*ending)).unwrap_or(ExitStatus::Fine))
+    let endings = runs.iter().map(|run| ExitStatus::from_code(run.result.exit_code));
+    Ok(endings.max_by_key(|ending| severity(*ending)).unwrap_or(ExitStatus::Success))
 }
 
-/// What one load ended with is said of the whole if nothing worse happened to another.
-fn gravity(ending: ExitStatus) -> usize {
+/// Ranks an exit status. The command exits with the most severe status of its workloads.
+fn severity(ending: ExitStatus) -> usize {
     const RISING: [ExitStatus; 5] = [
         ExitStatus::Inconclusive,
         ExitStatus::ObjectiveMissed,
@@ -125,7 +128,7 @@ fn gravity(ending: ExitStatus) -> usize {
         ExitStatus::RecordsLostOrRepeated,
     ];
     match ending {
-        ExitStatus::Fine => 0,
+        ExitStatus::Success => 0,
         ExitStatus::Interrupted => RISING.len() + 2,
         other => RISING.iter().position(|known| *known == other).unwrap_or(RISING.len()) + 1,
     }
@@ -173,7 +176,7 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
         runs.len(),
         escape(&summary::cluster(&runs[0].result)),
         html::table(&HEAD, &rows),
-        laid_over(runs)
+        overlay_charts(runs)
     );
     output.write("report.html", &html::page("loadgen: concurrent workloads", &body))?;
     let text = format!("{}\n{note}\n", markdown::table(&HEAD, &rows));
@@ -187,12 +190,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_records_weigh_more_than_a_missed_objective() {
+    fn lost_records_are_more_severe_than_a_missed_objective() {
         use ExitStatus::{
-            Fine, Interrupted, Invalid, ObjectiveMissed, OwnFailure, RecordsLostOrRepeated,
+            Interrupted, Invalid, ObjectiveMissed, OwnFailure, RecordsLostOrRepeated, Success,
         };
         let rising =
-            [Fine, ObjectiveMissed, Invalid, RecordsLostOrRepeated, OwnFailure, Interrupted];
-        assert!(rising.windows(2).all(|pair| gravity(pair[0]) < gravity(pair[1])));
+            [Success, ObjectiveMissed, Invalid, RecordsLostOrRepeated, OwnFailure, Interrupted];
+        assert!(rising.windows(2).all(|pair| severity(pair[0]) < severity(pair[1])));
     }
 }

@@ -24,16 +24,16 @@ use crate::verdict::result::RunResult;
 use model::text::printable;
 use std::time::Duration;
 
-/// Without an objective of the user's.
+/// The objective that applies if the user sets none.
 const DEFAULT_OBJECTIVE: &str = "e2e.p99<=25ms";
-/// Looks at the lag in each trial, at least.
+/// The minimum number of consumer lag samples in each trial.
 const LAG_SAMPLES: u32 = 20;
-/// Below this rate nothing is looked for.
+/// The lowest rate that the search tries, in records per second.
 const RATE_MIN: f64 = 10.0;
-/// Share of the plan from which a rate was reached.
+/// The fraction of the schedule that a trial must achieve for its rate to count as reached.
 const RATE_MET: f64 = 0.99;
-/// A trial that says nothing about the cluster is made so often.
-const TRIES: u32 = 3;
+/// The maximum number of attempts at a rate whose trials are invalid.
+const ATTEMPTS_MAX: u32 = 3;
 
 /// Options of `loadgen search`.
 #[derive(clap::Args, Debug)]
@@ -140,9 +140,10 @@ fn duration(text: &str) -> Result<f64, String> {
 pub(crate) enum TrialOutcome {
     Pass,
     Fail,
-    /// Nothing about the cluster: the generator could not offer it, or something else was in the way.
+    /// The trial says nothing about the cluster: the generator could not offer the rate, or the
+    /// measurement was disturbed.
     Invalid,
-    /// There were too few records for the objective: another try would say no more.
+    /// There were too few records to evaluate the objective, so a retry would not help.
     TooFew,
 }
 
@@ -161,8 +162,8 @@ struct Trial {
     broker_cpu_s_per_million_records: Option<f64>,
 }
 
-/// Whether a run kept its objectives, and if not, why.
-pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
+/// Decides whether a run met its objectives, and returns the reason if it did not.
+pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
     let verified = &result.verification;
     if verified.lost + verified.duplicated + verified.out_of_order + verified.damaged > 0
         || result.has_failed_verification()
@@ -172,7 +173,8 @@ pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
     let missed = result.objectives.iter().find(|objective| objective.outcome != "PASS");
     let growing = result.lag.groups.iter().find(|group| group.trend == "growing");
     let own = result.bottleneck.as_deref() == Some("generator");
-    // A generator's delay makes latencies longer, never shorter: what passes with it passes without.
+    // Generator delay only increases latencies, so a trial that passes with the delay would also
+    // pass without it.
     let is_complete = result.throughput.schedule_met >= RATE_MET && result.failed_records == 0;
     if own && missed.is_none() && growing.is_none() && is_complete && result.lag.drain_s.is_some() {
         return (TrialOutcome::Pass, "passed despite generator delay".to_owned());
@@ -218,14 +220,14 @@ pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
 #[derive(Debug)]
 struct Search {
     passes: Vec<f64>,
-    /// Lowest rate that failed or could not be offered.
+    /// The lowest rate that failed or could not be offered, with its outcome.
     failed: Option<(f64, TrialOutcome)>,
     tolerance: f64,
     max: f64,
     from: f64,
 }
 
-/// Rates are round: what is told is what was offered.
+/// Rounds a rate, so that the reported rate equals the offered rate.
 fn round(rate: f64) -> f64 {
     let step = if rate >= 10_000.0 { 100.0 } else { 1.0 };
     (rate / step).round() * step
@@ -236,24 +238,25 @@ impl Search {
         Self { passes: Vec::new(), failed: None, tolerance, max, from: from.min(max) }
     }
 
-    /// The highest rate that passed, below whatever failed.
+    /// The highest passing rate below the lowest failed rate.
     fn passed(&self) -> Option<f64> {
         let limit = self.failed.map_or(f64::INFINITY, |(failed, _)| failed);
         self.passes.iter().copied().filter(|rate| *rate < limit).reduce(f64::max)
     }
 
-    /// The rate to try next, or `None` if the bracket is narrow enough.
+    /// The next rate to try, or `None` if the search has finished.
     fn rate(&self) -> Option<f64> {
         match (self.passed(), self.failed) {
             (None, None) => Some(self.from),
             (Some(passed), None) if passed >= self.max => None,
             (Some(passed), None) => Some(round(passed * 2.0).min(self.max)),
             (None, Some((failed, _))) if failed <= RATE_MIN => None,
-            // Less would say as little: the machine is too busy, or too slow, to measure with.
+            // A lower rate would be just as inconclusive: the machine is too busy or too slow for a
+            // measurement.
             (None, Some((_, TrialOutcome::Invalid | TrialOutcome::TooFew))) => None,
             (None, Some((failed, _))) => Some(round(failed / 2.0).max(RATE_MIN)),
             (Some(passed), Some((failed, _))) => {
-                // The middle of rates is the geometric one.
+                // Bisect at the geometric mean.
                 let middle = round((passed * failed).sqrt());
                 let narrow = failed / passed <= 1.0 + self.tolerance;
                 (!narrow && passed < middle && middle < failed).then_some(middle)
@@ -261,18 +264,19 @@ impl Search {
         }
     }
 
-    fn learn(&mut self, rate: f64, said: TrialOutcome) {
-        if said == TrialOutcome::Pass {
+    fn record_outcome(&mut self, rate: f64, outcome: TrialOutcome) {
+        if outcome == TrialOutcome::Pass {
             self.passes.push(rate);
-            // A pass above a failure: the failure was noise, or this is; confirmation will tell.
+            // If a rate passes above a failed rate, one of the two results is noise. The
+            // confirmation runs decide.
             self.failed = self.failed.filter(|(failed, _)| *failed > rate);
         } else if self.failed.is_none_or(|(failed, _)| rate < failed) {
-            self.failed = Some((rate, said));
+            self.failed = Some((rate, outcome));
         }
     }
 }
 
-struct Searching<'s> {
+struct TrialRunner<'s> {
     args: &'s SearchArgs,
     session: &'s Session,
     output: &'s Output,
@@ -281,29 +285,33 @@ struct Searching<'s> {
     results: Vec<RunResult>,
 }
 
-impl Searching<'_> {
-    /// Tries a rate until something is known of it.
-    async fn judged(&mut self, rate: f64, phase: &'static str) -> Result<TrialOutcome, Failure> {
-        let mut said = TrialOutcome::Invalid;
-        for _ in 0..TRIES {
-            said = self.trial(rate, phase).await?;
-            if said != TrialOutcome::Invalid || self.session.is_interrupted() {
+impl TrialRunner<'_> {
+    /// Runs trials at `rate` until one is valid, at most `ATTEMPTS_MAX` times.
+    async fn trial_with_retries(
+        &mut self,
+        rate: f64,
+        phase: &'static str,
+    ) -> Result<TrialOutcome, Failure> {
+        let mut outcome = TrialOutcome::Invalid;
+        for _ in 0..ATTEMPTS_MAX {
+            outcome = self.trial(rate, phase).await?;
+            if outcome != TrialOutcome::Invalid || self.session.is_interrupted() {
                 break;
             }
         }
-        Ok(said)
+        Ok(outcome)
     }
 
     async fn trial(&mut self, rate: f64, phase: &'static str) -> Result<TrialOutcome, Failure> {
         let run = self.args.trial(rate, phase == "confirm");
         let number = self.trials.len() + 1;
-        let dir = self.output.part(&format!("trial-{number:02}"))?;
-        // A broker of its own for each trial: none inherits what another left behind.
+        let dir = self.output.subdirectory(&format!("trial-{number:02}"))?;
+        // Each trial starts its own embedded broker, so that no state carries over.
         let target = Target::of(&run)?;
         let result = execute(&run, &target, self.session, &dir).await?;
         let (said, why) = match self.session.is_interrupted() {
             true => (TrialOutcome::Invalid, "interrupted".to_owned()),
-            false => judge(&result),
+            false => evaluate_trial(&result),
         };
         let trial = Trial {
             number,
@@ -350,17 +358,17 @@ pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus
         );
         return batch::dry_run(&summary, [("first trial".to_owned(), &first)]);
     }
-    let output = Output::make(args.run.output.as_deref(), "search")?;
+    let output = Output::create(args.run.output.as_deref(), "search")?;
     let mut search = Search::new(args.from, args.max, args.tolerance);
-    let mut searching = Searching {
+    let mut searching = TrialRunner {
         args: &args,
         session: &session,
         output: &output,
         trials: Vec::new(),
         results: Vec::new(),
     };
-    let looked = look(&mut searching, &mut search).await;
-    // Whatever ends the search, what it found stays.
+    let looked = find_confirmed_rate(&mut searching, &mut search).await;
+    // Write the report even if an error ended the search.
     let confirmed = looked.as_ref().ok().copied().flatten();
     report(&args, &searching, &search, confirmed, &output)?;
     // Trials above the confirmed rate fail by design, so only the deciding trial is a test result.
@@ -376,35 +384,38 @@ pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus
         _ if searching.results.iter().any(RunResult::has_failed_verification) => {
             ExitStatus::RecordsLostOrRepeated
         }
-        Some(_) => ExitStatus::Fine,
+        Some(_) => ExitStatus::Success,
         None if too_few || nothing => ExitStatus::Inconclusive,
         None => ExitStatus::ObjectiveMissed,
     })
 }
 
-/// Brackets, bisects and confirms; the confirmed rate, if there is one.
-async fn look(searching: &mut Searching<'_>, search: &mut Search) -> Result<Option<f64>, Failure> {
+/// Brackets, bisects and confirms. Returns the confirmed rate, if any.
+async fn find_confirmed_rate(
+    searching: &mut TrialRunner<'_>,
+    search: &mut Search,
+) -> Result<Option<f64>, Failure> {
     let (confirm, session) = (searching.args.confirm, searching.session);
     loop {
         while let Some(rate) = search.rate() {
             let both = search.passed().is_some() && search.failed.is_some();
             let phase = if both { "bisect" } else { "bracket" };
-            let said = searching.judged(rate, phase).await?;
+            let outcome = searching.trial_with_retries(rate, phase).await?;
             if session.is_interrupted() {
                 return Ok(None);
             }
-            search.learn(rate, said);
+            search.record_outcome(rate, outcome);
         }
         let Some(rate) = search.passed() else { return Ok(None) };
         let mut passes = 0;
         while passes < confirm {
-            let said = searching.judged(rate, "confirm").await?;
+            let outcome = searching.trial_with_retries(rate, "confirm").await?;
             if session.is_interrupted() {
                 return Ok(None);
             }
-            if said != TrialOutcome::Pass {
-                // The bracket is narrowed again below it.
-                search.learn(rate, said);
+            if outcome != TrialOutcome::Pass {
+                // Continue the search below the rate that failed confirmation.
+                search.record_outcome(rate, outcome);
                 break;
             }
             passes += 1;
@@ -417,7 +428,7 @@ async fn look(searching: &mut Searching<'_>, search: &mut Search) -> Result<Opti
 
 fn report(
     args: &SearchArgs,
-    searching: &Searching<'_>,
+    searching: &TrialRunner<'_>,
     search: &Search,
     confirmed: Option<f64>,
     output: &Output,
@@ -556,7 +567,7 @@ fn trial_table(trials: &[Trial]) -> ([&'static str; 9], Vec<Vec<String>>) {
 mod tests {
     use super::*;
 
-    /// A cluster whose limit is known.
+    /// Runs a search against a simulated cluster and generator with known limits.
     fn find(limit: f64, generator: f64, from: f64) -> (Search, u32) {
         let mut search = Search::new(from, 1e7, 0.05);
         let mut trials = 0;
@@ -566,7 +577,7 @@ mod tests {
                 rate if rate > limit => TrialOutcome::Fail,
                 _ => TrialOutcome::Pass,
             };
-            search.learn(rate, said);
+            search.record_outcome(rate, said);
             trials += 1;
             assert!(trials < 60);
         }
@@ -585,17 +596,17 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_that_is_not_confirmed_is_left_for_the_next_lower_one() {
+    fn failed_confirmation_continues_the_search_at_a_lower_rate() {
         let (mut search, _) = find(73_000.0, f64::INFINITY, 10_000.0);
         let passed = search.passed().unwrap();
-        search.learn(passed, TrialOutcome::Fail);
+        search.record_outcome(passed, TrialOutcome::Fail);
         let lower = search.passed().unwrap();
         assert!(lower < passed && search.failed.unwrap().0 == passed);
         assert!(search.rate().is_none_or(|rate| lower < rate && rate < passed));
     }
 
     #[test]
-    fn a_limit_of_the_generator_is_told_as_that() {
+    fn search_distinguishes_generator_limit_cluster_limit_and_max_rate() {
         let (search, _) = find(1e9, 50_000.0, 10_000.0);
         assert_eq!(search.failed.unwrap().1, TrialOutcome::Invalid);
         let (search, _) = find(5.0, f64::INFINITY, 10_000.0);

@@ -34,7 +34,7 @@ pub(crate) struct SweepArgs {
     pub(crate) run: Args,
 }
 
-/// One option and the values it takes.
+/// One `--vary` argument: an option and its values.
 #[derive(Clone, Debug)]
 pub(crate) struct Vary {
     pub(crate) option: String,
@@ -69,7 +69,7 @@ fn labels(vary: &[Vary]) -> Vec<Vary> {
     labels
 }
 
-/// Every combination, as (option, value) pairs.
+/// Returns every combination as a list of (option, value) pairs.
 fn combinations(vary: &[Vary]) -> Vec<Vec<(String, String)>> {
     let mut all = vec![Vec::new()];
     for one in vary {
@@ -103,9 +103,9 @@ pub(crate) struct Point {
     pub(crate) broker_cpu_s_per_million_records: Option<f64>,
     pub(crate) broker_cpu_s_per_gb: Option<f64>,
     pub(crate) loadgen_cpu_s_per_million_records: Option<f64>,
-    /// No run of it counts: what is told is what they came to all the same.
+    /// Whether every run of the combination was invalid. The medians are reported anyway.
     pub(crate) is_invalid: bool,
-    /// Of the worst run.
+    /// The verdict of the worst run.
     pub(crate) verdict: String,
     /// The verdict for readers, which names overload and throttling.
     #[serde(skip)]
@@ -226,7 +226,7 @@ async fn runs_of(
             .chars()
             .map(|c| if c.is_alphanumeric() || "-_.".contains(c) { c } else { '-' })
             .collect();
-        let dir = output.part(&format!("{name}_{}", results.len() + 1))?;
+        let dir = output.subdirectory(&format!("{name}_{}", results.len() + 1))?;
         let target = Target::of(&variants[*at].args)?;
         let result = execute(&variants[*at].args, &target, session, &dir).await?;
         let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.2}"));
@@ -253,13 +253,13 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
         let names = combinations(&labels(&args.vary)).into_iter().map(|values| name_of(&values));
         return batch::dry_run(&summary(&variants, args.repeat), names.zip(&variants));
     }
-    let output = Output::make(args.run.output.as_deref(), "sweep")?;
+    let output = Output::create(args.run.output.as_deref(), "sweep")?;
     let found = runs_of(&args, &variants, &session, &output).await;
     let found = found.inspect_err(|_| output.abandon())?;
     let broken = found
         .iter()
         .flat_map(|(_, results)| results)
-        .any(|r| ExitStatus::of(r.exit_code) == ExitStatus::RecordsLostOrRepeated);
+        .any(|r| ExitStatus::from_code(r.exit_code) == ExitStatus::RecordsLostOrRepeated);
     let load = found.first().map(|(_, results)| crate::report::text::load_line(&results[0]));
     let points: Vec<Point> =
         found.iter().map(|(values, results)| Point::of(values.clone(), results)).collect();
@@ -272,7 +272,7 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
     Ok(match session.is_interrupted() {
         true => ExitStatus::Interrupted,
         false if broken => ExitStatus::RecordsLostOrRepeated,
-        false => ExitStatus::Fine,
+        false => ExitStatus::Success,
     })
 }
 
@@ -360,7 +360,8 @@ fn report(args: &SweepArgs, points: &[Point], load: &str, output: &Output) -> Re
     Ok(())
 }
 
-/// A chart per figure: over the first option's values, a line for each combination of the others.
+/// Draws one chart per metric. The x axis is the first varied option, and each combination of the
+/// other options is a line.
 fn draw(vary: &[Vary], points: &[Point]) -> String {
     let place = |value: &str| vary[0].values.iter().position(|v| v == value).unwrap_or(0) as f64;
     let numeric = vary[0].values.iter().all(|value| crate::load::number(value).is_some());
@@ -413,7 +414,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn combinations_are_all_and_each_once() {
+    fn every_combination_is_generated_exactly_once() {
         let vary: Vec<Vary> = ["partitions=1,3", "--acks=0,1,all", "key=none;zipf:10,1.1"]
             .iter()
             .map(|text| text.parse().unwrap())

@@ -1,10 +1,11 @@
-//! Payloads that other programs can read: an order as JSON, Avro or Protobuf, with its schema.
+//! Structured payloads that other applications can parse: a sample order as JSON, Avro or Protobuf,
+//! with its schema.
 
 use model::varint::{put_signed, put_unsigned, unsigned_bytes};
 use runtime::random::Random;
 use std::io::Write as _;
 
-/// A form that a value has.
+/// The serialization format of a record value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Json,
@@ -14,7 +15,7 @@ pub(crate) enum Format {
 
 const STATES: [&str; 4] = ["created", "paid", "sent", "cancelled"];
 
-/// What a value tells. Its note is as long as the record is to be.
+/// The sample document. Its `note` pads the value to the requested record size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Order<'n> {
     id: u64,
@@ -26,7 +27,7 @@ pub(crate) struct Order<'n> {
 }
 
 impl<'n> Order<'n> {
-    /// Some order without a note.
+    /// Generates a random order with an empty note.
     pub(crate) fn random(random: &mut Random, created_unix_ms: i64) -> Self {
         Self {
             id: random.next_u64() >> 11,
@@ -38,7 +39,7 @@ impl<'n> Order<'n> {
         }
     }
 
-    /// The same order with this note: ASCII without quotes.
+    /// Returns the order with this note, which must be ASCII without quotes.
     pub(crate) fn with_note(self, note: &'n str) -> Self {
         Self { note, ..self }
     }
@@ -53,7 +54,7 @@ impl Format {
         }
     }
 
-    /// What a schema registry is told of it.
+    /// The body of the request that registers this format's schema with a schema registry.
     pub(crate) fn registration(self) -> String {
         let (kind, schema) = match self {
             Self::Json => ("JSON", JSON_SCHEMA),
@@ -63,18 +64,19 @@ impl Format {
         serde_json::json!({ "schemaType": kind, "schema": schema }).to_string()
     }
 
-    /// What stands in front of a value whose schema has this id, so that registry-aware readers find it.
+    /// The prefix that lets registry-aware deserializers find a value's schema: a zero byte and the
+    /// schema ID.
     pub(crate) fn prefix(self, schema_id: u32) -> Vec<u8> {
         let mut prefix = vec![0];
         prefix.extend_from_slice(&schema_id.to_be_bytes());
         if self == Self::Protobuf {
-            // The first message of the schema.
+            // The message index, which selects the schema's first message.
             prefix.push(0);
         }
         prefix
     }
 
-    /// Appends an order.
+    /// Appends the encoded order to `out`.
     pub(crate) fn put(self, out: &mut Vec<u8>, order: &Order<'_>) {
         match self {
             Self::Json => {
@@ -98,7 +100,8 @@ impl Format {
                 text(out, order.note);
             }
             Self::Protobuf => {
-                // A field's tag is its number and how it is written: 0 a varint, 1 eight bytes, 2 a length and bytes.
+                // A field's tag holds its number and its wire type: 0 for a varint, 1 for eight
+                // bytes, 2 for length-delimited bytes.
                 let text = |out: &mut Vec<u8>, number: u8, text: &str| {
                     out.push(number << 3 | 2);
                     put_unsigned(out, text.len() as u64);
@@ -117,7 +120,7 @@ impl Format {
         }
     }
 
-    /// Bytes left for the note of an order that is to take `bytes` in all.
+    /// The note length at which the encoded order takes `bytes` in total.
     pub(crate) fn note_bytes(
         self,
         order: &Order<'_>,
@@ -127,7 +130,8 @@ impl Format {
         scratch.clear();
         self.put(scratch, &order.with_note(""));
         let left = bytes.saturating_sub(scratch.len());
-        // A longer note has a longer length in front: one byte is there already.
+        // A longer note needs a longer length prefix. The empty note already accounts for one byte
+        // of the prefix.
         let more = match self {
             Self::Json => 0,
             Self::Avro => unsigned_bytes(left as u64 * 2) - 1,
@@ -149,14 +153,14 @@ mod tests {
         Order { id: 300, created_unix_ms: 1, customer: 7, state: "paid", total: 1.5, note: "ab" };
 
     #[test]
-    fn each_format_is_written_as_its_specification_says() {
+    fn each_format_matches_its_specification() {
         let mut json = Vec::new();
         Format::Json.put(&mut json, &ORDER);
         let read: serde_json::Value = serde_json::from_slice(&json).unwrap();
         let expected = serde_json::json!({"id": 300, "created_at": 1, "customer": "c7", "state": "paid",
             "total": 1.5, "note": "ab"});
         assert_eq!(read, expected);
-        // By hand, from Avro's and Protobuf's specifications.
+        // The expected bytes are derived from the Avro and Protobuf specifications.
         let total = 1.5f64.to_le_bytes();
         let mut avro = Vec::new();
         Format::Avro.put(&mut avro, &ORDER);
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_is_as_long_as_was_asked() {
+    fn document_has_the_requested_size() {
         let text = "word ".repeat(5000);
         let mut scratch = Vec::new();
         for format in [Format::Json, Format::Avro, Format::Protobuf] {

@@ -5,34 +5,34 @@ use model::crc32c;
 use model::record::Record;
 use runtime::clock::Nanos;
 
-/// Bytes of the envelope.
+/// The size of an encoded envelope.
 pub(crate) const ENVELOPE_BYTES: usize = 40;
-/// The header that holds it where the value has a form of its own, or is null.
+/// The name of the record header that carries the envelope if the value is structured or null.
 pub(crate) const HEADER: &str = "loadgen";
 const MAGIC: &[u8; 4] = b"WLG1";
-/// Stands for the length of a value that is null.
+/// The encoded length of a null value.
 const NO_VALUE: u32 = u32::MAX;
 
-/// One record's identity. Sequence numbers count the records of a producer in a partition.
+/// The identity of one record. Sequence numbers count the records of a producer in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) run: u64,
     pub(crate) producer: u32,
     pub(crate) sequence: u64,
-    /// Planned send time on the machine's monotonic clock.
+    /// The scheduled send time on the machine's monotonic clock.
     pub(crate) planned: Nanos,
 }
 
 impl Envelope {
-    /// Writes it to the front of a value.
+    /// Overwrites the first `ENVELOPE_BYTES` of `value` with the envelope.
     pub(crate) fn write(&self, value: &mut [u8]) {
         let length = value.len() as u32;
         let (head, rest) = value.split_at_mut(ENVELOPE_BYTES);
         self.put(head, length, rest);
     }
 
-    /// What the header beside this value holds.
-    pub(crate) fn beside(&self, value: Option<&[u8]>) -> [u8; ENVELOPE_BYTES] {
+    /// Encodes the envelope for the header of a record with this value.
+    pub(crate) fn header_for(&self, value: Option<&[u8]>) -> [u8; ENVELOPE_BYTES] {
         let mut head = [0; ENVELOPE_BYTES];
         self.put(&mut head, length_of(value), value.unwrap_or_default());
         head
@@ -49,7 +49,8 @@ impl Envelope {
         head[36..40].copy_from_slice(&crc.to_be_bytes());
     }
 
-    /// The envelope at the front of these bytes; `None` if it is not one, or of a value of another length.
+    /// Decodes the envelope at the start of `bytes`. Returns `None` if there is no envelope, or if
+    /// it records a value length other than `length`.
     fn read(bytes: &[u8], length: u32) -> Option<Self> {
         let u64_at = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
         let u32_at = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
@@ -81,7 +82,7 @@ fn length_of(value: Option<&[u8]>) -> u32 {
     value.map_or(NO_VALUE, |value| value.len() as u32)
 }
 
-/// Over everything but the checksum itself: who, which and when, and the payload.
+/// The checksum of the envelope's other fields and of the payload.
 fn checksum(head: &[u8], covered: &[u8]) -> u32 {
     crc32c::checksum(&head[..36]) ^ crc32c::checksum(covered).rotate_left(1)
 }
@@ -95,7 +96,7 @@ pub(crate) struct Enveloped<'r> {
 }
 
 impl<'r> Enveloped<'r> {
-    /// A record's envelope; `None` if it has none, or its value was cut.
+    /// Finds a record's envelope. Returns `None` if the record has none or its value was truncated.
     pub(crate) fn of(record: Record<'r>) -> Option<Self> {
         let length = length_of(record.value);
         let named = |header: &(&[u8], Option<&'r [u8]>)| header.0 == HEADER.as_bytes();
@@ -122,7 +123,7 @@ impl<'r> Enveloped<'r> {
         })
     }
 
-    /// Whether the record is what was written.
+    /// Whether the envelope's checksum matches the record.
     pub(crate) fn is_intact(&self) -> bool {
         let expected = match self.is_scrambled {
             true => checksum(&restored(self.head), self.covered),
@@ -145,7 +146,8 @@ mod tests {
     use model::record_batch::BatchBuilder;
     use model::{Compression, RecordBatch};
 
-    /// What a reader makes of a record with this value and header.
+    /// Encodes a record with this value and header, and returns its decoded envelope and whether
+    /// the record is intact.
     fn read(value: Option<&[u8]>, header: Option<&[u8]>) -> Option<(Envelope, bool)> {
         let mut batch = BatchBuilder::default();
         batch.begin(0);
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_round_trips_and_what_was_bent_is_noticed() {
+    fn envelope_round_trips_and_detects_corruption() {
         let envelope = Envelope { run: 7, producer: 3, sequence: 1 << 40, planned: Nanos(99) };
         let mut value = vec![0xee; 100];
         envelope.write(&mut value);
@@ -167,9 +169,9 @@ mod tests {
         assert_eq!(read(Some(&value[..99]), None), None);
         assert_eq!(read(Some(b"short"), None), None);
         for at in [4, 20, 30, 37, 99] {
-            let mut bent = value.clone();
-            bent[at] ^= 1;
-            assert!(read(Some(&bent), None).is_some_and(|(_, intact)| !intact), "byte {at}");
+            let mut corrupt = value.clone();
+            corrupt[at] ^= 1;
+            assert!(read(Some(&corrupt), None).is_some_and(|(_, intact)| !intact), "byte {at}");
         }
     }
 
@@ -191,14 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_value_it_vouches_for_it_as_well() {
+    fn envelope_in_a_header_detects_a_corrupt_value() {
         let envelope = Envelope { run: 7, producer: 3, sequence: 5, planned: Nanos(99) };
         for value in [None, Some(&b""[..]), Some(b"{\"a\":1}")] {
-            let header = envelope.beside(value);
+            let header = envelope.header_for(value);
             assert_eq!(read(value, Some(&header)), Some((envelope, true)), "{value:?}");
             assert_eq!(read(Some(b"another one"), Some(&header)), None, "{value:?}");
         }
-        let header = envelope.beside(Some(b"{\"a\":1}"));
+        let header = envelope.header_for(Some(b"{\"a\":1}"));
         assert_eq!(read(Some(b"{\"a\":2}"), Some(&header)), Some((envelope, false)));
     }
 }

@@ -1,28 +1,28 @@
-//! Which key a record has.
+//! Key distributions for generated records.
 
 use super::{Zipf, kept_as_text, lines_of, named, normal, number};
 use runtime::random::Random;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// How keys are chosen; numbered keys become `key_size` hexadecimal digits.
+/// The key distribution (`--key`). A numbered key is written as `key_size` hexadecimal digits.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Keys {
     None,
-    /// Every record another key.
+    /// A different key for every record.
     Sequential,
-    /// Every record the same key.
+    /// The same key for every record.
     Fixed,
     /// This number of keys, in turn.
     RoundRobin(u64),
     Uniform(u64),
-    /// Ranks by a log-normal with median 1, cut at `n`.
+    /// Key numbers from a log-normal distribution with median 1, capped below `n`.
     LogNormal {
         n: u64,
         sigma: f64,
     },
     Zipf(Zipf),
-    /// The lines of a file, as often as they are in it.
+    /// Random lines of a file. A line that occurs more often is drawn more often.
     Sample {
         path: String,
         keys: Arc<Vec<Vec<u8>>>,
@@ -95,20 +95,21 @@ impl Keys {
         }
     }
 
-    /// Writes the key of record `made` of producer `producer` into `key`; false: it has none.
+    /// Writes the key of the producer's record number `record_index` into `key`. Returns false if
+    /// the record has no key.
     pub(crate) fn next(
         &self,
         random: &mut Random,
         producer: usize,
-        made: u64,
+        record_index: u64,
         key_size: usize,
         key: &mut Vec<u8>,
     ) -> bool {
         let number = match self {
             Self::None => return false,
-            Self::Sequential => (producer as u64) << 40 | made,
+            Self::Sequential => (producer as u64) << 40 | record_index,
             Self::Fixed => 0,
-            Self::RoundRobin(n) => made % n,
+            Self::RoundRobin(n) => record_index % n,
             Self::Uniform(n) => random.below(*n),
             Self::LogNormal { n, sigma } => {
                 ((normal(random) * sigma).exp() as u64).min(n.saturating_sub(1))
@@ -125,7 +126,7 @@ impl Keys {
     }
 }
 
-/// Makes a key of so many bytes of a number: its last hexadecimal digits.
+/// Fills `key` with the last `key_size` hexadecimal digits of `number`.
 pub(crate) fn write_number(key: &mut Vec<u8>, number: u64, key_size: usize) {
     key.resize(key_size, b'0');
     let mut left = number;
@@ -141,7 +142,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn keys_are_distinct_repeatable_and_skewed_as_asked() {
+    fn key_distributions_have_the_requested_cardinality_and_skew() {
         let mut key = Vec::new();
         for (text, distinct_min, distinct_max, top_min) in [
             ("sequential", 10_000, 10_000, 1),

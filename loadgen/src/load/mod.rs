@@ -12,19 +12,20 @@ use runtime::random::Random;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A number above 0 and at most 1.
+/// Draws a uniform random number in (0, 1].
 pub(crate) fn unit(random: &mut Random) -> f64 {
     ((random.next_u64() >> 11) + 1) as f64 / (1u64 << 53) as f64
 }
 
-/// A number from the standard normal distribution (Box, Muller 1958).
+/// Draws a number from the standard normal distribution (Box, Muller 1958).
 fn normal(random: &mut Random) -> f64 {
     let (a, b) = (unit(random), unit(random));
     (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos()
 }
 
-/// Ranks from 1 to `n`, rank k with weight 1/k^s, by rejection-inversion (Hörmann, Derflinger 1996):
-/// constant time and memory for any `n`.
+/// A Zipf distribution over the ranks 1 to `n`, in which rank k has weight 1/k^s. Sampling uses
+/// rejection-inversion (Hörmann, Derflinger 1996), which takes constant time and memory for any
+/// `n`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Zipf {
     pub(crate) n: u64,
@@ -47,7 +48,8 @@ impl Zipf {
         (-self.s * x.ln()).exp()
     }
 
-    /// The integral of the weight from 1 to `x`, shifted so that it is smooth in `s` at 1.
+    /// The integral of the weight from 1 to `x`, in a form that is numerically stable when `s` is
+    /// near 1.
     fn integral(&self, x: f64) -> f64 {
         let log = x.ln();
         let t = (1.0 - self.s) * log;
@@ -72,7 +74,8 @@ impl Zipf {
     }
 }
 
-/// Reads a number with an optional unit: 100k, 1.5M, 2G (powers of 1000); 64Ki, 1Mi (of 1024).
+/// Parses a number with an optional unit: 100k, 1.5M, 2G (powers of 1000), or 64Ki, 1Mi (powers of
+/// 1024).
 pub(crate) fn number(text: &str) -> Option<f64> {
     let units =
         [("Ki", 1024.0), ("Mi", 1_048_576.0), ("Gi", 1_073_741_824.0), ("k", 1e3), ("K", 1e3)];
@@ -83,7 +86,8 @@ pub(crate) fn number(text: &str) -> Option<f64> {
     (value.is_finite() && value >= 0.0).then_some(value)
 }
 
-/// Reads seconds: 30s, 5m, 500ms, 2h; a bare number is seconds.
+/// Parses a duration such as 30s, 5m, 500ms or 2h into seconds. A number without a unit means
+/// seconds.
 pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     let units = [("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
     let found = units.iter().find_map(|(unit, by)| Some((text.strip_suffix(unit)?, *by)));
@@ -108,18 +112,19 @@ fn lines_of(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line)).filter(|line| !line.is_empty())
 }
 
-/// Splits `A..B`.
+/// Parses `A..B`.
 fn range(text: &str) -> Option<(f64, f64)> {
     let (from, to) = text.split_once("..")?;
     Some((number(from)?, number(to)?))
 }
 
-/// `name:rest`, or `name` alone.
+/// Splits `name:rest`. The rest is empty if there is no colon.
 fn named(text: &str) -> (&str, &str) {
     text.split_once(':').unwrap_or((text, ""))
 }
 
-/// Values that are written and kept as the text people give them.
+/// Implements `Serialize` through `Display`, so that an option is stored in its command-line
+/// syntax.
 macro_rules! kept_as_text {
     ($($name:ty),*) => {$(
         impl serde::Serialize for $name {
@@ -131,16 +136,16 @@ macro_rules! kept_as_text {
 }
 pub(crate) use kept_as_text;
 
-/// How long to run before measuring.
+/// The length of the warm-up that precedes the measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Warmup {
     Fixed(Duration),
-    /// Until rates and latencies have settled, but not for ever.
+    /// Until throughput and latency are stable, but at most 60 s.
     Auto,
 }
 
 impl Warmup {
-    /// It takes no longer.
+    /// The maximum duration of the warm-up.
     pub(crate) fn longest(self) -> Duration {
         match self {
             Self::Fixed(long) => long,
@@ -236,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_as_people_write_them() {
+    fn rates_parse_with_units_and_round_trip() {
         assert_eq!("100k".parse(), Ok(Rate::Records(100_000.0)));
         assert_eq!("1.5M".parse(), Ok(Rate::Records(1_500_000.0)));
         assert_eq!("50MB".parse(), Ok(Rate::Bytes(50e6)));

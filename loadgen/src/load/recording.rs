@@ -1,37 +1,38 @@
-//! A recorded topic (`loadgen record`): when its records came, how large they were, and which shared a key. What they said is
-//! not in it.
+//! A recording of a topic (`loadgen record`): the timestamp, size and key hash of each record. A
+//! recording does not contain the keys or values themselves.
 
 use super::kept_as_text;
 use std::fmt::Write as _;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The first line of a recording.
+/// The CSV header line of a recording.
 const HEAD: &str = "at_ms,key,key_bytes,value_bytes";
 
-/// One record, as far as it is kept.
+/// The recorded properties of one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Recorded {
-    /// Its timestamp, ms since the Unix epoch.
+    /// The record's timestamp in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// A hash of its key, and the key's length.
+    /// The hash and the length of the key.
     pub(crate) key: Option<(u64, u32)>,
-    /// Bytes of its value; `None`: a tombstone.
+    /// The size of the value, or `None` for a tombstone.
     pub(crate) value_bytes: Option<u32>,
 }
 
-/// A recording that was read, in order of time. It begins anew when it is over.
+/// A parsed recording, sorted by timestamp and never empty. A replay repeats it in a loop.
 #[derive(Clone, Debug)]
 pub(crate) struct Recording {
     path: String,
     records: Arc<Vec<Recorded>>,
-    /// Seconds after the first one; those of one millisecond stand evenly in it.
+    /// Each record's time in seconds after the first record. Records with the same timestamp are
+    /// spread evenly over their millisecond.
     at_s: Arc<Vec<f64>>,
-    /// From the first to the first of the next round.
-    long_s: f64,
+    /// The duration of one loop in seconds.
+    period_s: f64,
 }
 
-/// The text of a recording.
+/// Formats records as the CSV text of a recording.
 pub(crate) fn text_of(records: &[Recorded]) -> String {
     let mut out = format!("{HEAD}\n");
     for Recorded { at_ms, key, value_bytes } in records {
@@ -88,39 +89,39 @@ impl Recording {
             path: path.to_owned(),
             records: Arc::new(records),
             at_s: Arc::new(at_s),
-            long_s: (span_ms + 1.0) / 1000.0,
+            period_s: (span_ms + 1.0) / 1000.0,
         })
     }
 
-    /// Record `number` (from 0) of a replay.
+    /// The record at position `number` (from 0) of a replay.
     pub(crate) fn record(&self, number: u64) -> Recorded {
         self.records[(number % self.records.len() as u64) as usize]
     }
 
-    /// When it comes, in seconds after the first.
+    /// The time of record `number`, in seconds after the first record.
     pub(super) fn seconds_of(&self, number: u64) -> f64 {
         let records = self.at_s.len() as u64;
-        (number / records) as f64 * self.long_s + self.at_s[(number % records) as usize]
+        (number / records) as f64 * self.period_s + self.at_s[(number % records) as usize]
     }
 
-    /// How many come before a second after the first.
+    /// The number of records in the first `seconds` of a replay.
     pub(super) fn records_before(&self, seconds: f64) -> f64 {
-        let rounds = (seconds / self.long_s).floor().max(0.0);
-        let within = seconds - rounds * self.long_s;
+        let rounds = (seconds / self.period_s).floor().max(0.0);
+        let within = seconds - rounds * self.period_s;
         rounds * self.at_s.len() as f64 + self.at_s.partition_point(|at| *at < within) as f64
     }
 
-    /// Records per second on average.
+    /// The mean rate in records per second.
     pub(crate) fn rate(&self) -> f64 {
-        self.at_s.len() as f64 / self.long_s
+        self.at_s.len() as f64 / self.period_s
     }
 
-    /// Bytes of the largest value.
+    /// The size of the largest value.
     pub(crate) fn value_bytes_max(&self) -> usize {
         self.records.iter().filter_map(|record| record.value_bytes).max().unwrap_or(0) as usize
     }
 
-    /// Bytes of key and value on average.
+    /// The mean size of key and value together.
     pub(crate) fn mean_bytes(&self) -> f64 {
         let of = |record: &Recorded| {
             u64::from(record.key.map_or(0, |(_, bytes)| bytes))
@@ -156,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recording_comes_back_in_order_and_goes_round() {
+    fn recording_is_sorted_by_time_and_replays_in_a_loop() {
         let record = |at_ms, key, value_bytes| Recorded { at_ms, key, value_bytes };
         let records = [
             record(5_010, Some((0xab, 3)), Some(100)),
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_recording_is_named() {
+    fn invalid_recording_error_names_the_file_and_the_cause() {
         for (text, named) in [
             ("", "loadgen record"),
             ("a,b\n", "loadgen record"),

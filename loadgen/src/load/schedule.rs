@@ -1,4 +1,5 @@
-//! When each record is to be sent: fixed before the run by profile, arrivals and seed.
+//! The scheduled send time of each record. The rate profile, the arrival distribution and the seed
+//! fix all times before the run starts.
 
 use super::{kept_as_text, named, number, range, unit};
 use crate::load::recording::Recording;
@@ -8,7 +9,8 @@ use runtime::random::Random;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// How the rate moves over the measured time. Rates are records per second.
+/// The variation of the rate during the measurement (`--rate-profile`). Rates are in records per
+/// second.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Profile {
     Constant,
@@ -18,9 +20,9 @@ pub(crate) enum Profile {
     Diurnal { low: f64, high: f64, period_s: f64 },
 }
 
-/// Into so many parts what is passed over is told.
+/// The maximum number of groups in which `Schedule::skip_to` reports skipped records.
 const SKIPPED_PARTS: u64 = 1000;
-/// Pieces that a sine is made of, per period; the rate between them is a straight line.
+/// The number of linear pieces that approximate one period of a sine.
 const SINE_PIECES: usize = 64;
 
 impl FromStr for Profile {
@@ -52,7 +54,7 @@ impl FromStr for Profile {
             }),
             _ => None,
         };
-        let parsed = parsed.filter(Self::plans_some);
+        let parsed = parsed.filter(Self::schedules_records);
         parsed.ok_or_else(|| {
             "expected constant, ramp:FROM..TO, steps:RATE,RATE,.., burst:BASE,PEAK,ON,PERIOD (such \
              as burst:10k,50k,1s,10s) or diurnal:LOW..HIGH,PERIOD, in records per second, with at \
@@ -81,8 +83,8 @@ impl std::fmt::Display for Profile {
 kept_as_text!(Profile);
 
 impl Profile {
-    /// Whether any record is planned at all.
-    fn plans_some(&self) -> bool {
+    /// Whether the profile schedules any records.
+    fn schedules_records(&self) -> bool {
         match self {
             Self::Constant => true,
             Self::Ramp { from, to } => from + to > 0.0,
@@ -92,7 +94,7 @@ impl Profile {
         }
     }
 
-    /// Corners (second, rate before it, rate after it) over `seconds`.
+    /// The linear pieces that cover `seconds`, each as (duration in seconds, start rate, end rate).
     fn pieces(&self, rate: f64, seconds: f64) -> Vec<(f64, f64, f64)> {
         match self {
             Self::Constant => vec![(seconds, rate, rate)],
@@ -107,7 +109,7 @@ impl Profile {
                 (0..periods).flat_map(|_| one).collect()
             }
             Self::Diurnal { low, high, period_s } => {
-                // From the low at the start to the high at half-time.
+                // The rate starts at `low` and reaches `high` after half a period.
                 let at = |piece: usize| {
                     let angle = std::f64::consts::TAU * piece as f64 / SINE_PIECES as f64;
                     low + (high - low) * (1.0 - angle.cos()) / 2.0
@@ -136,17 +138,18 @@ struct Piece {
     slope: f64,
 }
 
-/// The planned rate over warm-up and measured time: as straight pieces, or as it was recorded.
+/// The scheduled rate during warm-up and measurement, as linear pieces or as a recording.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pieces: Vec<Piece>,
-    /// What is replayed, and how many times as fast as it was.
+    /// The recording to replay, and its speed multiplier.
     replayed: Option<(Recording, f64)>,
     warmup_s: f64,
 }
 
 impl Plan {
-    /// Warm-up goes at the rate that the profile begins with; the last piece never ends.
+    /// Builds the plan. The warm-up runs at the profile's initial rate, and the last piece never
+    /// ends.
     pub(crate) fn new(profile: &Profile, rate: f64, warmup_s: f64, seconds: f64) -> Self {
         let mut corners = profile.pieces(rate, seconds);
         if corners.is_empty() {
@@ -172,13 +175,13 @@ impl Plan {
         Self { pieces, replayed: None, warmup_s }
     }
 
-    /// As it was recorded, from the warm-up's start on.
+    /// Builds a plan that replays a recording from the start of the warm-up.
     pub(crate) fn replay(recording: Recording, speed: f64, warmup_s: f64) -> Self {
         Self { pieces: Vec::new(), replayed: Some((recording, speed)), warmup_s }
     }
 
-    /// Seconds after the start at which `record` (from 0) is due. `cursor` is where the last answer
-    /// was; records may only grow.
+    /// The time at which `record` (from 0) is due, in seconds after the start. `cursor` caches the
+    /// piece of the previous call, so `record` must not decrease between calls.
     fn seconds_of(&self, cursor: &mut usize, record: f64) -> f64 {
         if let Some((recording, speed)) = &self.replayed {
             return recording.seconds_of(record as u64) / speed;
@@ -191,19 +194,20 @@ impl Plan {
         let t = if piece.slope == 0.0 {
             within / piece.rate
         } else {
-            // Solves rate t + slope t^2 / 2 = within, in the form that stays exact for small slopes.
+            // Solve rate t + slope t^2 / 2 = within, in the form that stays accurate for small
+            // slopes.
             let root = (piece.rate * piece.rate + 2.0 * piece.slope * within).max(0.0).sqrt();
             2.0 * within / (piece.rate + root)
         };
         piece.start_s + if t.is_finite() { t } else { 0.0 }
     }
 
-    /// Records of so many seconds, warm-up included.
+    /// The number of records scheduled in the first `seconds`, including the warm-up.
     pub(crate) fn records(&self, seconds: f64) -> f64 {
         self.records_before(seconds)
     }
 
-    /// Records planned before a second after the start.
+    /// The number of records scheduled before `seconds` after the start.
     fn records_before(&self, seconds: f64) -> f64 {
         if let Some((recording, speed)) = &self.replayed {
             return recording.records_before(seconds * speed);
@@ -214,7 +218,8 @@ impl Plan {
         piece.records_before + piece.rate * t + piece.slope * t * t / 2.0
     }
 
-    /// Records per second planned at a second of the measured time; negative ones are warm-up.
+    /// The scheduled records per second at `seconds` into the measurement. Negative times are in
+    /// the warm-up.
     pub(crate) fn rate_at(&self, seconds: f64) -> f64 {
         let at = (self.warmup_s + seconds).max(0.0);
         if self.replayed.is_some() {
@@ -227,8 +232,10 @@ impl Plan {
     }
 }
 
-/// One producer's part of a plan. Evenly: record `n` of producer `p` of `P` is record `n * P + p` of
-/// the whole. By chance: a Poisson process of its own, of a `P`th of the rate.
+/// One producer's share of a plan.
+///
+/// With constant arrivals, record `n` of producer `p` out of `P` is record `n * P + p` of the plan.
+/// With Poisson arrivals, each producer has an independent process at 1/`P` of the rate.
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
     plan: Option<Arc<Plan>>,
@@ -236,12 +243,12 @@ pub(crate) struct Schedule {
     producers: f64,
     record: f64,
     cursor: usize,
-    chance: Option<Random>,
+    poisson_random: Option<Random>,
 }
 
 impl Schedule {
-    /// The part of producer `number` (from 0) of `producers`; without a plan it goes as fast as it
-    /// can.
+    /// Creates the schedule of producer `number` (from 0) out of `producers`. Without a plan, the
+    /// producer is unthrottled.
     pub(crate) fn new(
         plan: Option<Arc<Plan>>,
         arrivals: Arrivals,
@@ -255,19 +262,19 @@ impl Schedule {
             .then(|| Random::new(seed ^ (number as u64).wrapping_mul(0xa076_1d64_78bd_642f)));
         let producers = producers as f64;
         let record = chance.as_mut().map_or(number as f64, |r| -unit(r).ln() * producers);
-        Self { plan, start, producers, record, cursor: 0, chance }
+        Self { plan, start, producers, record, cursor: 0, poisson_random: chance }
     }
 
     pub(crate) fn is_open_loop(&self) -> bool {
         self.plan.is_some()
     }
 
-    /// Which record of the whole plan is next, from 0.
+    /// The position of the next record in the whole plan, from 0.
     pub(crate) fn number(&self) -> u64 {
         self.record as u64
     }
 
-    /// When the next record is planned; `now` if there is no plan.
+    /// The scheduled send time of the next record, or `now` if there is no plan.
     pub(crate) fn due(&mut self, now: Nanos) -> Nanos {
         match &self.plan {
             None => now,
@@ -278,8 +285,9 @@ impl Schedule {
         }
     }
 
-    /// Passes over all records that are planned before `end`, however many: how many fell into each of some parts of the
-    /// time, with when the middle one of a part was due. Those that come by chance are as many as are to be expected.
+    /// Skips all records scheduled before `end` without iterating over them. Returns them in
+    /// groups, each as (due time of its middle record, record count). With Poisson arrivals, the
+    /// counts are expected values.
     pub(crate) fn skip_to(&mut self, end: Nanos) -> Vec<(Nanos, u64)> {
         let Some(plan) = self.plan.clone() else { return Vec::new() };
         let end_s = end.since(self.start) as f64 / 1e9;
@@ -297,9 +305,9 @@ impl Schedule {
         skipped
     }
 
-    /// Goes on to the record after it.
+    /// Advances to the next record.
     pub(crate) fn advance(&mut self) {
-        self.record += match &mut self.chance {
+        self.record += match &mut self.poisson_random {
             None => self.producers,
             Some(random) => -unit(random).ln() * self.producers,
         };
@@ -340,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn every_profile_plans_its_area_and_its_shape() {
+    fn every_profile_schedules_the_expected_total_and_shape() {
         for (profile, total, first_half) in [
             ("ramp:0..10k", 20_000, 5_000),
             ("ramp:10k..0", 20_000, 15_000),
@@ -351,7 +359,8 @@ mod tests {
             for arrivals in [Arrivals::Constant, Arrivals::Poisson] {
                 let all = planned(profile, arrivals, 2, 4.0);
                 let near = |count: usize, expected: i32| {
-                    // Five standard deviations of a Poisson count; sines are made of straight lines.
+                    // Allow five standard deviations of a Poisson count. A sine is also only
+                    // approximated by linear pieces.
                     let slack = 5.0 * f64::from(expected).sqrt();
                     (count as f64 - f64::from(expected)).abs() <= slack
                 };
@@ -365,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_passed_over_is_counted_as_if_it_had_been_walked() {
+    fn skip_to_counts_the_same_records_as_advancing_one_by_one() {
         for profile in ["constant", "ramp:0..10k", "steps:1k,3k", "burst:1k,9k,1s,2s"] {
             let plan = Plan::new(&profile.parse().unwrap(), 30_000.0, 1.0, 4.0);
             let new = || {
@@ -381,9 +390,13 @@ mod tests {
             let parts = skipped.skip_to(end);
             assert_eq!(parts.iter().map(|(_, records)| records).sum::<u64>(), count, "{profile}");
             assert!(parts.iter().all(|(due, _)| *due < end), "{profile}");
-            assert_eq!(skipped.due(Nanos(0)), walked.due(Nanos(0)), "{profile}: it goes on there");
+            assert_eq!(
+                skipped.due(Nanos(0)),
+                walked.due(Nanos(0)),
+                "{profile}: both resume at one time"
+            );
         }
-        // A billion a second for an hour is counted at once.
+        // Skipping an hour at a billion records per second returns immediately.
         let plan = Arc::new(Plan::new(&Profile::Constant, 1e9, 0.0, 3600.0));
         let mut fast = Schedule::new(Some(plan), Arrivals::Poisson, Nanos(0), 1, 1, 0);
         let parts = fast.skip_to(Nanos(3_600_000_000_000));
@@ -391,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recording_is_replayed_at_its_gaps_and_faster() {
+    fn replay_scales_the_recorded_intervals_by_its_speed() {
         let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "recording").unwrap();
         let path = dir.path().join("r.csv");
         std::fs::write(
@@ -419,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn chance_is_exponential_and_repeatable() {
+    fn poisson_intervals_are_exponential_and_repeatable() {
         let all = planned("constant", Arrivals::Poisson, 4, 1.0);
         assert_eq!(all, planned("constant", Arrivals::Poisson, 4, 1.0));
         let gaps: Vec<f64> = all.windows(2).map(|pair| pair[1] - pair[0]).collect();
@@ -430,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_profiles_are_rejected() {
         for bad in ["ramp", "ramp:1", "steps:", "burst:1,2,3s", "burst:1,2,3s,2s", "ramp:0..0", "x"]
         {
             assert!(bad.parse::<Profile>().is_err(), "{bad}");

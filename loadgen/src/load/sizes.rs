@@ -1,4 +1,4 @@
-//! How large records are.
+//! Size distributions for generated records.
 
 use super::{Zipf, kept_as_text, lines_of, named, normal, number, range};
 use crate::load::envelope::ENVELOPE_BYTES;
@@ -6,13 +6,13 @@ use runtime::random::Random;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The largest value that can be asked for.
+/// The largest value size that the user can request.
 const MAX_BYTES: u32 = 16_777_216;
 const MIN_BYTES: u32 = ENVELOPE_BYTES as u32;
-/// Draws by which the mean of a distribution without a closed form is found.
+/// The number of samples used to estimate the mean of a distribution without a closed form.
 const MEAN_DRAWS: u32 = 100_000;
 
-/// Bytes of a record's value, envelope included.
+/// The distribution of value sizes in bytes, including the envelope (`--record-size`).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Sizes {
     Fixed(u32),
@@ -142,7 +142,7 @@ impl Sizes {
         size as usize
     }
 
-    /// Bytes of a record on average, found by drawing where there is no formula.
+    /// The mean value size, estimated by sampling unless the distribution is fixed or uniform.
     pub(crate) fn mean(&self) -> f64 {
         match self {
             Self::Fixed(size) => f64::from(*size),

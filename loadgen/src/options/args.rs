@@ -1,4 +1,5 @@
-//! The options, by the names of Kafka's own tools where they have one; a scenario file has the same.
+//! The options of a run. They use the names of Kafka's tools where those exist, and scenario files
+//! use the same names.
 
 use crate::load::keys::Keys;
 use crate::load::payload::PayloadKind;
@@ -496,12 +497,12 @@ impl Args {
         self.broker_pid.as_ref().map_or(&[], Pids::as_slice)
     }
 
-    /// Whether all partitions are read once more in the end.
+    /// Whether all partitions are reread after the run.
     pub(crate) fn reads_again(&self) -> bool {
         self.read_again || !self.fault.is_empty()
     }
 
-    /// What connections to the cluster are opened with.
+    /// The client settings for connections to the cluster.
     pub(crate) fn client(&self) -> Settings {
         let mut settings = Settings::plaintext(&self.client_id);
         if let Some(config) = &self.command_config {
@@ -516,12 +517,12 @@ impl Args {
         self.client_rack.as_ref()?.split(',').map(str::trim).cycle().nth(number)
     }
 
-    /// Members of all groups together.
+    /// The total number of consumers in all groups.
     pub(crate) fn member_count(&self) -> usize {
         self.consumer_count() * self.groups as usize
     }
 
-    /// How long a member takes for a record, in nanoseconds.
+    /// A consumer's simulated processing time per record, in nanoseconds.
     pub(crate) fn record_delay_ns(&self) -> u64 {
         self.consume_rate
             .map_or(self.consumer_delay.as_nanos() as u64, |rate| (1e9 / rate).round() as u64)
@@ -532,7 +533,7 @@ impl Args {
         self.transaction_duration_ms > 0
     }
 
-    /// Whether brokers are to know a batch that comes again.
+    /// Whether producers are idempotent, so that brokers deduplicate retried batches.
     pub(crate) fn is_idempotent(&self) -> bool {
         let is_possible =
             self.acks == Acks::All && self.max_in_flight <= 5 && self.delivery_timeout_ms > 0;
@@ -544,13 +545,13 @@ impl Args {
         self.replay.as_ref().map_or(self.key != Keys::None, Recording::has_keys)
     }
 
-    /// Bytes of the largest value.
+    /// The size of the largest value.
     pub(crate) fn value_bytes_max(&self) -> usize {
         let recorded = self.replay.as_ref().map(Recording::value_bytes_max);
         recorded.unwrap_or(0).max(self.record_size.max())
     }
 
-    /// Bytes of key and value, on average.
+    /// The mean size of key and value together.
     pub(crate) fn record_bytes(&self) -> f64 {
         let drawn = || self.record_size.mean() + f64::from(self.key_bytes());
         self.replay.as_ref().map_or_else(drawn, Recording::mean_bytes)
@@ -565,12 +566,12 @@ impl Args {
         self.partitioner.unwrap_or(default)
     }
 
-    /// Bytes of a key, as far as they are known before.
+    /// The configured key size, or 0 without keys. Keys from a file or a recording may differ.
     pub(crate) fn key_bytes(&self) -> u32 {
         if self.key == Keys::None { 0 } else { self.key_size }
     }
 
-    /// Records per second where the rate is constant; `None`: as fast as it goes.
+    /// The target rate in records per second, ignoring any rate profile, or `None` if unthrottled.
     pub(crate) fn records_per_s(&self) -> Option<f64> {
         if let Some(recording) = &self.replay {
             return Some(recording.rate() * self.replay_speed);
@@ -582,7 +583,7 @@ impl Args {
         }
     }
 
-    /// The planned rate over time; `None`: as fast as it goes.
+    /// The scheduled rate over time, or `None` if unthrottled.
     pub(crate) fn plan(&self) -> Option<Arc<Plan>> {
         let warmup = self.warmup.longest().as_secs_f64();
         if let Some(recording) = &self.replay {
@@ -625,7 +626,7 @@ impl Args {
         self.broker_pid.as_ref().map_or(Ok(()), Pids::check_running)
     }
 
-    /// What contradicts itself, in words.
+    /// Rejects contradictory options with a message for the user.
     pub(crate) fn check(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());
         if self.rack_aware_partitioner
@@ -687,7 +688,7 @@ impl Args {
     }
 }
 
-/// What a cluster, producers and records are asked that does not go together.
+/// Checks for conflicts among the cluster, producer and record options.
 impl Args {
     fn check_cold_backlog(&self) -> Result<(), String> {
         let conflicts = [
@@ -703,7 +704,8 @@ impl Args {
         }
     }
 
-    /// What is asked of a cluster that only an embedded one has, or only one of the user's.
+    /// Rejects options that apply only to an embedded cluster or only to an external one, and
+    /// faults that cannot be injected.
     fn check_cluster(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());
         let killed = self.fault.iter().any(|fault| fault.needs_embedded());
@@ -733,7 +735,7 @@ impl Args {
         if self.fault.iter().any(|fault| fault.wipes()) && self.brokers < 3 {
             return wrong("--fault wipe would delete the only replica; use --brokers 3");
         }
-        if self.fault.iter().any(Fault::cuts) && self.brokers < 3 {
+        if self.fault.iter().any(Fault::is_network_partition) && self.brokers < 3 {
             return wrong("--fault partition requires several brokers; use --brokers 3");
         }
         if self.bootstrap_server.is_none() && self.command_config.is_some() {
@@ -799,7 +801,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     seconds(text).map(Duration::from_secs_f64)
 }
 
-/// As a duration, but microseconds too.
+/// Parses a duration that may also be in microseconds.
 fn parse_delay(text: &str) -> Result<Duration, String> {
     require_unit(text, &format!("{text}us, {text}ms or {text}s"))?;
     let micros = text.strip_suffix("us").and_then(|digits| digits.parse::<f64>().ok());
@@ -843,7 +845,7 @@ fn codec_name<S: serde::Serializer>(codec: &Compression, serializer: S) -> Resul
     serializer.serialize_str(codec.name())
 }
 
-/// Where the file is; what it holds is secret.
+/// Serializes only the file's path, because its contents are secret.
 fn file_of<S: serde::Serializer>(config: &Option<CommandConfig>, to: S) -> Result<S::Ok, S::Error> {
     serde::Serialize::serialize(&config.as_ref().map(|config| &config.path), to)
 }
@@ -865,7 +867,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_people_write_them() {
+    fn durations_parse_with_units() {
         assert_eq!(parse_duration("1.5m"), Ok(Duration::from_secs(90)));
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(parse_delay("50us"), Ok(Duration::from_micros(50)));

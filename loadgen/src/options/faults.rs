@@ -4,32 +4,32 @@ use crate::load::{kept_as_text, seconds};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// How long a killed broker stays down, and a paused one stands still, unless it is said.
-const DEFAULT_LONG: Duration = Duration::from_secs(1);
+/// The duration of a fault that specifies none.
+const DEFAULT_DURATION: Duration = Duration::from_secs(1);
 
 /// Selects the broker that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum FaultTarget {
-    /// The one that leads most partitions.
+    /// The broker that leads the most partitions.
     Leader,
-    /// The one whose controller is active.
+    /// The broker that is the active controller.
     Controller,
 }
 
 /// The kind of fault to inject.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// kill -9 of an embedded broker, started again afterwards on the same data.
+    /// Kills an embedded broker with SIGKILL and later restarts it on the same data.
     Kill(FaultTarget),
-    /// The same, and it has lost its disk meanwhile.
+    /// Kills an embedded broker and restarts it without its data.
     Wipe,
-    /// SIGSTOP, and SIGCONT afterwards.
+    /// Sends SIGSTOP, and later SIGCONT.
     Pause(FaultTarget),
-    /// Cut off from the other brokers, and not from its clients.
+    /// Isolates a broker from the other brokers, but not from its clients.
     Partition(FaultTarget),
-    /// All brokers at once, and memory loses what it had.
+    /// Kills all brokers at once and discards data that is only in memory.
     PowerCut,
-    /// A command of the user's, by `sh -c`.
+    /// Runs the user's command with `sh -c`.
     Exec(String),
 }
 
@@ -58,7 +58,7 @@ impl FromStr for Fault {
         let (at, long) = when.split_once('+').unwrap_or((when, ""));
         let duration = |text: &str| seconds(text).map(Duration::from_secs_f64).map_err(|_| usage());
         let at = duration(at)?;
-        let long = if long.is_empty() { DEFAULT_LONG } else { duration(long)? };
+        let long = if long.is_empty() { DEFAULT_DURATION } else { duration(long)? };
         let action = match (name, command) {
             ("kill" | "kill-leader", None) => Action::Kill(FaultTarget::Leader),
             ("kill-controller", None) => Action::Kill(FaultTarget::Controller),
@@ -99,13 +99,13 @@ impl Fault {
         self.at
     }
 
-    /// When it is over, at the earliest.
+    /// The earliest time at which the fault ends.
     fn end(&self) -> Duration {
         if matches!(self.action, Action::Exec(_)) { self.at } else { self.at + self.long }
     }
 
-    /// Which broker it meets, if it meets one.
-    pub(crate) fn whom(&self) -> Option<FaultTarget> {
+    /// The broker that the fault affects, if it affects a single broker.
+    pub(crate) fn target(&self) -> Option<FaultTarget> {
         match self.action {
             Action::Kill(whom) | Action::Pause(whom) | Action::Partition(whom) => Some(whom),
             Action::Wipe => Some(FaultTarget::Leader),
@@ -114,15 +114,16 @@ impl Fault {
     }
 
     pub(crate) fn needs_embedded(&self) -> bool {
-        matches!(self.action, Action::Kill(_) | Action::Wipe | Action::PowerCut) || self.cuts()
+        matches!(self.action, Action::Kill(_) | Action::Wipe | Action::PowerCut)
+            || self.is_network_partition()
     }
 
-    /// Whether links between brokers are cut.
-    pub(crate) fn cuts(&self) -> bool {
+    /// Whether the fault is a network partition between brokers.
+    pub(crate) fn is_network_partition(&self) -> bool {
         matches!(self.action, Action::Partition(_))
     }
 
-    /// Whether records are lost of which there is no other copy.
+    /// Whether the fault deletes a broker's data, which loses records that have no other replica.
     pub(crate) fn wipes(&self) -> bool {
         self.action == Action::Wipe
     }
@@ -132,7 +133,7 @@ impl Fault {
     }
 }
 
-/// Whether each can be made when it is said, and for as long.
+/// Checks that the faults do not overlap and that they end within `duration`.
 pub(crate) fn check_order(faults: &[Fault], duration: Duration) -> Result<(), String> {
     let mut faults: Vec<&Fault> = faults.iter().collect();
     faults.sort_by_key(|fault| fault.at);
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_are_read_as_people_write_them() {
+    fn faults_parse_and_round_trip() {
         let kill: Fault = "kill-leader@20s".parse().unwrap();
         assert_eq!(
             (kill.action.clone(), kill.at().as_secs()),
@@ -168,7 +169,7 @@ mod tests {
         let controller: Fault = "pause-controller@2s+3s".parse().unwrap();
         assert_eq!(controller.action, Action::Pause(FaultTarget::Controller));
         let cut: Fault = "partition@2s+3s".parse().unwrap();
-        assert!(cut.cuts() && cut.needs_embedded() && !wipe.cuts());
+        assert!(cut.is_network_partition() && cut.needs_embedded() && !wipe.is_network_partition());
         let power: Fault = "power-cut@2s".parse().unwrap();
         for fault in [kill, pause, exec, wipe, controller, cut, power] {
             assert_eq!(fault.to_string().parse::<Fault>().unwrap(), fault);

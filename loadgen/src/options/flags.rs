@@ -1,4 +1,4 @@
-//! A run's options as a line of flags: read, and changed.
+//! Parses a run's options from flags, and derives variants of a run from additional flags.
 
 use crate::exit::Failure;
 use crate::options::args::Args;
@@ -42,7 +42,7 @@ pub(crate) fn defaults() -> Values {
     Line::try_parse_from(["loadgen"]).map(|line| line.run.values()).unwrap_or_default()
 }
 
-/// Reads a run's options from flags; errors name the flag.
+/// Parses a run's options from flags. An error names the offending flag.
 pub(crate) fn parse_run(flags: impl IntoIterator<Item = OsString>) -> Result<Args, Failure> {
     parse_behind(Vec::new(), flags)
 }
@@ -62,12 +62,12 @@ fn parse_behind(
     Ok(run)
 }
 
-/// One run's options with these flags put behind; errors name the flag.
+/// Returns `args` overridden by `flags`. An error names the offending flag.
 pub(crate) fn with_flags(args: &Args, flags: &[String]) -> Result<Args, Failure> {
     let mut run = parse_behind(scenario::flags_of(args), flags.iter().map(OsString::from))?;
     run.quiet = args.quiet;
     run.omb_json |= args.omb_json;
-    // It may hold a password, and is not among the options that are written down.
+    // The URL may contain a password, so it is not among the serialized options.
     run.schema_registry = run.schema_registry.or_else(|| args.schema_registry.clone());
     Ok(run)
 }
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_and_contradictions_are_refused_with_their_own_exit_code() {
+    fn invalid_or_conflicting_options_are_usage_errors() {
         for (bad, named) in [
             ("--rate x", "--rate"),
             ("--partitions 0", "--partitions"),
@@ -131,13 +131,13 @@ mod tests {
             ("--consume-rate 5k --consumer-delay 1ms", "--consumer-delay"),
         ] {
             let failure = parsed(bad).expect_err(bad);
-            assert_eq!(failure.ending, ExitStatus::BadUsage);
-            assert!(failure.why.contains(named), "{bad}: {}", failure.why);
+            assert_eq!(failure.status, ExitStatus::BadUsage);
+            assert!(failure.message.contains(named), "{bad}: {}", failure.message);
         }
     }
 
     #[test]
-    fn options_become_flags_and_come_back_the_same() {
+    fn options_round_trip_through_flags() {
         let line = "--rate-profile burst:1k,5k,1s,4s --arrivals poisson --record-size uniform:100..900 \
                     --key zipf:1000,1.1 --topic-config retention.ms=1 --topic-config a=b --acks 1 \
                     --fault pause@5s+2s --assert e2e.p99<=25ms --compression-type zstd --duration 90s \
@@ -152,13 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn the_scenarios_we_ship_are_read() {
+    fn bundled_scenarios_parse() {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../benches/scenarios");
         let mut count = 0;
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
             let args = ["--scenario".into(), path.clone().into_os_string()];
-            let failure = parse_run(args).err().map(|failure| failure.why);
+            let failure = parse_run(args).err().map(|failure| failure.message);
             assert_eq!(failure, None, "{}", path.display());
             count += 1;
         }

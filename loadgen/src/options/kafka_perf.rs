@@ -1,4 +1,4 @@
-//! The arguments of Kafka's performance tools, as flags of ours.
+//! Translates the arguments of Kafka's performance tools into loadgen's flags.
 
 use crate::options::properties::{Pairs, Translation, pairs_of_file, translate};
 use std::path::PathBuf;
@@ -299,7 +299,8 @@ impl EndToEndPerf {
 }
 
 const TRANSACTIONAL_ID: &str = "transactional.id";
-/// There, one record follows the other; here they come on time, few enough that none meets another.
+/// Kafka's tool sends each record after it has received the previous one. loadgen sends on a
+/// schedule instead, at a rate low enough that records do not overlap.
 const END_TO_END: [&str; 6] = [
     "--rate=200",
     "--linger-ms=0",
@@ -328,12 +329,12 @@ mod tests {
             Tool::Consumer(args) => args.translate()?.flags,
             Tool::E2e(args) => args.translate()?.flags,
         };
-        parse_run(flags.iter().map(Into::into)).map_err(|failure| failure.why)?;
+        parse_run(flags.iter().map(Into::into)).map_err(|failure| failure.message)?;
         Ok(flags)
     }
 
     #[test]
-    fn lines_for_kafkas_tools_are_understood() {
+    fn kafka_tool_arguments_translate_to_flags() {
         let found = flags(
             "producer --topic t --num-records 1000 --record-size 100 --throughput -1 --producer-props \
              bootstrap.servers=a:1 acks=1 batch.size=8196",

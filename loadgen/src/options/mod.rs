@@ -1,4 +1,5 @@
-//! Every option, once: on the command line, in files, as flags for another run.
+//! The options of a run. One definition serves the command line, scenario files and the flags of
+//! derived runs.
 
 pub(crate) mod applicability;
 pub(crate) mod args;

@@ -242,7 +242,8 @@ fn records(fields: &mut Fields, path: &Path, to: &mut Translation) -> Result<(),
     Ok(())
 }
 
-/// The payload's file: named from the benchmark's own folder, or from the workload's.
+/// Finds the payload file relative to the workload's directory, its parent (the benchmark's root)
+/// or the working directory.
 fn payload(workload: &Path, name: &str) -> Result<PathBuf, String> {
     let beside = workload.parent().unwrap_or(Path::new("."));
     let above = beside.parent().unwrap_or(Path::new(".."));
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_workload_means_there_it_means_here() {
+    fn workload_fields_translate_to_equivalent_flags() {
         let text = "name: x\ntopics: 10\npartitionsPerTopic: 3\nmessageSize: 20\nsubscriptionsPerTopic: 2\n\
                     consumerPerSubscription: 2\nproducersPerTopic: 2\nproducerRate: 1000\ntestDurationMinutes: 5\n\
                     keyDistributor: KEY_ROUND_ROBIN\nconsumerBacklogSizeGB: 2\n";
@@ -378,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_mean_the_same_is_refused_with_what_to_do() {
+    fn untranslatable_workload_fields_are_rejected_with_a_remedy() {
         for (text, said) in [
             ("payloadFile: no/such.data", "--payload"),
             ("keyDistributor: X", "X"),

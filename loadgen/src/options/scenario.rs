@@ -1,6 +1,6 @@
-//! Scenario files: the options by the same names, as TOML; and workloads of the OpenMessaging
-//! Benchmark, as YAML. Both become flags in front of those that were given, so that there is one
-//! definition of every option.
+//! Scenario files (TOML with the names of the options) and OpenMessaging Benchmark files (YAML).
+//! Both are translated into flags that precede the user's flags, so that every option has a single
+//! definition.
 
 use crate::exit::Failure;
 use crate::options::args::Args;
@@ -16,7 +16,7 @@ use serde_json::Value;
 use std::ffi::OsString;
 use std::path::Path;
 
-/// The options that name a file of options.
+/// The flags whose value is a file of options.
 const FILES: [&str; 3] = ["--scenario", "--driver", "--workload"];
 
 /// A command line with the flags that its files stand for.
@@ -37,12 +37,12 @@ impl Expanded {
             if let Some(error) =
                 parsed.err().filter(|e| e.kind() != ErrorKind::MissingRequiredArgument)
             {
-                let mut failure = Failure::of_clap(&error);
-                failure.why = format!("{file}: {}", failure.why);
+                let mut failure = Failure::from_clap(&error);
+                failure.message = format!("{file}: {}", failure.message);
                 return failure;
             }
         }
-        Failure::of_clap(error)
+        Failure::from_clap(error)
     }
 }
 
@@ -51,7 +51,7 @@ fn selected<'c>(command: &'c clap::Command, line: &[OsString]) -> &'c clap::Comm
     line.get(1).and_then(|name| command.find_subcommand(name)).unwrap_or(command)
 }
 
-/// Puts what scenario, driver and workload files say in front of the flags.
+/// Inserts the flags from scenario, driver and workload files before the user's flags.
 pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Expanded, String> {
     redaction::register(&args);
     let command = selected(command, &args);
@@ -76,9 +76,9 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     if command.get_name() == "plan"
         && let Some(path) = files_of(&args, "--from").pop()
     {
-        files.push((format!("--from {path}"), asked_of_plan(&path)?));
+        files.push((format!("--from {path}"), flags_of_plan(&path)?));
     }
-    // Behind the program and its command, in front of everything else.
+    // Insert after the program name and subcommand, before the first flag.
     let first = args.iter().skip(1).position(|arg| arg.to_string_lossy().starts_with("--"));
     let mut line = args;
     let at = first.map_or(line.len(), |at| at + 1);
@@ -87,8 +87,9 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     Ok(Expanded { line, files })
 }
 
-/// What an earlier plan was asked for: it holds, but for what is asked now.
-fn asked_of_plan(path: &str) -> Result<Vec<String>, String> {
+/// The flags that an earlier plan was created with. They still apply unless the current command
+/// line overrides them.
+fn flags_of_plan(path: &str) -> Result<Vec<String>, String> {
     let named = |why: String| format!("--from {path}: {why}");
     let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
     let plan: Value = serde_json::from_str(&text).map_err(|error| named(error.to_string()))?;
@@ -105,7 +106,7 @@ fn files_of(args: &[OsString], flag: &str) -> Vec<String> {
     args.iter().enumerate().filter_map(value).collect()
 }
 
-/// The options that a run was started with, as flags.
+/// Converts a run's options back into flags.
 pub(crate) fn flags_of(args: &Args) -> Vec<String> {
     let value = serde_json::to_value(args).expect("options become values");
     flags(value.as_object().into_iter().flatten())
@@ -191,7 +192,7 @@ fn check_key(name: &str, value: &Value, command: &clap::Command) -> Result<(), S
     }
 }
 
-/// A scenario that repeats a run: every option, with the seed it had.
+/// The text of a scenario file that repeats a run, with every option and the run's seed.
 pub(crate) fn text_of(args: &Args, seed: u64) -> String {
     let value = redaction::options(args);
     let mut out =
@@ -200,7 +201,7 @@ pub(crate) fn text_of(args: &Args, seed: u64) -> String {
         if value.is_null() || name == "seed" || value.as_array().is_some_and(Vec::is_empty) {
             continue;
         }
-        // JSON's strings, numbers, booleans and lists of strings are TOML's as well.
+        // JSON strings, numbers, booleans and string lists are also valid TOML.
         out += &format!("{name} = {value}\n");
     }
     out
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_stand_behind_what_the_file_says() {
+    fn flags_override_the_scenario_file() {
         let text =
             "rate = \"100k\"\npartitions = 12\nscale-consumers = true\nassert = [\"a\", \"b\"]\n";
         let line = expanded("s.toml", text, "loadgen search --scenario FILE --rate 5").unwrap();
@@ -258,7 +259,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             for command in [&["loadgen"][..], &["loadgen", "compare", "", ""]] {
                 let line = command.iter().copied().chain([option, path.to_str().unwrap()]);
-                let why = crate::cli::parse(line.map(OsString::from)).unwrap_err().why;
+                let why = crate::cli::parse(line.map(OsString::from)).unwrap_err().message;
                 let file = format!("{option} {}: ", path.display());
                 assert!(why.starts_with(&file) && why.contains(cause), "{text}: {why}");
             }
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_from_a_plan_keeps_its_target_but_for_what_is_asked_now() {
+    fn plan_from_a_plan_keeps_its_options_unless_overridden() {
         let asked = |line: &str| {
             let line = line.split_whitespace().map(OsString::from);
             match crate::cli::parse(line).unwrap().command {

@@ -1,4 +1,4 @@
-//! Charts as SVG text, without a script: lines and heat maps that open offline and print.
+//! Line charts and heat maps as SVG without scripts, so that reports open offline and print.
 
 use std::fmt::Write as _;
 
@@ -8,12 +8,13 @@ const LEFT: f64 = 64.0;
 const RIGHT: f64 = 16.0;
 const TOP: f64 = 26.0;
 const BOTTOM: f64 = 40.0;
-/// A logarithmic axis shows no less than this share of its largest value.
+/// A logarithmic axis omits values below this fraction of its largest value.
 const LOG_SHARE_MIN: f64 = 1e-6;
-/// Points of a line; more are thinned, keeping each stretch's largest.
+/// The maximum number of points in a line. A longer line is downsampled to the maximum of each
+/// stretch.
 const POINTS_MAX: usize = 600;
 
-/// Colours that are told apart also by most colour-blind people (Okabe, Ito 2008).
+/// A palette that most colour-blind readers can distinguish (Okabe, Ito 2008).
 const COLOURS: [&str; 8] =
     ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "#000000"];
 
@@ -22,9 +23,9 @@ pub(crate) struct Line {
     pub(crate) name: String,
     pub(crate) points: Vec<(f64, f64)>,
     pub(crate) dashed: bool,
-    /// Only the points, unconnected.
+    /// Whether the points are drawn without connecting lines.
     pub(crate) dots: bool,
-    /// Their insides are not filled: they do not count.
+    /// Whether the dots are unfilled, which marks invalid measurements.
     pub(crate) hollow: bool,
 }
 
@@ -49,27 +50,27 @@ impl Line {
     }
 }
 
-/// How an axis counts.
+/// The scale of an axis.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Scale {
     Linear,
-    /// Linear, from the first value to the last: time.
+    /// Linear from exactly the lowest to the highest value, as used for time.
     Exact,
     Log,
-    /// Percentiles: equal steps halve or tenth what is left.
+    /// Logarithmic in the remaining tail, so that p90, p99 and p99.9 are equally spaced.
     Percentile,
 }
 
-/// What is drawn around the lines.
+/// A chart's title, axes and shaded ranges.
 pub(crate) struct Chart<'c> {
     pub(crate) title: &'c str,
     pub(crate) x: &'c str,
     pub(crate) y: &'c str,
     pub(crate) x_scale: Scale,
     pub(crate) y_scale: Scale,
-    /// From where to where x goes, where charts below each other are to have the same.
+    /// A fixed x range, which aligns charts that are stacked vertically.
     pub(crate) x_range: Option<(f64, f64)>,
-    /// Stretches of x with a colour behind them: warm-up, faults.
+    /// The x ranges with a background colour, such as warm-up and faults, as (from, to, CSS class).
     pub(crate) shaded: Vec<(f64, f64, &'static str)>,
     /// The legend of the shaded ranges, as pairs of (CSS class, label).
     pub(crate) shade_labels: Vec<(&'static str, &'static str)>,
@@ -101,7 +102,7 @@ pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// One axis: from where to where, and how.
+/// The range and scale of one axis.
 struct Axis {
     from: f64,
     to: f64,
@@ -128,7 +129,8 @@ impl Axis {
                 Self { from: low, to: if high > low { high } else { low + 1.0 }, scale }
             }
             Scale::Log => {
-                // A nanosecond next to a second tells nobody anything.
+                // Limit the range, because nanoseconds on an axis that reaches seconds carry no
+                // information.
                 let from = 10f64.powf(low.max(high * LOG_SHARE_MIN).log10().floor());
                 Self { from, to: 10f64.powf(high.log10().ceil()).max(from * 10.0), scale }
             }
@@ -136,7 +138,7 @@ impl Axis {
         }
     }
 
-    /// Where a value is, from 0 to 1.
+    /// The position of a value on the axis, from 0 to 1.
     fn at(&self, value: f64) -> f64 {
         let share = match self.scale {
             Scale::Linear | Scale::Exact => (value - self.from) / (self.to - self.from),
@@ -178,7 +180,7 @@ impl Axis {
     }
 }
 
-/// How many nines: 90 is 1, 99 is 2.
+/// The number of nines in a percentile: 1 for 90, 2 for 99.
 fn nines(percentile: f64) -> f64 {
     -(1.0 - (percentile / 100.0).min(0.999_999_9)).log10()
 }
@@ -198,7 +200,7 @@ fn nice_step(rough: f64) -> f64 {
     nice * power
 }
 
-/// A number as short as an axis wants it.
+/// Formats a tick label compactly, with the suffix k, M or G.
 fn short(value: f64) -> String {
     let magnitude = value.abs();
     let (scaled, unit) = match magnitude {
@@ -275,7 +277,7 @@ fn py(axis: &Axis, value: f64) -> f64 {
     HEIGHT - BOTTOM - axis.at(value) * (HEIGHT - TOP - BOTTOM)
 }
 
-/// Lines over each other.
+/// Draws lines in one chart, followed by its legend and data table.
 pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> String {
     let all = || lines.iter().flat_map(|line| &line.points);
     let x = chart.x_axis(all().map(|point| point.0));
@@ -310,7 +312,7 @@ pub(crate) fn lines(chart: &Chart<'_>, lines: &[Line]) -> String {
                 );
             }
         }
-        // What the pointer finds: the value, without a script.
+        // Invisible circles show each value as a tooltip without a script.
         for point in &points {
             let _ = write!(
                 out,
@@ -343,7 +345,7 @@ fn shade_legend(chart: &Chart<'_>) -> String {
     out
 }
 
-/// The chart as a table, for who cannot see it or wants the numbers.
+/// Renders the chart's data as a table, for screen readers and for exact values.
 fn data(chart: &Chart<'_>, lines: &[Line]) -> String {
     let mut out = format!(
         "<details class=\"data\"><summary>data</summary><div class=\"scroll\"><table><caption>{}</caption><tr><th scope=\"col\">{}</th>",
@@ -368,7 +370,7 @@ fn data(chart: &Chart<'_>, lines: &[Line]) -> String {
     out + "</table></div></details>"
 }
 
-/// A number with what of its digits means something.
+/// Formats a number with fewer decimals the larger it is.
 fn precise(value: f64) -> String {
     let decimals = match value.abs() {
         size if size >= 1000.0 || value.fract() == 0.0 => 0,
@@ -378,7 +380,7 @@ fn precise(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-/// How many latencies fell where, over time: darker is more, by logarithm.
+/// Draws a heat map of latency over time. A cell's darkness grows with the logarithm of its count.
 pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]) -> String {
     let used = |column: &(f64, Vec<u64>)| {
         let first = column.1.iter().position(|count| *count > 0)?;
@@ -400,7 +402,7 @@ pub(crate) fn heat(chart: &Chart<'_>, edges: &[f64], columns: &[(f64, Vec<u64>)]
     let most = columns.iter().flat_map(|column| &column.1).copied().max().unwrap_or(1) as f64;
     let mut out = String::new();
     frame(&mut out, chart, &x, &y);
-    // Long runs: neighbours share a column.
+    // In a long run, adjacent samples share a column.
     let each = columns.len().div_ceil(240).max(1);
     for group in columns.chunks(each) {
         let from = group[0].0 - 1.0;
@@ -471,7 +473,7 @@ mod tests {
         assert!(
             svg.contains("&lt;a &amp; b&gt;") && svg.contains("&lt;x&gt;") && !svg.contains("<x>")
         );
-        // Nothing to draw is no reason to fail.
+        // An empty chart must still render.
         assert!(lines(&chart, &[Line::new("", vec![])]).contains("</svg>"));
         assert_eq!(heat(&chart, &[1.0], &[]), "");
     }

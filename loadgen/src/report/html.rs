@@ -29,7 +29,7 @@ h1{font-size:1.25em}th,td{padding:.25em .35em}.latency :is(th,td):is(:nth-child(
 @media print{:root{color-scheme:light;--ink:#000;--soft:#444;--rule:#ccc;--back:#fff;--tint:#f5f7f9}body{max-width:none;margin:0}h2{break-after:avoid}\
 thead{display:table-header-group}tr{break-inside:avoid}details::details-content{content-visibility:visible;display:block}details.data{display:none}.scroll{overflow:visible}}";
 
-/// A page around a body.
+/// Wraps `body` in a complete HTML page.
 pub(crate) fn page(title: &str, body: &str) -> String {
     format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width,initial-scale=1\"><title>{}</title><style>{STYLE}</style></head><body>{body}</body></html>\n",
@@ -37,7 +37,7 @@ pub(crate) fn page(title: &str, body: &str) -> String {
     )
 }
 
-/// A table; the first row is its head.
+/// Renders a table with the column headings `head`.
 pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let mut out = "<div class=\"scroll\"><table><thead><tr>".to_owned();
     head.iter().for_each(|cell| out += &format!("<th scope=\"col\">{}</th>", escape(cell)));
@@ -50,7 +50,7 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     out + "</tbody></table></div>"
 }
 
-/// Figures to see first: (name, value).
+/// Renders the headline figures, given as (name, value).
 pub(crate) fn cards(cards: &[(&str, String)]) -> String {
     let mut out = "<div class=\"cards\">".to_owned();
     for (name, value) in cards {
@@ -59,12 +59,12 @@ pub(crate) fn cards(cards: &[(&str, String)]) -> String {
     out + "</div>"
 }
 
-/// What was found, in a box: green if good.
+/// Renders a verdict in a box, which is green if `good`.
 pub(crate) fn verdict(good: bool, text: &str) -> String {
     format!("<p class=\"verdict {}\">{}</p>", if good { "good" } else { "bad" }, escape(text))
 }
 
-/// Date and time in UTC.
+/// Formats a timestamp as date and time in UTC.
 pub(crate) fn date_of(unix_ms: i64) -> String {
     model::calendar::format_utc(unix_ms, "%Y-%m-%d %H:%M")
 }

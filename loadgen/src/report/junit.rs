@@ -96,7 +96,7 @@ fn cases(result: &RunResult) -> Vec<Case> {
 /// Whether the measurement is sound and the cluster carried the load.
 fn run(result: &RunResult) -> Case {
     let state = match result.outcome() {
-        _ if result.exit_code == ExitStatus::Fine as i32 => State::Passed,
+        _ if result.exit_code == ExitStatus::Success as i32 => State::Passed,
         Outcome::Passed | Outcome::ObjectiveMissed | Outcome::Inconclusive => State::Passed,
         Outcome::VerificationFailed if result.invalid.is_empty() => State::Passed,
         Outcome::VerificationFailed | Outcome::Overloaded | Outcome::Throttled => State::Failure,

@@ -1,4 +1,4 @@
-//! Markdown, for pull requests.
+//! Markdown reports, intended for pull requests.
 
 use super::summary;
 use super::text::io_backends;
@@ -41,7 +41,7 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     out
 }
 
-/// What a run found, a line for each.
+/// The main results of a run, as (metric, value) rows.
 fn rows(result: &RunResult) -> Vec<Vec<String>> {
     let latency = &result.latency;
     let ms = |found: &crate::verdict::result::LatencyFound, at: usize| {

@@ -1,4 +1,4 @@
-//! Reports: text, Markdown, HTML, JSON, all written from one result.
+//! Reports in text, Markdown, HTML and JSON, all generated from the same result.
 
 pub(crate) mod charts;
 pub(crate) mod csv;
@@ -48,26 +48,26 @@ fn write_readable(result: &RunResult, dir: &Path) -> Result<(), Failure> {
     write(dir, "report.html", &run_page::of_run(result))
 }
 
-/// `loadgen report DIR`.
-pub(crate) fn again(args: &ReportArgs) -> Result<ExitStatus, Failure> {
+/// `loadgen report DIR`: regenerates a run's reports, or overlays several runs.
+pub(crate) fn regenerate(args: &ReportArgs) -> Result<ExitStatus, Failure> {
     let [dir] = &args.dirs[..] else {
         return multi_run::overlay(&args.dirs, args.output.as_deref());
     };
     let result = RunResult::read(&dir.join("result.json")).map_err(Failure::usage)?;
     let output = match args.output.as_deref() {
         Some(other) if other.canonicalize().ok() != dir.canonicalize().ok() => {
-            Output::make(Some(other), "report")?.dir().to_owned()
+            Output::create(Some(other), "report")?.dir().to_owned()
         }
         _ => dir.clone(),
     };
     write_readable(&result, &output)?;
     show(&text::text(&result), &output);
-    Ok(ExitStatus::Fine)
+    Ok(ExitStatus::Success)
 }
 
-/// `loadgen schema`.
+/// `loadgen schema`: prints the JSON schema of `result.json`.
 pub(crate) fn schema() -> Result<ExitStatus, Failure> {
     let schema = schemars::schema_for!(RunResult);
     let _ = std::io::stdout().write_all(pretty(&schema).as_bytes());
-    Ok(ExitStatus::Fine)
+    Ok(ExitStatus::Success)
 }

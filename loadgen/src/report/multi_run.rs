@@ -15,29 +15,29 @@ pub(crate) struct NamedRun {
     pub(crate) result: RunResult,
 }
 
-/// Several runs laid over each other, in a folder of their own.
+/// Writes a report that overlays several runs to a separate directory.
 pub(crate) fn overlay(dirs: &[PathBuf], output: Option<&Path>) -> Result<ExitStatus, Failure> {
     let mut runs = Vec::new();
     for dir in dirs {
         let result = RunResult::read(&dir.join("result.json")).map_err(Failure::usage)?;
         runs.push(NamedRun { name: dir.display().to_string(), result });
     }
-    let output = Output::make(output, "report")?;
+    let output = Output::create(output, "report")?;
     let body = format!(
         "<h1>{} runs</h1>{}{}{}<p>One run is one sample. Use loadgen compare to test whether two \
          systems differ.</p>",
         runs.len(),
         runs.iter().map(description).collect::<String>(),
         html::table(&HEAD, &runs.iter().map(row).collect::<Vec<_>>()),
-        laid_over(&runs)
+        overlay_charts(&runs)
     );
     output.write("report.html", &html::page("loadgen: overlay of runs", &body))?;
     print_line(&format!("report: {}/report.html", output.dir().display()));
-    Ok(ExitStatus::Fine)
+    Ok(ExitStatus::Success)
 }
 
-/// The curves and timelines of several runs in the same charts.
-pub(crate) fn laid_over(runs: &[NamedRun]) -> String {
+/// Draws the latency curves and timelines of several runs in shared charts.
+pub(crate) fn overlay_charts(runs: &[NamedRun]) -> String {
     let of = |title, y, x_scale, points: &dyn Fn(&RunResult) -> Vec<(f64, f64)>| {
         let mut chart = Chart::new(
             title,
@@ -56,9 +56,11 @@ pub(crate) fn laid_over(runs: &[NamedRun]) -> String {
     };
     [
         of("End-to-end latency", "ms (log)", Scale::Percentile, &|r| {
-            r.latency.end_to_end.told_curve()
+            r.latency.end_to_end.reliable_curve()
         }),
-        of("Produce latency", "ms (log)", Scale::Percentile, &|r| r.latency.produce.told_curve()),
+        of("Produce latency", "ms (log)", Scale::Percentile, &|r| {
+            r.latency.produce.reliable_curve()
+        }),
         of("End-to-end p99 over time", "ms (log)", Scale::Exact, &second(|s| s.e2e_p99_ms)),
         of(
             "Records acknowledged per second",

@@ -1,11 +1,12 @@
-//! The JSON of the OpenMessaging Benchmark, so that its charts draw our runs.
+//! Exports a result in the JSON format of the OpenMessaging Benchmark, so that the benchmark's
+//! chart tools can draw loadgen runs.
 
 use crate::verdict::result::{LatencyFound, RunResult, Sample};
 use serde_json::{Map, Value, json};
 
-/// Its fields by its names; rates per second, latencies in milliseconds, but for the publish delay,
-/// which it keeps in microseconds. Publish latencies here count from the planned time; its own count
-/// from the send.
+/// Converts a result to the benchmark's fields. Rates are per second and latencies are in
+/// milliseconds, except the publish delay, which is in microseconds. loadgen measures publish
+/// latency from the scheduled send time, whereas the benchmark measures it from the actual send.
 pub(crate) fn of(result: &RunResult) -> Value {
     let series = |of: &dyn Fn(&Sample) -> Option<f64>| -> Vec<Option<f64>> {
         result
@@ -53,14 +54,14 @@ pub(crate) fn of(result: &RunResult) -> Value {
     Value::Object(out)
 }
 
-/// Records that failed since the sample before this one.
+/// The rate of failed records since the previous sample.
 fn failed_per_s(series: &[Sample], sample: &Sample) -> f64 {
     let earlier = &series[..series.partition_point(|other| other.at_s < sample.at_s)];
     let (since_s, failed) = earlier.last().map_or((0.0, 0), |last| (last.at_s, last.failed));
     sample.failed.saturating_sub(failed) as f64 / (sample.at_s - since_s)
 }
 
-/// Null where fewer than ten records carry a value.
+/// The aggregated percentiles. A percentile with fewer than ten records beyond it is null.
 fn aggregated(latency: &LatencyFound) -> Vec<(&'static str, Option<f64>)> {
     let [p50, _, p95, p99, p99_9, p99_99] = latency.percentiles();
     vec![
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_that_failed_are_told_by_the_second() {
+    fn publish_error_rate_is_per_second() {
         let series = [(1.0, 3), (2.0, 3), (2.5, 13)];
         let series = series.map(|(at_s, failed)| Sample { at_s, failed, ..Sample::default() });
         assert_eq!(series.each_ref().map(|one| failed_per_s(&series, one)), [3.0, 0.0, 20.0]);

@@ -1,4 +1,4 @@
-//! The files of a report, and their directory.
+//! The output directory and the files in it.
 
 use crate::exit::Failure;
 use crate::terminal::print_lines;
@@ -6,19 +6,19 @@ use runtime::clock;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-/// With less free space nothing is begun.
+/// The free disk space that a command requires before it starts.
 const FREE_BYTES_MIN: i64 = 8_000_000;
 
-/// A directory for files, made before anything runs.
+/// The output directory of a command, created before any run starts.
 pub(crate) struct Output {
     dir: PathBuf,
 }
 
 impl Output {
-    /// The directory asked for, or a new one under `loadgen-results`; one that holds a result is
-    /// refused.
-    pub(crate) fn make(asked: Option<&Path>, what: &str) -> Result<Self, Failure> {
-        let dir = asked.map_or_else(
+    /// Creates the requested directory, or a new one under `loadgen-results`. Rejects a directory
+    /// that already contains a result.
+    pub(crate) fn create(requested: Option<&Path>, what: &str) -> Result<Self, Failure> {
+        let dir = requested.map_or_else(
             || {
                 let seconds = clock::unix_ms() / 1000;
                 let name = format!("{seconds}-{what}-{:06x}", runtime::random::seed() >> 40);
@@ -61,34 +61,34 @@ impl Output {
         &self.dir
     }
 
-    /// A directory inside, for one of several runs.
-    pub(crate) fn part(&self, name: &str) -> Result<PathBuf, Failure> {
+    /// Creates a subdirectory for one of several runs.
+    pub(crate) fn subdirectory(&self, name: &str) -> Result<PathBuf, Failure> {
         let dir = self.dir.join(name);
         runtime::fs::create_dir_all(&dir)
             .map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))?;
         Ok(dir)
     }
 
-    /// Leaves no empty directory behind a run that never began.
+    /// Removes the directory if it is empty, after a run failed to start.
     pub(crate) fn abandon(&self) {
         let _ = std::fs::remove_dir(&self.dir);
     }
 
-    /// Writes a file.
+    /// Writes a file in the directory.
     pub(crate) fn write(&self, name: &str, bytes: &str) -> Result<(), Failure> {
         write(&self.dir, name, bytes)
     }
 }
 
-/// A file that grows while a run goes on. The run is worth more than the file: its first error is kept, and told at the
-/// end.
-pub(crate) struct Growing {
+/// A file that is appended to during a run. A write error does not stop the run: the first error is
+/// kept and reported at the end.
+pub(crate) struct AppendFile {
     path: PathBuf,
     file: Option<std::fs::File>,
     error: Option<String>,
 }
 
-impl Growing {
+impl AppendFile {
     pub(crate) fn new(path: PathBuf) -> Self {
         Self { path, file: None, error: None }
     }
@@ -111,7 +111,7 @@ impl Growing {
         }
     }
 
-    /// Why something is missing in it, if something is.
+    /// The first write error, after which the file is incomplete.
     pub(crate) fn error(&self) -> Option<&String> {
         self.error.as_ref()
     }
@@ -122,12 +122,12 @@ pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Failure> {
         .map_err(|error| Failure::own(format!("{}/{name}: {error}", dir.display())))
 }
 
-/// JSON as people read it.
+/// Serializes a value as indented JSON.
 pub(crate) fn pretty<T: serde::Serialize>(value: &T) -> String {
-    serde_json::to_string_pretty(value).expect("a value becomes text") + "\n"
+    serde_json::to_string_pretty(value).expect("report values are serializable") + "\n"
 }
 
-/// Prints a report and where its files are.
+/// Prints a report and the path of its HTML version.
 pub(crate) fn show(text: &str, dir: &Path) {
     print_lines(&format!("{text}\nreport: {}/report.html", dir.display()));
 }
@@ -137,12 +137,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_costs_the_file_and_not_the_run() {
-        let mut growing = Growing::new("/dev/full".into());
+    fn append_to_a_full_disk_records_the_error_and_continues() {
+        let mut growing = AppendFile::new("/dev/full".into());
         growing.append(b"a second");
         growing.append(b"another");
         assert!(growing.error().is_some_and(|why| why.contains("No space left")));
-        let mut fine = Growing::new("/dev/null".into());
+        let mut fine = AppendFile::new("/dev/null".into());
         fine.append(b"a second");
         assert_eq!(fine.error(), None);
     }

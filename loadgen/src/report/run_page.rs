@@ -18,7 +18,7 @@ fn timeline<'c>(result: &RunResult, title: &'c str, y: &'c str) -> Chart<'c> {
     chart.x_scale = Scale::Exact;
     let first = result.series.first().map_or(0.0, |sample| sample.at_s - 1.0);
     let last = result.series.last().map_or(0.0, |sample| sample.at_s);
-    // A moment is at one place in all of them.
+    // All timelines share one x range, so that they line up.
     chart.x_range = Some((first, last.max(result.measured_s)));
     chart.shaded.push((first, 0.0, "warmup"));
     for fault in &result.faults {
@@ -137,7 +137,7 @@ pub(super) fn percentile_chart(result: &RunResult) -> String {
     ];
     let mut drawn = Vec::new();
     for (name, found) in curves {
-        let mut points = found.told_curve();
+        let mut points = found.reliable_curve();
         points.retain(|(_, ms)| *ms >= floor_ms);
         drawn.extend((!points.is_empty()).then(|| Line::new(name, points)));
     }
@@ -166,7 +166,7 @@ fn latency_table(rows: &[Vec<String>]) -> String {
     format!("<div class=\"latency\">{}</div>", table(&head, rows))
 }
 
-/// The rows of a table of latencies.
+/// Formats one row of a latency table.
 fn latency_row(name: &str, found: &LatencyFound) -> Vec<String> {
     let mut row = vec![name.to_owned()];
     row.extend(found.percentiles().iter().map(|ms| found.show(*ms)));

@@ -57,7 +57,7 @@ pub(crate) fn rate(result: &RunResult) -> String {
     }
 }
 
-/// The load in one line.
+/// Describes the workload in one line.
 pub(crate) fn load_line(result: &RunResult) -> String {
     let option = |name: &str| result.option(name);
     let count = |name: &str, what: &str| counted(option(name).parse().unwrap_or(1.0), what);
@@ -157,7 +157,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
         .chain(quota_limit(result))
         .chain(slow_consumers(result))
         .chain(own_limit(result))
-        .chain(spoiled(result))
+        .chain(generator_delay_finding(result))
         .chain(racks(result))
         .chain(skipped(result))
         .chain(backlog(result))
@@ -269,7 +269,7 @@ fn own_limit(result: &RunResult) -> Option<String> {
     Some(format!("loadgen limited this run, so the cluster may be faster{why}."))
 }
 
-fn spoiled(result: &RunResult) -> Option<String> {
+fn generator_delay_finding(result: &RunResult) -> Option<String> {
     let latency = &result.latency;
     let lists = [("produce", &latency.produce), ("end-to-end", &latency.end_to_end)].into_iter();
     let lists = lists.filter(|(_, found)| !found.spoiled.is_empty() && result.is_result());

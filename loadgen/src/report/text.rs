@@ -1,4 +1,4 @@
-//! The report as text, for the terminal.
+//! The plain-text report for the terminal.
 
 use super::summary;
 pub(crate) use super::summary::load_line;
@@ -62,7 +62,7 @@ pub(crate) fn text(result: &RunResult) -> String {
         let _ = writeln!(out, "{}", printable(&text));
     };
     for part in
-        [heading, throughput, latencies, lags, batches, verified, failures, resources, judged]
+        [heading, throughput, latencies, lags, batches, verified, failures, resources, conclusion]
     {
         part(result, line);
     }
@@ -83,7 +83,7 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
     io_backends(result).into_iter().for_each(|backends| line(format!("I/O back end: {backends}")));
     line(format!("load: {}", load_line(result)));
     let warmup = match result.option("warmup").as_str() {
-        // The series begins with it.
+        // The series starts with the warm-up, so its first sample gives the warm-up's length.
         "auto" => {
             let first = result.series.first().map_or(0.0, |sample| 1.0 - sample.at_s);
             format!("{first:.0} s of automatic warm-up")
@@ -97,7 +97,7 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(String::new());
 }
 
-/// How many records got how far.
+/// The number and rate of offered, sent, acknowledged and consumed records.
 fn throughput(result: &RunResult, line: &mut dyn FnMut(String)) {
     let through = &result.throughput;
     line("throughput        records      records/s       MB/s".to_owned());
@@ -169,7 +169,7 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
     }
 }
 
-/// How far consumers were behind.
+/// The consumer lag of each group.
 fn lags(result: &RunResult, line: &mut dyn FnMut(String)) {
     for group in &result.lag.groups {
         line(format!(
@@ -190,7 +190,7 @@ fn lags(result: &RunResult, line: &mut dyn FnMut(String)) {
     ));
 }
 
-/// How records were packed.
+/// Batch sizes, compression ratio and retries.
 fn batches(result: &RunResult, line: &mut dyn FnMut(String)) {
     let batches = &result.batches;
     line(format!(
@@ -204,7 +204,7 @@ fn batches(result: &RunResult, line: &mut dyn FnMut(String)) {
     ));
 }
 
-/// What readers found.
+/// The results of verifying the consumed records.
 fn verified(result: &RunResult, line: &mut dyn FnMut(String)) {
     let verified = &result.verification;
     if result.lag.groups.is_empty() {
@@ -252,7 +252,7 @@ fn failures(result: &RunResult, line: &mut dyn FnMut(String)) {
     }
 }
 
-/// What it cost.
+/// The CPU and memory usage of the broker and loadgen.
 fn resources(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(String::new());
     line(
@@ -278,7 +278,7 @@ fn resources(result: &RunResult, line: &mut dyn FnMut(String)) {
 }
 
 /// The objectives and notes. The failures appear again, because a terminal shows the end.
-fn judged(result: &RunResult, line: &mut dyn FnMut(String)) {
+fn conclusion(result: &RunResult, line: &mut dyn FnMut(String)) {
     for objective in &result.objectives {
         line(format!("objective {}", summary::objective_line(objective)));
     }

@@ -1,5 +1,5 @@
-//! A backlog on purpose (`--backlog`): the groups stand still until so much lies unread, then read, and it is timed how long they
-//! take to catch up while the load goes on.
+//! `--backlog`: pauses the consumer groups until the requested bytes are unread, then resumes them
+//! and measures how long they take to catch up while the load continues.
 
 use crate::options::args::Args;
 use crate::verdict::result::BacklogFound;
@@ -7,18 +7,18 @@ use crate::workers::progress::Progress;
 use runtime::clock::Nanos;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Who is no further behind than this part of a second's records has caught up.
+/// A group has caught up once it lags by no more than the records of this many seconds.
 const CAUGHT_UP_S: f64 = 0.25;
 
 enum Stage {
-    /// The measured time has not begun.
+    /// The measurement has not started.
     Waiting,
-    /// The groups stand still since then; so many records had been acknowledged.
+    /// The groups have been paused since `since`, when `acked` records had been acknowledged.
     Growing {
         since: Nanos,
         acked: u64,
     },
-    /// They read since then; so many had been read by all of them together.
+    /// The groups resumed at `since`, when they had consumed `consumed` records in total.
     Shrinking {
         since: Nanos,
         consumed: u64,
@@ -26,7 +26,7 @@ enum Stage {
     Over,
 }
 
-/// The backlog of a run, if one was asked for.
+/// The state of a run's `--backlog`.
 pub(super) struct Backlog {
     wanted_bytes: f64,
     record_bytes: f64,
@@ -49,8 +49,9 @@ impl Backlog {
         })
     }
 
-    /// Looks how far it is; says when the groups are to stand still (true) or go on (false).
-    pub(super) fn look(&mut self, progress: &Progress, now: Nanos) -> Option<bool> {
+    /// Advances the state. Returns `Some(true)` when the groups must pause, and `Some(false)` when
+    /// they must resume.
+    pub(super) fn poll(&mut self, progress: &Progress, now: Nanos) -> Option<bool> {
         let start = progress.window().start();
         let second = |at: Nanos| at.since(start) as f64 / 1e9;
         let (acked, consumed) = (progress.acked.load(Relaxed), progress.consumed.load(Relaxed));
@@ -98,7 +99,7 @@ mod tests {
     use crate::workers::progress::Window;
 
     #[test]
-    fn a_backlog_grows_is_read_and_is_timed() {
+    fn backlog_pauses_consumers_and_times_their_catch_up() {
         let line = "--backlog 1MB --record-size 1000 --groups 2 --rate 1000 --warmup 1s";
         let args = parse_run(line.split_whitespace().map(Into::into)).unwrap();
         let progress = Progress::new(&args, vec![0]);
@@ -108,7 +109,7 @@ mod tests {
         let mut look = |ms: u64, acked: u64, consumed: u64| {
             progress.acked.store(acked, Relaxed);
             progress.consumed.store(consumed, Relaxed);
-            backlog.look(&progress, at(ms))
+            backlog.poll(&progress, at(ms))
         };
         assert_eq!(look(1500, 500, 1000), None);
         assert_eq!(look(2000, 1000, 2000), Some(true));

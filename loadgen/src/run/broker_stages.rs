@@ -1,5 +1,5 @@
-//! Where a record's time goes within the broker: the histograms that Weir keeps of its stages, read from what
-//! it tells Prometheus at both ends of the measured time.
+//! The latency of each request stage inside a Weir broker. loadgen scrapes the broker's Prometheus
+//! histograms at the start and the end of the measurement, and reports the difference.
 
 use crate::histogram::Latency;
 use crate::verdict::result::{LatencyFound, StageFound};
@@ -7,26 +7,28 @@ use http::http_get;
 use runtime::{clock, timer};
 use std::time::Duration;
 
-const TOLD_WITHIN: Duration = Duration::from_secs(3);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
 const BUCKET: &str = "weir_stage_seconds_bucket{stage=\"";
 
-/// Counts of each stage so far, by the upper end of their bucket in seconds; each includes those below.
+/// The cumulative histogram of each stage, as (upper bound in seconds, count) buckets. Each count
+/// includes the lower buckets.
 #[derive(Debug, PartialEq)]
 pub(crate) struct StageCounts {
     stages: Vec<(String, Vec<(f64, u64)>)>,
 }
 
 impl StageCounts {
-    /// Asks HOST:PORT for /metrics.
+    /// Scrapes `/metrics` at `address` (HOST:PORT).
     pub(crate) async fn read(address: &str) -> Result<Self, String> {
         let cannot = |why: &str| format!("http://{address}/metrics: {why}");
-        let until = Some(clock::now() + TOLD_WITHIN);
+        let until = Some(clock::now() + SCRAPE_TIMEOUT);
         let text = timer::before(until, http_get(address, "/metrics")).await;
         let text = text.ok_or_else(|| cannot("no response"))?.map_err(|why| cannot(&why))?;
         Self::of(&text).ok_or_else(|| cannot("the response has no Weir stage histograms"))
     }
 
-    /// Reads the exposition format; `None` if no stage is in it.
+    /// Parses the Prometheus exposition format. Returns `None` if the text is malformed or has no
+    /// stage histogram.
     fn of(text: &str) -> Option<Self> {
         let mut stages: Vec<(String, Vec<(f64, u64)>)> = Vec::new();
         for line in text.lines() {
@@ -42,7 +44,8 @@ impl StageCounts {
         (!stages.is_empty()).then_some(Self { stages })
     }
 
-    /// What happened since `before`; `None` if that was another process.
+    /// The latencies recorded since `before`, or `None` if the counts come from different
+    /// processes.
     pub(crate) fn since(&self, before: &Self) -> Option<Vec<StageFound>> {
         let mut found = Vec::new();
         if self.stages.len() != before.stages.len() {
@@ -53,7 +56,8 @@ impl StageCounts {
             let (mut below, mut last_end_s) = (0, 0.0);
             for ((end_s, after), (_, before)) in after.iter().zip(before) {
                 let count = after.checked_sub(*before)?;
-                // The last bucket has no end: what is in it took at least as long as the one before.
+                // The last bucket has no upper bound, so its samples are recorded at the previous
+                // bucket's bound.
                 last_end_s = if end_s.is_finite() { *end_s } else { last_end_s };
                 match count.checked_sub(below)? {
                     0 => {}
@@ -71,7 +75,7 @@ impl StageCounts {
 mod tests {
     use super::*;
 
-    fn told(sync: [u64; 3], send: [u64; 3]) -> StageCounts {
+    fn scraped(sync: [u64; 3], send: [u64; 3]) -> StageCounts {
         let mut text = "# TYPE weir_stage_seconds histogram\nother 1\n".to_owned();
         for (stage, counts) in [("sync", sync), ("send", send)] {
             for (end, count) in ["0.001", "0.002", "+Inf"].iter().zip(counts) {
@@ -83,8 +87,9 @@ mod tests {
     }
 
     #[test]
-    fn what_came_between_is_told_by_stage_at_the_upper_end_of_its_bucket() {
-        let (before, after) = (told([100, 100, 100], [0, 0, 5]), told([350, 600, 600], [0, 0, 35]));
+    fn samples_between_scrapes_are_reported_per_stage_at_bucket_upper_bounds() {
+        let (before, after) =
+            (scraped([100, 100, 100], [0, 0, 5]), scraped([350, 600, 600], [0, 0, 35]));
         let found = after.since(&before).unwrap();
         let names: Vec<_> = found.iter().map(|stage| stage.stage.as_str()).collect();
         assert_eq!(names, ["sync", "send"]);
@@ -92,13 +97,13 @@ mod tests {
         let near = |ms: Option<f64>, expected: f64| (ms.unwrap() / expected - 1.0).abs() < 0.002;
         assert_eq!((sync.count, sync.max_ms < 2.01), (500, true));
         assert!(near(sync.p50_ms, 1.0) && near(sync.p90_ms, 2.0), "{sync:?}");
-        assert_eq!(sync.p99_ms, None, "fewer than ten are beyond");
+        assert_eq!(sync.p99_ms, None, "fewer than ten samples lie beyond p99");
         assert!(found[1].latency.count == 30 && near(found[1].latency.p50_ms, 2.0));
     }
 
     #[test]
-    fn another_process_or_another_program_is_no_answer() {
-        assert!(told([1, 1, 1], [0, 0, 0]).since(&told([2, 2, 2], [0, 0, 0])).is_none());
+    fn restarted_broker_or_foreign_metrics_yield_no_stages() {
+        assert!(scraped([1, 1, 1], [0, 0, 0]).since(&scraped([2, 2, 2], [0, 0, 0])).is_none());
         assert_eq!(StageCounts::of("process_cpu_seconds_total 3\n"), None);
         assert_eq!(StageCounts::of("weir_stage_seconds_bucket{stage=\"x\",le=\"y\n"), None);
     }

@@ -19,7 +19,7 @@ use wire::messages::{
 
 /// The feature whose level identifies a Kafka release.
 const METADATA: &str = "metadata.version";
-/// The first level of each release (Kafka's MetadataVersion).
+/// The first `metadata.version` level of each Kafka release (Kafka's `MetadataVersion`).
 const RELEASES: [(i16, &str); 15] = [
     (1, "3.0"),
     (2, "3.1"),
@@ -165,7 +165,7 @@ pub(super) async fn metadata(
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    connection.ask(&request).await.ok()
+    connection.request(&request).await.ok()
 }
 
 async fn features(connection: &mut Connection) -> BTreeMap<String, i16> {
@@ -173,7 +173,7 @@ async fn features(connection: &mut Connection) -> BTreeMap<String, i16> {
         client_software_name: env!("CARGO_PKG_NAME").to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let response = connection.ask::<_, ApiVersionsResponse>(&request).await;
+    let response = connection.request::<_, ApiVersionsResponse>(&request).await;
     let features = response.map(|response| response.features).unwrap_or_default();
     features.into_iter().map(|feature| (feature.name, feature.level)).collect()
 }
@@ -225,7 +225,7 @@ async fn settings(
         configuration_keys: key.map(|key| vec![key.to_owned()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let response = connection.ask::<_, DescribeConfigsResponse>(&request).await.ok();
+    let response = connection.request::<_, DescribeConfigsResponse>(&request).await.ok();
     match response.and_then(|response| response.results.into_iter().next()) {
         Some(result) if result.error_code == 0 => {
             Ok(result.configs.into_iter().map(|entry| (entry.name, entry.value)).collect())

@@ -130,7 +130,7 @@ async fn update_local_starts(
         };
         let topics = vec![ListOffsetsTopic { name: name.to_owned(), partitions }];
         let request = ListOffsetsRequest { topics, ..Default::default() };
-        let response: ListOffsetsResponse = connection.ask(&request).await?;
+        let response: ListOffsetsResponse = connection.request(&request).await?;
         connections.insert(leader, connection);
         for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let (index, code) = (partition.partition_index, partition.error_code);

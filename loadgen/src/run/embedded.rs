@@ -1,4 +1,5 @@
-//! The embedded cluster: child processes of this very program, with a temporary directory.
+//! The embedded cluster: Weir brokers that run as child processes of the loadgen executable, by
+//! default in a temporary directory.
 #![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use crate::exit::Failure;
@@ -8,7 +9,7 @@ use crate::run::proxy::{ProxiedListener, Proxy};
 use crate::terminal::status;
 use model::text::Secrets;
 use runtime::fs::{self, TemporaryDir};
-use runtime::left_memory::LeftMemory;
+use runtime::left_memory::OrphanedMemory;
 use runtime::socket::Listener;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
@@ -20,27 +21,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-const ASKED: &str = "embedded-broker";
+const SUBCOMMAND: &str = "embedded-broker";
 const METRICS: &str = "--weir.metrics.listen";
-/// A broker whose data stay is given so long to stop.
-const STOP_WITHIN: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(20);
-/// Unless the user says otherwise. Members come together: there is no one else to wait for.
-const OWN_SETTINGS: [[&str; 2]; 3] = [
+/// The time that brokers with a persistent data directory get to shut down before they are killed.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Broker settings that apply unless the user overrides them. The initial rebalance delay is short,
+/// because loadgen's consumers all join at the same time.
+const DEFAULT_SETTINGS: [[&str; 2]; 3] = [
     ["--group.initial.rebalance.delay.ms", "200"],
     [METRICS, "127.0.0.1:0"],
     ["--listeners", "127.0.0.1:0"],
 ];
 const LISTENERS: &str = "listeners";
-/// As many copies as Kafka's clusters mostly have.
-const COPIES_MAX: usize = 3;
-/// Below those that Linux hands out by itself: it would give one to another socket before a node listens there.
+/// The highest default replication factor, which is the usual one for Kafka clusters.
+const REPLICATION_FACTOR_MAX: usize = 3;
+/// The ports for fixed listeners. They lie below Linux's ephemeral range, where another socket
+/// could get a port before the node binds it.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
-/// Becomes the broker if this process was started as one.
-pub(crate) fn serve_if_asked() -> Option<ExitCode> {
+/// Runs the broker if this process was started as an embedded broker.
+pub(crate) fn serve_if_requested() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
-    if args.next()? != ASKED {
+    if args.next()? != SUBCOMMAND {
         return None;
     }
     runtime::process::die_with_parent();
@@ -48,22 +51,24 @@ pub(crate) fn serve_if_asked() -> Option<ExitCode> {
     Some(weir::cli::main(own.into_iter().chain(args)))
 }
 
-/// The embedded cluster: one broker, or several that are their own controllers. Dropping it stops it and removes its data.
+/// The embedded cluster: one standalone broker, or several combined nodes. Dropping the value stops
+/// the brokers and removes their data if it is temporary.
 pub(crate) struct EmbeddedCluster {
-    /// In the order of their ids, from 1 on.
+    /// The brokers in order of node ID, which starts at 1.
     brokers: Vec<Broker>,
     path: PathBuf,
-    /// Set if its data go with it.
+    /// The temporary data directory, or `None` with `--data-dir`.
     temporary: Option<TemporaryData>,
-    /// By which its brokers reach each other, if they are to be cut.
-    links: Option<Proxy>,
+    /// The proxy between the brokers, if the run injects network partitions.
+    proxy: Option<Proxy>,
 }
 
-/// Brokers that were started again, and are yet to say that they serve. Who is not waited for any more is stopped.
+/// Restarted brokers that have not yet reported that they are ready. Dropping the value before then
+/// terminates them.
 pub(crate) struct Starting {
     which: std::ops::Range<usize>,
     pids: Vec<u32>,
-    told: std::sync::mpsc::Receiver<Result<Vec<Broker>, Failure>>,
+    ready: std::sync::mpsc::Receiver<Result<Vec<Broker>, Failure>>,
 }
 
 impl Drop for Starting {
@@ -72,11 +77,11 @@ impl Drop for Starting {
     }
 }
 
-/// One process of it.
+/// One broker process of the embedded cluster.
 struct Broker {
     child: Child,
     address: String,
-    /// Where it tells Prometheus, unless it was told not to.
+    /// The address of the broker's Prometheus endpoint, unless that is disabled.
     metrics: Option<String>,
     settings: Vec<String>,
     path: PathBuf,
@@ -84,7 +89,7 @@ struct Broker {
     is_muted: Arc<AtomicBool>,
 }
 
-fn cannot(why: impl std::fmt::Display) -> Failure {
+fn start_failure(why: impl std::fmt::Display) -> Failure {
     Failure::unreachable(format!("cannot start the embedded broker: {why}"))
 }
 
@@ -92,7 +97,7 @@ fn cannot(why: impl std::fmt::Display) -> Failure {
 fn remove_left_memory(dir: &Path) {
     // The broker notes in this file where it keeps the cache.
     let Ok(memory_dir) = std::fs::read_to_string(dir.join("memory")) else { return };
-    let left = LeftMemory::find(Path::new(&memory_dir), dir).into_iter();
+    let left = OrphanedMemory::find(Path::new(&memory_dir), dir).into_iter();
     left.filter(|memory| memory.is_of(dir)).for_each(|memory| drop(memory.remove()));
 }
 
@@ -111,42 +116,44 @@ impl Drop for TemporaryData {
     }
 }
 
-/// Ports that nobody has at the moment.
+/// Finds `count` ports that are currently unused.
 fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
-    // Loadgens that start together look in different places.
+    // Concurrent loadgen processes start their search at different ports.
     let first = std::process::id() as usize * 101 % PORTS.len();
     let is_free =
         |port: &u16| Listener::bind(SocketAddr::from(([127, 0, 0, 1], *port)), false).is_ok();
     let all = PORTS.cycle().skip(first).take(PORTS.len());
     let ports: Vec<u16> = all.filter(is_free).take(count).collect();
     if ports.len() < count {
-        return Err(cannot(format!("fewer than {count} of the ports {PORTS:?} are free")));
+        return Err(start_failure(format!("fewer than {count} of the ports {PORTS:?} are free")));
     }
     Ok(ports)
 }
 
-/// Where a node has its own listeners, and where the others find them.
-struct Doors {
+/// The controller and inter-broker ports of all nodes, and the proxy ports that the nodes advertise
+/// instead.
+struct ProxiedPorts {
     controllers: Vec<u16>,
-    /// Of brokers: each has one for the others alone only where its links may be cut.
+    /// The inter-broker ports. A broker has a separate inter-broker listener only if the run
+    /// injects network partitions.
     brokers: Vec<u16>,
-    told: Vec<u16>,
-    links: Proxy,
+    advertised: Vec<u16>,
+    proxy: Proxy,
 }
 
-impl Doors {
-    fn make(count: usize) -> Result<Self, Failure> {
+impl ProxiedPorts {
+    fn open(count: usize) -> Result<Self, Failure> {
         let mut controllers = free_ports(2 * count)?;
         let brokers = controllers.split_off(count);
         let door = |(at, port): (usize, &u16)| ProxiedListener { broker: at % count, port: *port };
         let doors = controllers.iter().chain(&brokers).enumerate().map(door);
         let (links, told) = Proxy::open(count, doors.collect())?;
-        Ok(Self { controllers, brokers, told, links })
+        Ok(Self { controllers, brokers, advertised: told, proxy: links })
     }
 
-    /// What has a broker use them.
+    /// The listener settings that make the broker at index `at` use these ports.
     fn settings_of(&self, at: usize) -> Vec<String> {
-        let (count, told) = (self.brokers.len(), &self.told);
+        let (count, told) = (self.brokers.len(), &self.advertised);
         let listeners = format!(
             "127.0.0.1:0,PEERS://127.0.0.1:{},CONTROLLER://127.0.0.1:{}",
             self.brokers[at], self.controllers[at]
@@ -166,26 +173,32 @@ impl Doors {
     }
 }
 
-/// What makes each of several brokers a node of their cluster.
-fn settings_of_each(count: usize, doors: Option<&Doors>) -> Result<Vec<Vec<String>>, Failure> {
+/// The settings that make each broker a combined node of the cluster. A single broker needs none.
+fn settings_of_each(
+    count: usize,
+    doors: Option<&ProxiedPorts>,
+) -> Result<Vec<Vec<String>>, Failure> {
     if count == 1 {
         return Ok(vec![Vec::new()]);
     }
     let ports = match doors {
-        Some(doors) => doors.told[..count].to_vec(),
+        Some(doors) => doors.advertised[..count].to_vec(),
         None => free_ports(count)?,
     };
     let servers: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    // They share the processors of this machine.
+    // The brokers share this machine's CPUs.
     let shards = (runtime::thread::cpus().len() / count).max(1);
-    let copies = count.min(COPIES_MAX);
+    let replication_factor = count.min(REPLICATION_FACTOR_MAX);
     let of = |(at, port): (usize, &u16)| {
         let settings = [
             ("process.roles", "broker,controller".to_owned()),
             ("node.id", (at + 1).to_string()),
             ("controller.quorum.bootstrap.servers", servers.join(",")),
-            ("default.replication.factor", copies.to_string()),
-            ("min.insync.replicas", (copies / 2 + 1).min(copies).to_string()),
+            ("default.replication.factor", replication_factor.to_string()),
+            (
+                "min.insync.replicas",
+                (replication_factor / 2 + 1).min(replication_factor).to_string(),
+            ),
             ("weir.shards", shards.to_string()),
         ];
         let own = settings.into_iter().flat_map(|(name, value)| [format!("--{name}"), value]);
@@ -207,16 +220,21 @@ impl EmbeddedCluster {
             Some(path) => (None, path.clone()),
             None => {
                 let parent = std::env::temp_dir();
-                // What a loadgen left behind that was killed.
+                // Remove the directories that killed loadgen processes left behind.
                 TemporaryDir::sweep(&parent, "loadgen", remove_all_left_memory);
-                let temporary = TemporaryDir::new(&parent, "loadgen").map_err(cannot)?;
+                let temporary = TemporaryDir::new(&parent, "loadgen").map_err(start_failure)?;
                 let path = temporary.path().to_owned();
                 (Some(TemporaryData(temporary)), path)
             }
         };
         let count = args.brokers as usize;
-        let doors = args.fault.iter().any(Fault::cuts).then(|| Doors::make(count)).transpose()?;
-        let mut begun = Vec::new();
+        let doors = args
+            .fault
+            .iter()
+            .any(Fault::is_network_partition)
+            .then(|| ProxiedPorts::open(count))
+            .transpose()?;
+        let mut spawned = Vec::new();
         for (at, mut settings) in settings_of_each(count, doors.as_ref())?.into_iter().enumerate() {
             settings
                 .extend(args.io.iter().flat_map(|io| ["--weir.io", io.name()]).map(str::to_owned));
@@ -228,30 +246,30 @@ impl EmbeddedCluster {
             for setting in &args.broker_config {
                 let (key, value) = setting.split_once('=').expect("checked when parsed");
                 let name = format!("--{key}");
-                // Each setting may be given once.
+                // The broker accepts each setting only once, so replace an earlier value.
                 if let Some(place) = settings.iter().position(|known| *known == name) {
                     settings.drain(place..place + 2);
                 }
                 settings.extend([name, value.to_owned()]);
             }
             let path = if count == 1 { path.clone() } else { path.join((at + 1).to_string()) };
-            let child = begin(&path, &settings)?;
-            doors.iter().for_each(|doors| doors.links.know(at, child.id()));
-            begun.push((child, path, settings));
+            let child = spawn_broker(&path, &settings)?;
+            doors.iter().for_each(|doors| doors.proxy.set_pid(at, child.id()));
+            spawned.push((child, path, settings));
         }
-        // They find each other only once all of them are there.
-        let brokers = until_all_ready(begun)?;
-        Ok(Self { brokers, path, temporary, links: doors.map(|doors| doors.links) })
+        // The brokers become ready only together, so all are spawned before any is awaited.
+        let brokers = until_all_ready(spawned)?;
+        Ok(Self { brokers, path, temporary, proxy: doors.map(|doors| doors.proxy) })
     }
 
-    /// HOST:PORT of all, with commas.
+    /// The bootstrap servers: each broker's HOST:PORT, separated by commas.
     pub(crate) fn servers(&self) -> String {
         let all: Vec<&str> = self.brokers.iter().map(|broker| broker.address.as_str()).collect();
         all.join(",")
     }
 
-    /// Which of them is there.
-    pub(crate) fn at(&self, address: &str) -> Option<usize> {
+    /// The index of the broker that listens on `address`.
+    pub(crate) fn index_of(&self, address: &str) -> Option<usize> {
         self.brokers.iter().position(|broker| broker.address == address)
     }
 
@@ -259,8 +277,8 @@ impl EmbeddedCluster {
         self.brokers[0].metrics.clone()
     }
 
-    /// Whether nothing of it is left when it is dropped.
-    pub(crate) fn is_thrown_away(&self) -> bool {
+    /// Whether the cluster's data is deleted when the cluster is dropped.
+    pub(crate) fn is_temporary(&self) -> bool {
         self.temporary.is_some()
     }
 
@@ -272,55 +290,53 @@ impl EmbeddedCluster {
         &self.path
     }
 
-    /// kill -9 of one.
+    /// Kills the broker at index `which` with SIGKILL.
     pub(crate) fn kill(&mut self, which: usize) {
         self.brokers[which].kill();
     }
 
-    /// Removes all that a killed one had.
+    /// Deletes the log directory and the shared-memory tail cache of a killed broker.
     pub(crate) fn wipe(&self, which: usize) -> Result<(), String> {
         let path = &self.brokers[which].path;
         remove_left_memory(path);
         fs::remove_dir_all(path).map_err(|error| format!("{}: {error}", path.display()))
     }
 
-    /// Cuts one off from the others, or ends that.
-    pub(crate) fn cut(&self, which: usize, is_cut: bool) {
-        self.links.iter().for_each(|links| links.cut(which, is_cut));
+    /// Starts or heals a network partition between one broker and the others.
+    pub(crate) fn set_isolated(&self, which: usize, is_cut: bool) {
+        self.proxy.iter().for_each(|links| links.set_isolated(which, is_cut));
     }
 
-    /// Removes what all of them, killed, left in memory.
+    /// Removes the shared-memory tail caches of all brokers, which must have been killed.
     pub(crate) fn lose_memory(&self) {
         self.brokers.iter().for_each(|broker| remove_left_memory(&broker.path));
     }
 
-    /// Starts these again on the same data and addresses. They may wait for each other, and loadgen measures meanwhile.
-    pub(crate) fn start_again(
-        &mut self,
-        which: std::ops::Range<usize>,
-    ) -> Result<Starting, Failure> {
-        let mut begun = Vec::new();
+    /// Restarts these brokers with the same data and addresses. Returns without waiting, because
+    /// the brokers may wait for each other and loadgen must keep measuring.
+    pub(crate) fn restart(&mut self, which: std::ops::Range<usize>) -> Result<Starting, Failure> {
+        let mut spawned = Vec::new();
         for which in which.clone() {
-            let child = self.begin_again(which)?;
+            let child = self.respawn(which)?;
             let Broker { path, settings, .. } = &self.brokers[which];
-            begun.push((child, path.clone(), settings.clone()));
+            spawned.push((child, path.clone(), settings.clone()));
         }
-        let pids = begun.iter().map(|(child, ..)| child.id()).collect();
+        let pids = spawned.iter().map(|(child, ..)| child.id()).collect();
         let (tell, told) = std::sync::mpsc::channel();
-        let wait = move || drop(tell.send(until_all_ready(begun)));
-        runtime::thread::spawn("brokers-start", None, wait).map_err(cannot)?;
-        Ok(Starting { which, pids, told })
+        let wait = move || drop(tell.send(until_all_ready(spawned)));
+        runtime::thread::spawn("brokers-start", None, wait).map_err(start_failure)?;
+        Ok(Starting { which, pids, ready: told })
     }
 
-    /// Whether they serve by now, and are in the place of those that were killed.
+    /// Returns whether the restarted brokers are ready. If so, they replace the killed ones.
     pub(crate) fn has_started(&mut self, starting: &mut Starting) -> Result<bool, Failure> {
-        let Ok(ready) = starting.told.try_recv() else { return Ok(false) };
+        let Ok(ready) = starting.ready.try_recv() else { return Ok(false) };
         starting.pids.clear();
         self.brokers.splice(starting.which.clone(), ready?);
         Ok(true)
     }
 
-    fn begin_again(&mut self, which: usize) -> Result<Child, Failure> {
+    fn respawn(&mut self, which: usize) -> Result<Child, Failure> {
         let broker = &mut self.brokers[which];
         let place = broker.settings.iter().position(|name| *name == format!("--{LISTENERS}"));
         match place {
@@ -333,36 +349,38 @@ impl EmbeddedCluster {
                 broker.settings.extend([name, broker.address.clone()]);
             }
         }
-        let child = begin(&broker.path, &broker.settings)?;
-        self.links.iter().for_each(|links| links.know(which, child.id()));
+        let child = spawn_broker(&broker.path, &broker.settings)?;
+        self.proxy.iter().for_each(|links| links.set_pid(which, child.id()));
         Ok(child)
     }
 }
 
-fn begin(data: &Path, settings: &[String]) -> Result<Child, Failure> {
-    let program = std::env::current_exe().map_err(cannot)?;
-    let is_said = |name: &str| settings.iter().step_by(2).any(|setting| setting == name);
-    let unsaid = OWN_SETTINGS.into_iter().filter(|[name, _]| !is_said(name));
+fn spawn_broker(data: &Path, settings: &[String]) -> Result<Child, Failure> {
+    let program = std::env::current_exe().map_err(start_failure)?;
+    let is_set = |name: &str| settings.iter().step_by(2).any(|setting| setting == name);
+    let defaults = DEFAULT_SETTINGS.into_iter().filter(|[name, _]| !is_set(name));
     Command::new(program)
-        .arg(ASKED)
+        .arg(SUBCOMMAND)
         .arg("--log.dirs")
         .arg(data)
-        .args(unsaid.flatten())
+        .args(defaults.flatten())
         .args(settings)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        // Ctrl-C is for loadgen, which then stops its broker.
+        // A separate process group keeps Ctrl-C from the broker. loadgen handles the signal and
+        // then stops the broker.
         .process_group(0)
         .spawn()
-        .map_err(cannot)
+        .map_err(start_failure)
 }
 
-/// Waits for all at once: if one ends, the others would wait for it for ever.
-fn until_all_ready(begun: Vec<(Child, PathBuf, Vec<String>)>) -> Result<Vec<Broker>, Failure> {
-    let pids: Vec<u32> = begun.iter().map(|(child, ..)| child.id()).collect();
+/// Waits until all brokers are ready. The waits are concurrent, because if one broker exits, the
+/// others would wait for it indefinitely.
+fn until_all_ready(spawned: Vec<(Child, PathBuf, Vec<String>)>) -> Result<Vec<Broker>, Failure> {
+    let pids: Vec<u32> = spawned.iter().map(|(child, ..)| child.id()).collect();
     let (tell, told) = std::sync::mpsc::channel();
-    for (at, (child, path, settings)) in begun.into_iter().enumerate() {
+    for (at, (child, path, settings)) in spawned.into_iter().enumerate() {
         let tell = tell.clone();
         let wait = move || {
             let is_muted = Arc::new(AtomicBool::new(false));
@@ -377,7 +395,7 @@ fn until_all_ready(begun: Vec<(Child, PathBuf, Vec<String>)>) -> Result<Vec<Brok
             };
             let _ = tell.send((at, ready.map(broker)));
         };
-        runtime::thread::spawn("broker-start", None, wait).map_err(cannot)?;
+        runtime::thread::spawn("broker-start", None, wait).map_err(start_failure)?;
     }
     drop(tell);
     let mut ready = std::collections::BTreeMap::new();
@@ -391,7 +409,8 @@ fn until_all_ready(begun: Vec<(Child, PathBuf, Vec<String>)>) -> Result<Vec<Brok
     Ok(ready.into_values().collect())
 }
 
-/// The process, where it listens, and where it tells Prometheus.
+/// Waits until the broker is ready, and returns its process, its client address and its metrics
+/// address.
 fn until_ready(
     mut child: Child,
     settings: &[String],
@@ -405,13 +424,13 @@ fn until_ready(
         let mut said = String::new();
         let stderr = BufReader::new(child.stderr.take().expect("piped"));
         for line in stderr.lines().map_while(Result::ok).filter(|line| !line.trim().is_empty()) {
-            // Of a usage error the first line says what was wrong.
+            // Keep the last line, except for a usage error, whose first line states the cause.
             if said.is_empty() || !said.starts_with("error:") {
                 said = line;
             }
         }
         let _ = child.wait();
-        return Err(cannot(said));
+        return Err(start_failure(said));
     };
     let address = address.to_owned();
     let mut metrics = None;
@@ -452,22 +471,22 @@ impl Broker {
 impl Drop for EmbeddedCluster {
     fn drop(&mut self) {
         self.brokers.iter().for_each(|broker| broker.is_muted.store(true, Relaxed));
-        if self.is_thrown_away() {
+        if self.is_temporary() {
             self.brokers.iter_mut().for_each(Broker::kill);
             return;
         }
         for broker in &self.brokers {
-            // It may stand still after an interrupted pause.
+            // The broker may still be suspended by an interrupted pause fault.
             runtime::process::resume(broker.child.id());
             runtime::process::terminate(broker.child.id());
         }
-        let mut steps = STOP_WITHIN.as_millis() / LOOK.as_millis();
+        let mut steps = SHUTDOWN_TIMEOUT.as_millis() / POLL_INTERVAL.as_millis();
         for broker in &mut self.brokers {
             while steps > 0 && matches!(broker.child.try_wait(), Ok(None)) {
                 steps -= 1;
-                runtime::thread::pause(LOOK);
+                runtime::thread::pause(POLL_INTERVAL);
             }
-            // It loses nothing that it promised to keep.
+            // Killing a broker that is slow to stop loses no data that it guaranteed to keep.
             broker.kill();
         }
     }

@@ -17,8 +17,8 @@ fn field(text: &str, name: &str) -> String {
     line.unwrap_or_default().trim_start_matches([' ', '\t', ':']).to_owned()
 }
 
-/// Looks once; `data` is where the broker writes, if it is here.
-pub(crate) fn look(data: Option<&Path>) -> Environment {
+/// Describes this machine. `data` is the broker's data directory, if the broker is local.
+pub(crate) fn describe(data: Option<&Path>) -> Environment {
     let cpuinfo = read("/proc/cpuinfo");
     let meminfo = field(&read("/proc/meminfo"), "MemTotal");
     let kilobytes = meminfo.split_whitespace().next().and_then(|kb| kb.parse::<u64>().ok());
@@ -54,7 +54,8 @@ pub(crate) fn complete(environment: &mut Environment, stolen_share: f64, choice:
     environment.io_fallback = fallback.map(|denial| denial.to_string());
 }
 
-/// File system with its options, and disk model, under a path: the longest mount point that holds it.
+/// The file system with its mount options, and the disk model, of the longest mount point that
+/// contains `path`.
 fn disk_of(path: &Path) -> (String, String) {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mounts = read("/proc/self/mounts");
@@ -68,7 +69,7 @@ fn disk_of(path: &Path) -> (String, String) {
         return Default::default();
     };
     let name = device.rsplit('/').next().unwrap_or_default();
-    // A partition's disk is named without its number.
+    // The disk's name is the partition's name without its number.
     let whole = name.trim_end_matches(|c: char| c.is_ascii_digit());
     let model = [name, whole]
         .iter()
@@ -77,7 +78,8 @@ fn disk_of(path: &Path) -> (String, String) {
     (format!("{kind} ({options})"), model.map_or(device.to_owned(), |m| format!("{device} {m}")))
 }
 
-/// The command line, the program by its name alone: where it lies tells nobody anything. Secrets are redacted.
+/// The command line with secrets redacted. The program appears by name only, because its path is
+/// irrelevant to readers.
 pub(crate) fn command() -> Vec<String> {
     let own = std::iter::once(env!("CARGO_PKG_NAME").to_owned());
     own.chain(std::env::args().skip(1).map(|arg| redacted(&arg))).collect()

@@ -4,11 +4,11 @@ use crate::exit::ExitStatus;
 use crate::options::args::Args;
 use crate::run::environment;
 use crate::run::limits::{self, Evidence, Limited};
-pub(crate) use crate::run::measurements::{AbortReason, Measurements, ReadAgain};
+pub(crate) use crate::run::measurements::{AbortReason, Measurements, Reread};
 use crate::run::measurements::{Consumed, merge_consumers, merge_producers};
 use crate::run::monitor::UsageSpan;
 use crate::run::outages;
-use crate::run::validity::{self, bottleneck, doubts};
+use crate::run::validity::{self, bottleneck, invalid_reasons_and_notes};
 use crate::run::verification::verify;
 use crate::verdict::error_codes;
 use crate::verdict::result::{
@@ -19,10 +19,11 @@ use crate::workers::producer::ProducerOutcome;
 use crate::workers::throttle::Throttled;
 use std::collections::BTreeMap;
 
-/// The longest time without an acknowledgement after each fault, of any one partition, and when the rate was back.
+/// Sets each fault's outage (the longest time that any one partition had no acknowledgement) and
+/// its throughput recovery time.
 fn outages(found: &mut Measurements<'_>) {
     let stalls = found.produced.iter().flat_map(|producer| &producer.stalls);
-    outages::charge(&mut found.faults, &stalls.copied().collect::<Vec<_>>());
+    outages::attribute(&mut found.faults, &stalls.copied().collect::<Vec<_>>());
     let Some(plan) = found.args.plan() else { return };
     let end = found.window.seconds();
     let acked: Vec<(f64, u64)> =
@@ -32,7 +33,7 @@ fn outages(found: &mut Measurements<'_>) {
     }
 }
 
-/// How many records got how far.
+/// Computes the offered, sent, acknowledged and consumed records and rates.
 fn throughput(
     found: &Measurements<'_>,
     produced: &ProducerOutcome,
@@ -40,7 +41,7 @@ fn throughput(
 ) -> Throughput {
     let seconds = found.window.seconds();
     let offered = produced.sent + produced.unsent;
-    // What the warm-up left over is no merit of the measured time.
+    // Cap the goodput at the offered records, so that late warm-up records do not inflate it.
     let goodput = match found.args.plan() {
         Some(_) => produced.acked_in_window.min(offered),
         None => produced.acked_in_window,
@@ -107,7 +108,7 @@ fn batches(produced: &ProducerOutcome, consumed: &Consumed) -> Batches {
     }
 }
 
-/// What the measured time cost, by itself and by what was acknowledged in it.
+/// The resources used during the measurement, in total and per acknowledged record and byte.
 fn resources(found: &Measurements<'_>, produced: &ProducerOutcome, record_bytes: f64) -> Resources {
     let per = |cpu_s: f64, of: f64| (of > 0.0).then(|| cpu_s / of);
     let acked = produced.acked_in_window as f64;
@@ -179,7 +180,7 @@ fn own_limit(
     Evidence { found, produced, consumed, latency, lag, is_behind }.limit()
 }
 
-pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
+pub(crate) fn evaluate(mut found: Measurements<'_>) -> RunResult {
     let args = found.args;
     outages(&mut found);
     let produced = merge_producers(&found.produced);
@@ -189,8 +190,14 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
     let (latency, lag, met) =
         (latencies(&produced, &consumed), lag(&found), throughput.schedule_met);
     let limited = own_limit(&found, &produced, &consumed, (&latency, &lag), met);
-    let (invalid, notes) =
-        doubts(&found, &produced, &consumed, &verification, limited.as_ref(), met);
+    let (invalid, notes) = invalid_reasons_and_notes(
+        &found,
+        &produced,
+        &consumed,
+        &verification,
+        limited.as_ref(),
+        met,
+    );
     let mut result = RunResult {
         format: FORMAT.to_owned(),
         format_version: FORMAT_VERSION,
@@ -246,10 +253,11 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
 
 /// Evaluates the objectives, and sets the exit code, the verdict and the outcome.
 fn conclude(found: &Measurements<'_>, result: &mut RunResult) {
-    result.objectives = found.args.assert.iter().map(|objective| objective.judge(result)).collect();
-    let ending = ending(found, result);
+    result.objectives =
+        found.args.assert.iter().map(|objective| objective.evaluate(result)).collect();
+    let ending = exit_status(found, result);
     result.exit_code = ending as i32;
-    result.verdict = match (&found.cut, ending) {
+    result.verdict = match (&found.abort, ending) {
         (Some(AbortReason::Refused(_)), ExitStatus::Unreachable) => {
             "THE CLUSTER REFUSES THE LOAD".to_owned()
         }
@@ -258,7 +266,7 @@ fn conclude(found: &Measurements<'_>, result: &mut RunResult) {
     result.outcome = Some(result.outcome());
 }
 
-fn ending(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
+fn exit_status(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
     let verified = &result.verification;
     let broken = verified.lost
         + verified.duplicated
@@ -267,17 +275,17 @@ fn ending(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
         + verified.aborted_read
         > 0;
     let outcome = |name: &str| result.objectives.iter().any(|o| o.outcome == name);
-    // At the end no broker told where its partitions end: it is gone.
+    // No lag sample succeeded after the measurement ended, so the cluster counts as unreachable.
     let gone = found.sampler.errors > 0
         && found.sampler.last().is_none_or(|last| last.at < found.window.end())
         && !result.invalid.is_empty();
-    if found.cut == Some(AbortReason::Interrupted) {
+    if found.abort == Some(AbortReason::Interrupted) {
         ExitStatus::Interrupted
     } else if found.args.consumer_count() > 0 && broken {
         ExitStatus::RecordsLostOrRepeated
-    } else if !found.lost.is_empty() {
+    } else if !found.lost_workers.is_empty() {
         ExitStatus::OwnFailure
-    } else if gone || found.cut.is_some() {
+    } else if gone || found.abort.is_some() {
         ExitStatus::Unreachable
     } else if !result.invalid.is_empty() {
         ExitStatus::Invalid
@@ -286,6 +294,6 @@ fn ending(found: &Measurements<'_>, result: &RunResult) -> ExitStatus {
     } else if outcome("INCONCLUSIVE") {
         ExitStatus::Inconclusive
     } else {
-        ExitStatus::Fine
+        ExitStatus::Success
     }
 }

@@ -1,4 +1,5 @@
-//! One run: topics, consumers, producers on schedule, faults, drain, result.
+//! Executes one run: creates the topics, starts consumers and producers, injects faults, drains the
+//! consumers and builds the result.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::load::payload::Payloads;
@@ -6,14 +7,14 @@ use crate::options::args::{Acks, Args};
 use crate::options::faults::Fault;
 use crate::report;
 use crate::run::backlog::Backlog;
-use crate::run::evaluation::{AbortReason, Measurements, ReadAgain, judge};
+use crate::run::evaluation::{AbortReason, Measurements, Reread, evaluate};
 use crate::run::lag::LagSampler;
 use crate::run::liveness::LivenessProbe;
 use crate::run::metrics_server::MetricsServer;
 use crate::run::monitor::Monitor;
 use crate::run::replicas::ReplicaMonitor;
 use crate::run::target::Target;
-use crate::run::topics::{Keeping, bootstrap, clean_up, delete_topics, settings_of, topics_of};
+use crate::run::topics::{Retention, bootstrap, clean_up, delete_topics, settings_of, topics_of};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
 use crate::terminal::status;
@@ -42,36 +43,37 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// To who ran it without any option.
+/// The hint that is printed after a run without any option.
 const NEXT: &str = "
 next: loadgen --rate 100000 --partitions 12              run a custom workload
       loadgen search --partitions 12                     find the highest sustainable rate
       loadgen --bootstrap-server HOST:9092               test your cluster (--command-config for TLS and SASL)
 ";
-/// Groups that take longer to come together are not waited for.
-const ASSIGNED_WITHIN: Duration = Duration::from_secs(60);
-/// A run that was cut short is given so long to be read to its end; any other has as long at least.
-const DRAIN_CUT_SHORT: Duration = Duration::from_secs(2);
+/// The maximum time to wait for the groups' first assignments.
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time that consumers get to drain after an aborted run. Any other run gets at least
+/// `DRAIN_MIN`.
+const DRAIN_AFTER_ABORT: Duration = Duration::from_secs(2);
 const DRAIN_MIN: Duration = Duration::from_secs(2);
 /// With `acks=0`, missing records count as lost once none has arrived for this long.
 const UNACKNOWLEDGED_QUIET: Duration = Duration::from_secs(1);
-/// Whatever the cluster does, a run ends: its workers, the last look at the lag, and what is removed are waited for so
-/// long, 10 s together.
-const ENDED_WITHIN: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
-const LAST_LOOK_WITHIN: Duration = Duration::from_secs(1);
-const CLEAN_UP_WITHIN: Duration = Duration::from_secs(3);
-/// What a batch takes beyond key and value of its one record, at most.
+/// Timeouts for the workers, the last lag sample and the clean-up. They total 10 s and ensure that
+/// a run ends whatever the cluster does.
+const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
+const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
+const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum size of a single-record batch, excluding the record's key and value.
 const BATCH_OVERHEAD: usize = 61 + 40;
-/// A measured time by number of records has no end of its own.
+/// The planned duration of a run that ends after `--num-records` instead of after a time.
 const ENDLESS: Duration = Duration::from_secs(86_400);
 
-/// The default command: one run and its report.
+/// The default command: performs one run and writes its reports.
 pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Failure> {
-    let output = report::output::Output::make(args.output.as_deref(), "run")?;
+    let output = report::output::Output::create(args.output.as_deref(), "run")?;
     let target = Target::of(&args).inspect_err(|_| output.abandon())?;
     let ran = measure(&args, &target, &session, output.dir()).await;
     let (result, args) = ran.inspect_err(|_| output.abandon())?;
-    // What was found is told before anything can go wrong with its files.
+    // Print the report first, so that an error in writing the files cannot lose it.
     report::output::show(&report::text::text(&result), output.dir());
     report::write_all(&result, &args, output.dir())?;
     if let Some(path) = &args.junit {
@@ -80,10 +82,10 @@ pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Fail
     if result.embedded && std::env::args_os().len() == 1 {
         let _ = std::io::stdout().write_all(NEXT.as_bytes());
     }
-    Ok(ExitStatus::of(result.exit_code))
+    Ok(ExitStatus::from_code(result.exit_code))
 }
 
-/// Runs once and leaves reports and raw data in `dir`.
+/// Performs one run and writes its reports and raw data to `dir`.
 pub(crate) async fn execute(
     args: &Args,
     target: &Target,
@@ -95,18 +97,18 @@ pub(crate) async fn execute(
     Ok(result)
 }
 
-/// Everything there is before the first record.
+/// The state of a run that is prepared but has not yet sent a record.
 pub(super) struct Ready {
     args: Arc<Args>,
-    /// Given up once the producers have theirs.
+    /// The payload pool. It is taken when the producers start.
     payloads: Option<Arc<Payloads>>,
     environment: Environment,
     cluster: ClusterFound,
     topic_settings: BTreeMap<String, String>,
-    /// Of each topic, if all is to be read again.
-    keeping: BTreeMap<String, Keeping>,
-    /// Topics that this run made.
-    pub(super) made: Vec<String>,
+    /// The retention of each topic, if the run rereads the topics.
+    retention: BTreeMap<String, Retention>,
+    /// The topics that this run created.
+    pub(super) created_topics: Vec<String>,
     pub(super) job: Job,
     intervals: Receiver<Interval>,
 }
@@ -117,7 +119,7 @@ impl Ready {
         let (run, mut made) = (random::seed() >> 16, Vec::new());
         let ready = Self::prepare(args, target, run, &mut made).await;
         if ready.is_err() && !made.is_empty() {
-            let _ = within(CLEAN_UP_WITHIN, delete_topics(args, target, &made)).await;
+            let _ = within(CLEAN_UP_TIMEOUT, delete_topics(args, target, &made)).await;
         }
         ready
     }
@@ -129,7 +131,7 @@ impl Ready {
         made: &mut Vec<String>,
     ) -> Result<Self, Failure> {
         let seed = args.seed.unwrap_or_else(|| random::seed() >> 32);
-        let environment = environment::look(target.data_dir.as_deref());
+        let environment = environment::describe(target.data_dir.as_deref());
         let payloads =
             Payloads::new(&args.payload, args.compressibility, seed, args.value_bytes_max())
                 .map_err(Failure::usage)?;
@@ -140,7 +142,7 @@ impl Ready {
         let views = topics_of(&mut connection, args, run, made).await?;
         cold_reads::require_tiered(&mut connection, args, &views).await?;
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
-        let keeping = Keeping::of_all(&mut connection, args, &views).await;
+        let keeping = Retention::of_all(&mut connection, args, &views).await;
         let cluster = cluster::identify(&mut connection, target, &views).await;
         let mut layout = Layout::new(views.clone());
         layout.racks = racks(&mut connection, args, &views, &layout).await?;
@@ -161,7 +163,7 @@ impl Ready {
         check_open_files(&args, &layout)?;
         let args = Arc::new(args);
         let progress = Arc::new(Progress::new(&args, vec![0; layout.slots()]));
-        // What is there already is not this run's.
+        // Start at the current log end offsets, because existing records do not belong to this run.
         let starts = if args.consumer_count() > 0 {
             let mut probe = LagSampler::new(&args, &layout, &servers, run, &progress, None);
             probe.first_ends().await.map_err(Failure::unreachable)?
@@ -188,32 +190,33 @@ impl Ready {
             environment,
             cluster,
             topic_settings,
-            keeping,
-            made: made.clone(),
+            retention: keeping,
+            created_topics: made.clone(),
             job,
             intervals,
         })
     }
 
-    /// What the cluster still has of the run, if that is to be asked: after trouble, and once groups have read to the end.
-    async fn read_again(&self, is_drained: bool, session: &Session) -> ReadAgain {
+    /// Rereads the run's records from the cluster, if `--reread` or a fault requires that and the
+    /// groups have drained.
+    async fn read_again(&self, is_drained: bool, session: &Session) -> Reread {
         let args = &self.args;
         if !is_drained || args.consumer_count() == 0 || !args.reads_again() {
-            return ReadAgain::NotAsked;
+            return Reread::NotRequested;
         }
-        if self.keeping.values().any(|keeping| keeping.may_compact) {
-            return ReadAgain::Compacted;
+        if self.retention.values().any(|keeping| keeping.may_compact) {
+            return Reread::Compacted;
         }
         let first_group = &self.job.progress.places[..self.job.layout.slots()];
         let read: Vec<i64> = first_group.iter().map(|place| place.position.load(Relaxed)).collect();
-        // What it counts is no part of the run.
+        // Use separate counters, because the reread is not part of the run's measurements.
         let progress = Arc::new(Progress::new(args, self.job.starts.to_vec()));
         let reader = Job { progress, ..self.job.clone() }.consumer(0, 0);
         let began = self.job.progress.starts_at();
         let may_be_trimmed =
-            |topic: &str| self.keeping[topic].may_delete(clock::now().since(began));
+            |topic: &str| self.retention[topic].may_delete(clock::now().since(began));
         let kept = reader.read_again(&read, may_be_trimmed, || session.is_interrupted()).await;
-        kept.map_or_else(ReadAgain::Failed, ReadAgain::Done)
+        kept.map_or_else(Reread::Failed, Reread::Done)
     }
 
     fn sampler(&self, csv: Option<&Path>) -> LagSampler {
@@ -242,7 +245,8 @@ async fn racks(
     Ok(racks)
 }
 
-/// A record that the topic refuses is refused here, where it can be said what to do.
+/// Rejects a record size above the topic's `max.message.bytes` before the run, with advice on the
+/// remedy.
 fn check_record_size(args: &Args, topic: &BTreeMap<String, String>) -> Result<(), Failure> {
     let most = topic.get("max.message.bytes").and_then(|text| text.parse::<usize>().ok());
     let record = args.value_bytes_max() + args.key_bytes() as usize + BATCH_OVERHEAD;
@@ -256,7 +260,8 @@ fn check_record_size(args: &Args, topic: &BTreeMap<String, String>) -> Result<()
     }
 }
 
-/// Connections that this machine may not open would be taken for a cluster that does not answer.
+/// Checks the open file limit in advance, because failed connections would look like an unreachable
+/// cluster.
 fn check_open_files(args: &Args, layout: &Layout) -> Result<(), Failure> {
     let brokers = layout.leaders.iter().collect::<BTreeSet<_>>().len();
     let needed = args.producer_count() * brokers + args.member_count() * (brokers + 2) + 64;
@@ -272,65 +277,68 @@ fn check_open_files(args: &Args, layout: &Layout) -> Result<(), Failure> {
     )))
 }
 
-/// Runs once; what was measured, and the options as the topic made them.
+/// Performs one run. Returns its result and the effective options, which reflect the topic's actual
+/// partition count.
 async fn measure(
     args: &Args,
     target: &Target,
     session: &Session,
     dir: &Path,
 ) -> Result<(RunResult, Arc<Args>), Failure> {
-    let exposed = MetricsServer::default();
+    let metrics_server = MetricsServer::default();
     if let Some(address) = &args.metrics_listen {
-        exposed.listen(address).map_err(Failure::usage)?;
+        metrics_server.listen(address).map_err(Failure::usage)?;
     }
     let mut ready = Ready::of(args, target).await?;
     let args = Arc::clone(&ready.args);
     let progress = Arc::clone(&ready.job.progress);
-    let mut crew = match &args.agents {
-        None => Workers::Here(WorkerPool::start(ready.job.clone())?),
-        Some(agents) => Workers::Elsewhere(Coordinator::start(ready.job.clone(), agents).await?),
+    let mut workers = match &args.agents {
+        None => Workers::Local(WorkerPool::start(ready.job.clone())?),
+        Some(agents) => Workers::Remote(Coordinator::start(ready.job.clone(), agents).await?),
     };
-    until_assigned(&args, &progress, &crew, session).await;
+    until_assigned(&args, &progress, &workers, session).await;
     if let Some(why) = progress.refused() {
         return Err(Failure::unreachable(why));
     }
-    if crew.consumers_gone() {
-        // Why is theirs to tell; nothing was sent yet.
-        crew.stop_consumers();
-        crew.consumed(clock::now() + ENDED_WITHIN).await;
-        return Err(Failure::own(crew.lost().join("; ")));
+    if workers.consumers_gone() {
+        // The failed workers report the cause when they are collected. No record was sent yet.
+        workers.stop_consumers();
+        workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
+        return Err(Failure::own(workers.lost().join("; ")));
     }
 
-    // The schedule is fixed before anything runs, and leaves time to get ready.
+    // The schedule is fixed before any producer runs, and its start leaves the producers time to
+    // get ready.
     let start = session.start().await;
     let measured = if args.num_records.is_some() { ENDLESS } else { args.duration };
     let opens = start + args.warmup.longest();
     let planned = Window::new(opens, opens + measured);
     progress.begin(start, planned);
     let started_unix_ms = clock::unix_ms();
-    let payloads = ready.payloads.take().expect("made above");
-    crew.produce(&payloads, start, planned).await?;
+    let payloads = ready.payloads.take().expect("Ready::of creates the payloads");
+    workers.produce(&payloads, start, planned).await?;
     drop(payloads);
 
-    let mut monitor = Monitor::new(&args, &progress, target, planned, dir, exposed);
-    let watched = watch(&ready, &mut crew, target, session, &mut monitor, dir).await;
-    let Watched { window, cut, mut sampler, faults, copies, backlog, cold_reads } = watched;
-    let limit = drained_by(&args, window, cut.is_some());
+    let mut monitor = Monitor::new(&args, &progress, target, planned, dir, metrics_server);
+    let watched = watch(&ready, &mut workers, target, session, &mut monitor, dir).await;
+    let Watched { window, abort: cut, mut sampler, faults, replicas: copies, backlog, cold_reads } =
+        watched;
+    let limit = drain_deadline(&args, window, cut.is_some());
     let drained = match &cut {
-        Some(AbortReason::Gone(_)) => None,
+        Some(AbortReason::Unreachable(_)) => None,
         _ => drain(&ready, &mut sampler, &mut monitor, limit).await,
     };
-    let _ = within(LAST_LOOK_WITHIN, sampler.sample()).await;
-    crew.stop_consumers();
-    let produced = crew.produced(clock::now() + ENDED_WITHIN).await;
-    let consumed = crew.consumed(clock::now() + ENDED_WITHIN).await;
+    let _ = within(LAST_SAMPLE_TIMEOUT, sampler.sample()).await;
+    workers.stop_consumers();
+    let produced = workers.produced(clock::now() + WORKERS_TIMEOUT).await;
+    let consumed = workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
     monitor.finish(&ready.intervals);
     let again = ready.read_again(drained.is_some() && cut.is_none(), session).await;
-    let is_interrupted = matches!(again, ReadAgain::Failed(_)) && session.is_interrupted();
+    let is_interrupted = matches!(again, Reread::Failed(_)) && session.is_interrupted();
     let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
-    if !matches!(cut, Some(AbortReason::Gone(_))) {
-        let cleaning = clean_up(&args, target, &ready.made, ready.job.run);
-        let _ = within(CLEAN_UP_WITHIN, cleaning).await;
+    if !matches!(cut, Some(AbortReason::Unreachable(_))) {
+        let cleaning = clean_up(&args, target, &ready.created_topics, ready.job.run);
+        let _ = within(CLEAN_UP_TIMEOUT, cleaning).await;
     }
     environment::complete(&mut ready.environment, monitor.stolen, args.io);
     let found = Measurements {
@@ -343,40 +351,41 @@ async fn measure(
         topic_settings: ready.topic_settings,
         backlog,
         cold_reads,
-        agents: crew.clocks(),
-        lost: crew.lost(),
+        agents: workers.clocks(),
+        lost_workers: workers.lost(),
         environment: ready.environment,
         window,
         produced,
         consumed,
         drained,
-        again,
+        reread: again,
         sampler: &sampler,
         monitor,
         layout: &ready.job.layout,
         faults,
         copies,
-        cut,
+        abort: cut,
     };
-    Ok((judge(found), args))
+    Ok((evaluate(found), args))
 }
 
-/// What came of the time in which records were sent.
+/// The observations made while the producers were sending.
 struct Watched {
-    /// What was measured in the end.
+    /// The actual measurement window.
     window: Window,
-    cut: Option<AbortReason>,
+    abort: Option<AbortReason>,
     sampler: LagSampler,
     faults: Vec<FaultFound>,
-    copies: Option<CopiesFound>,
+    replicas: Option<CopiesFound>,
     backlog: Option<BacklogFound>,
     cold_reads: Option<ColdReadsFound>,
 }
 
-/// Looks on while records are sent, makes the trouble that was asked for, and ends the run where it has no more sense.
+/// Monitors the run while producers send, and injects the faults. Aborts the run if it is
+/// interrupted, or if the cluster rejects the load or becomes unreachable.
 async fn watch(
     ready: &Ready,
-    crew: &mut Workers,
+    workers: &mut Workers,
     target: &Target,
     session: &Session,
     monitor: &mut Monitor<'_>,
@@ -386,58 +395,59 @@ async fn watch(
     let csv = dir.join("lag.csv");
     let sampler = Rc::new(RefCell::new(Some(ready.sampler(Some(&csv)))));
     let mut backlog = Backlog::of(args);
-    let (watching, suffering) = (Cell::new(true), Cell::new(false));
+    let (watching, fault_active) = (Cell::new(true), Cell::new(false));
     let faults = RefCell::new(Vec::new());
     let servers = ready.job.servers.split(',').map(str::to_owned);
     let brokers = servers.chain(ready.job.layout.leaders.iter().cloned());
-    let pulse = LivenessProbe::new(progress, args.client(), brokers, args.drain_timeout);
+    let liveness = LivenessProbe::new(progress, args.client(), brokers, args.drain_timeout);
     let work = async {
         let mut cut: Option<(Nanos, AbortReason)> = None;
-        let is_late = |cut: &(Nanos, AbortReason)| clock::now() > cut.0 + ENDED_WITHIN;
-        while crew.is_producing() && !cut.as_ref().is_some_and(is_late) {
+        let is_late = |cut: &(Nanos, AbortReason)| clock::now() > cut.0 + WORKERS_TIMEOUT;
+        while workers.is_producing() && !cut.as_ref().is_some_and(is_late) {
             session.until(monitor.next_wake()).await;
             monitor.tick(&ready.intervals, &sampler.borrow());
-            monitor.ask_stages().await;
+            monitor.scrape_stages().await;
             if let Some(window) = monitor.settled() {
-                crew.settle(window);
+                workers.settle(window);
             }
-            let held = backlog.as_mut().and_then(|backlog| backlog.look(progress, clock::now()));
+            let held = backlog.as_mut().and_then(|backlog| backlog.poll(progress, clock::now()));
             if let Some(held) = held {
-                crew.hold_consumers(held);
+                workers.hold_consumers(held);
             }
             let refused = || progress.refused().cloned().map(AbortReason::Refused);
             let interrupted = || session.is_interrupted().then_some(AbortReason::Interrupted);
             if cut.is_none()
-                && let Some(why) =
-                    interrupted().or_else(refused).or_else(|| pulse.gone().map(AbortReason::Gone))
+                && let Some(why) = interrupted()
+                    .or_else(refused)
+                    .or_else(|| liveness.gone().map(AbortReason::Unreachable))
             {
                 cut = Some((clock::now(), why));
-                crew.stop();
+                workers.stop();
             }
         }
-        // What still lies unread is read now.
-        crew.hold_consumers(false);
+        // Resume paused consumers, so that they can drain.
+        workers.hold_consumers(false);
         watching.set(false);
         cut
     };
-    let look = keep_sampling(&sampler, &watching, progress.end_of(0), args.lag_interval);
-    let suffer = suffer_all(ready, target, &watching, &suffering, &faults);
-    let listen = pulse.watch(&watching, &suffering);
-    let copies = ReplicaMonitor::of(&ready.job.layout);
-    let count = copies.watch(args, target.servers(), &watching);
-    let cold = cold_reads::watch(&ready.job, |held| crew.hold_consumers(held), &watching);
-    let others = both(look, both(suffer, both(listen, count)));
+    let sampling = keep_sampling(&sampler, &watching, progress.end_of(0), args.lag_interval);
+    let injecting = inject_faults(ready, target, &watching, &fault_active, &faults);
+    let listen = liveness.watch(&watching, &fault_active);
+    let replica_monitor = ReplicaMonitor::of(&ready.job.layout);
+    let count = replica_monitor.watch(args, target.servers(), &watching);
+    let cold = cold_reads::watch(&ready.job, |held| workers.hold_consumers(held), &watching);
+    let others = both(sampling, both(injecting, both(listen, count)));
     let ((cut, cold_reads), _) = both(both(work, cold), others).await;
     let window = measured_window(args, progress.window(), cut.as_ref().map(|(at, _)| *at));
     monitor.close();
-    monitor.ask_stages().await;
-    let sampler = sampler.borrow_mut().take().expect("put back after each look");
+    monitor.scrape_stages().await;
+    let sampler = sampler.borrow_mut().take().expect("the sampler is put back after each sample");
     Watched {
         window,
-        cut: cut.map(|(_, cut)| cut),
+        abort: cut.map(|(_, cut)| cut),
         sampler,
         faults: faults.into_inner(),
-        copies: copies.found(),
+        replicas: replica_monitor.found(),
         backlog: backlog.map(Backlog::found),
         cold_reads,
     }
@@ -452,17 +462,17 @@ fn measured_window(args: &Args, planned: Window, aborted_at: Option<Nanos>) -> W
     Window::new(planned.start(), end.max(Nanos(planned.start().0 + 1_000_000)))
 }
 
-/// Workers on this machine, or on others.
+/// The producers and consumers of a run, in this process or on agents.
 pub(crate) enum Workers {
-    Here(WorkerPool),
-    Elsewhere(Coordinator),
+    Local(WorkerPool),
+    Remote(Coordinator),
 }
 
 impl Workers {
     fn consumers_gone(&self) -> bool {
         match self {
-            Self::Here(crew) => crew.consumers_gone(),
-            Self::Elsewhere(conductor) => !conductor.lost().is_empty(),
+            Self::Local(crew) => crew.consumers_gone(),
+            Self::Remote(conductor) => !conductor.lost().is_empty(),
         }
     }
 
@@ -473,73 +483,73 @@ impl Workers {
         window: Window,
     ) -> Result<(), Failure> {
         match self {
-            Self::Here(crew) => crew.produce(payloads, start),
-            Self::Elsewhere(conductor) => conductor.produce(start, window).await,
+            Self::Local(crew) => crew.produce(payloads, start),
+            Self::Remote(conductor) => conductor.produce(start, window).await,
         }
     }
 
     fn is_producing(&self) -> bool {
         match self {
-            Self::Here(crew) => crew.is_producing(),
-            Self::Elsewhere(conductor) => conductor.is_producing(),
+            Self::Local(crew) => crew.is_producing(),
+            Self::Remote(conductor) => conductor.is_producing(),
         }
     }
 
-    /// The warm-up ends: this is what is measured.
+    /// Sends the final measurement window to the agents when an automatic warm-up ends.
     fn settle(&self, window: Window) {
-        if let Self::Elsewhere(conductor) = self {
+        if let Self::Remote(conductor) = self {
             conductor.settle(window);
         }
     }
 
-    /// Has consumers stand still, or go on.
+    /// Pauses or resumes the consumers.
     fn hold_consumers(&self, held: bool) {
         match self {
-            Self::Here(crew) => crew.progress().hold_consumers(held),
-            Self::Elsewhere(conductor) => conductor.hold_consumers(held),
+            Self::Local(crew) => crew.progress().hold_consumers(held),
+            Self::Remote(conductor) => conductor.hold_consumers(held),
         }
     }
 
     fn stop(&self) {
         match self {
-            Self::Here(crew) => crew.progress().stop(),
-            Self::Elsewhere(conductor) => conductor.stop(),
+            Self::Local(crew) => crew.progress().stop(),
+            Self::Remote(conductor) => conductor.stop(),
         }
     }
 
     fn stop_consumers(&self) {
         match self {
-            Self::Here(crew) => crew.progress().stop_consumers(),
-            Self::Elsewhere(conductor) => conductor.stop_consumers(),
+            Self::Local(crew) => crew.progress().stop_consumers(),
+            Self::Remote(conductor) => conductor.stop_consumers(),
         }
     }
 
     async fn produced(&mut self, by: Nanos) -> Vec<ProducerOutcome> {
         match self {
-            Self::Here(crew) => crew.produced(by).await,
-            Self::Elsewhere(conductor) => conductor.produced(by).await,
+            Self::Local(crew) => crew.produced(by).await,
+            Self::Remote(conductor) => conductor.produced(by).await,
         }
     }
 
     async fn consumed(&mut self, by: Nanos) -> Vec<ConsumerOutcome> {
         match self {
-            Self::Here(crew) => crew.consumed(by).await,
-            Self::Elsewhere(conductor) => conductor.consumed(by).await,
+            Self::Local(crew) => crew.consumed(by).await,
+            Self::Remote(conductor) => conductor.consumed(by).await,
         }
     }
 
-    /// Load machines and threads that are gone, and why.
+    /// One message for each agent or worker thread that was lost.
     fn lost(&self) -> Vec<String> {
         match self {
-            Self::Here(crew) => crew.lost(),
-            Self::Elsewhere(conductor) => conductor.lost(),
+            Self::Local(crew) => crew.lost(),
+            Self::Remote(conductor) => conductor.lost(),
         }
     }
 
     fn clocks(&self) -> Vec<crate::verdict::result::AgentClock> {
         match self {
-            Self::Here(_) => Vec::new(),
-            Self::Elsewhere(conductor) => conductor.clocks(),
+            Self::Local(_) => Vec::new(),
+            Self::Remote(conductor) => conductor.clocks(),
         }
     }
 }
@@ -568,7 +578,7 @@ async fn keep_sampling(
                 while watching.get() {
                     timer::sleep(Duration::from_millis(20)).await;
                 }
-                timer::sleep(LAST_LOOK_WITHIN).await;
+                timer::sleep(LAST_SAMPLE_TIMEOUT).await;
                 false
             };
             let looked = async { taken.sample().await.is_ok() || watching.get() };
@@ -580,19 +590,20 @@ async fn keep_sampling(
     }
 }
 
-/// Makes all trouble on time, one after the other.
-async fn suffer_all(
+/// Injects the faults at their scheduled times, one after the other.
+async fn inject_faults(
     ready: &Ready,
     target: &Target,
     watching: &Cell<bool>,
-    suffering: &Cell<bool>,
+    fault_active: &Cell<bool>,
     found: &RefCell<Vec<FaultFound>>,
 ) {
     let (args, progress) = (&ready.args, &ready.job.progress);
     let mut faults = args.fault.clone();
     faults.sort_by_key(Fault::at);
     for fault in faults {
-        // A warm-up may end early, and the measured time begins then.
+        // Recompute the due time, because an automatic warm-up may end early and move the start of
+        // the measurement.
         let due = || progress.window().start() + fault.at();
         while clock::now() < due() {
             if !watching.get() {
@@ -602,23 +613,23 @@ async fn suffer_all(
             timer::sleep_until(due().min(step)).await;
         }
         let start = progress.window().start();
-        suffering.set(true);
-        let met = match fault.whom() {
+        fault_active.set(true);
+        let met = match fault.target() {
             Some(whom) => target.find(whom, &ready.job.layout.topics).await.map(Some),
             None => Ok(None),
         };
         let began = clock::now();
         let error = match &met {
-            Ok(which) => target.suffer(&fault, which.unwrap_or(0), watching).await.err(),
+            Ok(which) => target.inject(&fault, which.unwrap_or(0), watching).await.err(),
             Err(why) => Some(why.clone()),
         };
-        suffering.set(false);
+        fault_active.set(false);
         let seconds = |at: Nanos| at.since(start) as f64 / 1e9;
         found.borrow_mut().push(FaultFound {
             fault: fault.to_string(),
             began_s: seconds(began),
             ended_s: seconds(clock::now()),
-            // Their ids are from 1 on.
+            // Node IDs start at 1.
             broker: met.ok().flatten().filter(|_| args.brokers > 1).map(|which| which + 1),
             error,
             ..FaultFound::default()
@@ -626,15 +637,16 @@ async fn suffer_all(
     }
 }
 
-/// Until when groups may read what is left.
-fn drained_by(args: &Args, window: Window, is_cut: bool) -> Nanos {
-    match is_cut {
-        true => clock::now() + DRAIN_CUT_SHORT,
+/// The deadline for the groups to consume the remaining records.
+fn drain_deadline(args: &Args, window: Window, is_aborted: bool) -> Nanos {
+    match is_aborted {
+        true => clock::now() + DRAIN_AFTER_ABORT,
         false => (window.end() + args.drain_timeout).max(clock::now() + DRAIN_MIN),
     }
 }
 
-/// Waits until everything there is was read; `None` if the time-out came first.
+/// Waits until the groups have consumed every record. Returns the seconds that this took, or `None`
+/// if `limit` passed first.
 async fn drain(
     ready: &Ready,
     sampler: &mut LagSampler,
@@ -676,17 +688,17 @@ async fn drain(
     }
 }
 
-/// Waits until every member that comes at the start has its assignment.
-async fn until_assigned(args: &Args, progress: &Progress, crew: &Workers, session: &Session) {
+/// Waits until every consumer that joins at the start has its assignment.
+async fn until_assigned(args: &Args, progress: &Progress, workers: &Workers, session: &Session) {
     let early = (args.groups - args.late_groups) as usize;
     let each = if args.scale_consumers { 1 } else { args.consumer_count() };
-    let limit = clock::now() + ASSIGNED_WITHIN;
+    let limit = clock::now() + ASSIGNMENT_TIMEOUT;
     let there = || progress.members_ready.load(Relaxed) >= (early * each) as u64;
     while args.consumer_count() > 0
         && !there()
         && clock::now() < limit
         && !session.is_interrupted()
-        && !crew.consumers_gone()
+        && !workers.consumers_gone()
     {
         timer::sleep(Duration::from_millis(5)).await;
     }

@@ -1,4 +1,5 @@
-//! `loadgen kafka-perf`: does what Kafka's performance tools do, and prints as they do, so that scripts can switch.
+//! `loadgen kafka-perf`: emulates Kafka's performance tools and their output, so that existing
+//! scripts can switch to loadgen.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::options::args::Args;
@@ -20,22 +21,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Kafka's tools count megabytes of 1024 times 1024.
+/// Kafka's tools define a megabyte as 1024 * 1024 bytes.
 const MB: f64 = 1_048_576.0;
 
-/// What was read of a topic that was there already.
+/// The result of consuming an existing topic.
 struct ReadOnly {
     records: u64,
     bytes: u64,
-    /// Until the group had its partitions, and from there to the last record.
+    /// The time until the group had its assignment. `read` is the time from then until the last
+    /// record.
     joined: Duration,
     read: Duration,
 }
 
-/// How often it is looked how far the consumer is.
-const LOOK: Duration = Duration::from_millis(5);
+/// The interval at which the consumer's progress is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Reads a topic as a group of one, until enough was read or nothing comes any more.
+/// Consumes a topic with a single-member group, until enough records were read or none arrives
+/// within the tool's timeout.
 async fn read_only(
     args: &Args,
     tool: &ConsumerPerf,
@@ -63,11 +66,11 @@ async fn read_only(
     }
     let (progress, run) = (Arc::clone(&ready.job.progress), ready.job.run);
     let began = clock::now();
-    let mut crew = WorkerPool::start(ready.job)?;
+    let mut workers = WorkerPool::start(ready.job)?;
     let (mut joined_at, mut last) = (None, (began, 0));
     let timeout = Duration::from_millis(tool.timeout);
-    while last.1 < tool.messages && !session.is_interrupted() && !crew.consumers_gone() {
-        timer::sleep(LOOK).await;
+    while last.1 < tool.messages && !session.is_interrupted() && !workers.consumers_gone() {
+        timer::sleep(POLL_INTERVAL).await;
         let now = clock::now();
         if joined_at.is_none() && progress.members_ready.load(Relaxed) > 0 {
             (joined_at, last.0) = (Some(now), now);
@@ -80,11 +83,11 @@ async fn read_only(
         }
     }
     progress.stop_consumers();
-    let outcomes = crew.consumed(clock::now() + STOP_WITHIN).await;
+    let outcomes = workers.consumed(clock::now() + STOP_WITHIN).await;
     if let Some(why) = progress.refused() {
         return Err(Failure::unreachable(why));
     }
-    clean_up(args, &target, &ready.made, run).await;
+    clean_up(args, &target, &ready.created_topics, run).await;
     let joined_at = joined_at.unwrap_or(last.0);
     Ok(ReadOnly {
         records: last.1,
@@ -108,14 +111,14 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitSta
         Tool::E2e(tool) => {
             let result = measured(&options_of(tool.translate())?, "kafka-perf", &session).await?;
             print_lines(&end_to_end_lines(&result.latency.end_to_end));
-            Ok(ExitStatus::of(result.exit_code))
+            Ok(ExitStatus::from_code(result.exit_code))
         }
         Tool::Consumer(tool) => {
             let args = options_of(tool.translate())?;
             let began_ms = clock::unix_ms();
             let found = read_only(&args, &tool, &session).await?;
             print_lines(&consumer_lines(&tool, began_ms, &found));
-            Ok(if found.records == 0 { ExitStatus::Invalid } else { ExitStatus::Fine })
+            Ok(if found.records == 0 { ExitStatus::Invalid } else { ExitStatus::Success })
         }
     }
 }
@@ -128,8 +131,8 @@ async fn produce(tool: &ProducerPerf, session: &Session) -> Result<ExitStatus, F
     if tool.warmup_records > 0 {
         let args = Args { num_records: Some(tool.warmup_records), ..args.clone() };
         let result = measured(&args, "kafka-perf-warmup", session).await?;
-        let ending = ExitStatus::of(result.exit_code);
-        if !matches!(ending, ExitStatus::Fine | ExitStatus::Invalid) {
+        let ending = ExitStatus::from_code(result.exit_code);
+        if !matches!(ending, ExitStatus::Success | ExitStatus::Invalid) {
             print_lines(&producer_line(&[&result], ""));
             return Ok(ending);
         }
@@ -143,12 +146,13 @@ async fn produce(tool: &ProducerPerf, session: &Session) -> Result<ExitStatus, F
     if warmup.is_some() {
         print_lines(&producer_line(&[&result], " steady state"));
     }
-    Ok(ExitStatus::of(result.exit_code))
+    Ok(ExitStatus::from_code(result.exit_code))
 }
 
-/// One run with its whole report; the tool's own line is all that goes to standard output.
+/// Performs one run and writes its full report. Messages go to standard error, because standard
+/// output is reserved for the tool's own lines.
 async fn measured(args: &Args, name: &str, session: &Session) -> Result<RunResult, Failure> {
-    let output = Output::make(None, name)?;
+    let output = Output::create(None, name)?;
     let target = Target::of(args).inspect_err(|_| output.abandon())?;
     let result = execute(args, &target, session, output.dir()).await;
     let result = result.inspect_err(|_| output.abandon())?;
@@ -159,7 +163,8 @@ async fn measured(args: &Args, name: &str, session: &Session) -> Result<RunResul
     Ok(result)
 }
 
-/// The latency at a percentile, however few records there are: the tools tell it anyway.
+/// The latency at a percentile. Like Kafka's tools, this returns a value however few samples there
+/// are.
 fn at(latency: &LatencyFound, percentile: f64) -> f64 {
     let found = latency.curve.iter().find(|(at, _)| *at >= percentile);
     found.map_or(latency.max_ms, |(_, ms)| *ms)
@@ -230,7 +235,7 @@ fn consumer_lines(tool: &ConsumerPerf, began_ms: i64, found: &ReadOnly) -> Strin
     if tool.hide_header { line } else { format!("{HEAD}\n{line}") }
 }
 
-/// As the tool writes times, in UTC.
+/// Formats a timestamp in UTC, in the format of Kafka's tool.
 fn time_of(unix_ms: i64) -> String {
     model::calendar::format_utc(unix_ms, "%Y-%m-%d %H:%M:%S:%3f")
 }
@@ -253,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_those_of_kafkas_tools() {
+    fn output_format_matches_kafka_tools() {
         let latency = LatencyFound {
             mean_ms: Some(1.25),
             max_ms: 9.0,

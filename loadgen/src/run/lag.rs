@@ -1,10 +1,10 @@
-//! Consumer lag, sampled: end offsets against the consumers' positions, and against what they have
-//! committed. The two are kept apart: the first is how far work is behind, the second what would be
-//! done again.
+//! Samples consumer lag: the log end offsets minus the consumers' positions, and minus their
+//! committed offsets. The first shows how far processing is behind, and the second how much would
+//! be reprocessed after a restart.
 
 use crate::options::args::Args;
 use crate::report::csv;
-use crate::report::output::Growing;
+use crate::report::output::AppendFile;
 use crate::statistics::theil_sen;
 use crate::verdict::result::{GroupLag, PartitionFound, PlaceLag};
 use crate::workers::consumer::group_id;
@@ -21,29 +21,29 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Partitions of all groups up to which every sample is written to `lag.csv`.
+/// The maximum number of (group, partition) pairs for which samples are written to `lag.csv`.
 const PLACES_WRITTEN_MAX: usize = 2_000;
-/// Partitions whose lag is drawn.
+/// The number of partitions whose lag the report draws.
 const PLACES_SHOWN: usize = 5;
-/// A broker that does not answer a sample by then is asked anew.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// How long a new topic's leaders may take to know that they are its leaders.
-const FIRST_ENDS_WITHIN: Duration = Duration::from_secs(10);
+/// The timeout of each request of a sample. After a timeout, the sampler reconnects.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that the leaders of a new topic may take to apply its metadata.
+const FIRST_ENDS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// One look at all groups.
+/// The lag of all groups at one time.
 pub(crate) struct LagSample {
     pub(crate) at: Nanos,
-    /// Per group, records behind by position and by commit.
+    /// Each group's lag in records by position. `committed` is its lag by committed offset.
     pub(crate) behind: Vec<i64>,
     pub(crate) committed: Vec<Option<i64>>,
-    /// Per group, the largest of a partition, and of its time.
+    /// Each group's largest partition lag, in records and (`max_time_ms`) in time.
     max_partition: Vec<i64>,
     max_time_ms: Vec<f64>,
-    /// Per group and slot, where they are few enough to be kept.
+    /// The lag per group and slot. Empty unless the sampler writes `lag.csv`.
     places: Vec<i64>,
 }
 
-/// Looks at lag again and again.
+/// Takes the lag samples of a run and keeps them.
 pub(crate) struct LagSampler {
     args: Arc<Args>,
     layout: Arc<Layout>,
@@ -51,14 +51,14 @@ pub(crate) struct LagSampler {
     run: u64,
     progress: Arc<Progress>,
     connections: BTreeMap<String, Connection>,
-    /// Per slot, who leads it as far as is known.
+    /// The last known leader of each slot.
     leaders: KnownLeaders,
     coordinators: BTreeMap<usize, String>,
     pub(crate) samples: Vec<LagSample>,
     pub(crate) errors: u64,
-    /// Largest lag of each partition, over groups.
+    /// The largest lag of each partition over all groups and samples.
     max_of_slot: Vec<i64>,
-    csv: Option<Growing>,
+    csv: Option<AppendFile>,
 }
 
 impl LagSampler {
@@ -71,7 +71,7 @@ impl LagSampler {
         csv: Option<&Path>,
     ) -> Self {
         let written = layout.slots() * args.groups as usize <= PLACES_WRITTEN_MAX;
-        let mut csv = csv.filter(|_| written).map(|path| Growing::new(path.to_owned()));
+        let mut csv = csv.filter(|_| written).map(|path| AppendFile::new(path.to_owned()));
         if let Some(csv) = &mut csv {
             csv.append(b"at_s,group,topic,partition,end_offset,position,committed\n");
         }
@@ -100,15 +100,17 @@ impl LagSampler {
         Ok(self.connections.get_mut(address).expect("inserted above"))
     }
 
-    /// After a look that was given up half-way: who was asked is asked anew, for its answer may still come.
+    /// Closes all connections after a cancelled sample, because a response may still be pending on
+    /// them.
     pub(crate) fn forget_connections(&mut self) {
         self.connections.clear();
     }
 
-    /// Where every partition ends.
+    /// Returns the log end offset of every partition.
     ///
     /// # Errors
-    /// Somebody does not answer, or leads no more: the next look asks who does.
+    /// A broker did not respond or is no longer the leader. The leaders are then refreshed for the
+    /// next call.
     pub(crate) async fn ends(&mut self) -> Result<Vec<i64>, String> {
         let ends = self.ends_at_leaders().await;
         if ends.is_err() {
@@ -118,22 +120,22 @@ impl LagSampler {
     }
 
     async fn ends_at_leaders(&mut self) -> Result<Vec<i64>, String> {
-        let mut asks: BTreeMap<(String, usize), Vec<i32>> = BTreeMap::new();
+        let mut requests: BTreeMap<(String, usize), Vec<i32>> = BTreeMap::new();
         let layout = Arc::clone(&self.layout);
         for topic in 0..layout.topics.len() {
             let (first, partitions) = layout.span_of(topic);
             for partition in 0..partitions {
                 let leader = self.leaders.by_slot()[first + partition].clone();
-                asks.entry((leader, topic)).or_default().push(partition as i32);
+                requests.entry((leader, topic)).or_default().push(partition as i32);
             }
         }
         let mut ends = vec![-1; layout.slots()];
-        for ((leader, topic), partitions) in asks {
+        for ((leader, topic), partitions) in requests {
             let asked = async {
                 let connection = self.connection(&leader).await?;
                 Ok(end_offsets(connection, &layout.topics[topic], &partitions).await?)
             };
-            let found = within(ANSWER_WITHIN, asked).await;
+            let found = within(REQUEST_TIMEOUT, asked).await;
             let found = found.unwrap_or_else(|| Err("the request timed out".to_owned()));
             if found.is_err() {
                 self.connections.remove(&leader);
@@ -151,12 +153,13 @@ impl LagSampler {
         }
     }
 
-    /// As `ends`, of topics that may be new: leaders that were named may not know of it yet.
+    /// Like `ends`, but with retries, because the leaders of a new topic may not have applied its
+    /// metadata yet.
     ///
     /// # Errors
-    /// Still not known after 10 s.
+    /// An offset is still unknown after 10 s.
     pub(crate) async fn first_ends(&mut self) -> Result<Vec<i64>, String> {
-        let until = clock::now() + FIRST_ENDS_WITHIN;
+        let until = clock::now() + FIRST_ENDS_TIMEOUT;
         loop {
             match self.ends().await {
                 Err(_) if clock::now() < until => {
@@ -167,7 +170,7 @@ impl LagSampler {
         }
     }
 
-    /// What a group has committed, per slot; -1: nothing.
+    /// A group's committed offset for each slot, or -1 where it has none.
     async fn committed(&mut self, group: usize) -> Result<Vec<i64>, String> {
         let id = group_id(self.run, group);
         if !self.coordinators.contains_key(&group) {
@@ -190,15 +193,15 @@ impl LagSampler {
         Ok(offsets)
     }
 
-    /// What each group has committed; `None`: it did not say.
+    /// The committed offsets of each group, or `None` for a group whose request failed.
     async fn all_committed(&mut self, groups: usize) -> Vec<Option<Vec<i64>>> {
         let mut committed = Vec::with_capacity(groups);
         for group in 0..groups {
-            let found = within(ANSWER_WITHIN, self.committed(group)).await;
+            let found = within(REQUEST_TIMEOUT, self.committed(group)).await;
             match found.unwrap_or_else(|| Err("the request timed out".to_owned())) {
                 Ok(offsets) => committed.push(Some(offsets)),
                 Err(_) => {
-                    // Asked anew next time, wherever it is then.
+                    // The next sample looks up the coordinator again.
                     if let Some(address) = self.coordinators.remove(&group) {
                         self.connections.remove(&address);
                     }
@@ -210,8 +213,8 @@ impl LagSampler {
         committed
     }
 
-    /// Looks once. Commits first, then positions, then ends: what moves meanwhile makes lag larger,
-    /// never negative.
+    /// Takes one sample. Reads the committed offsets, then the positions, then the log end offsets,
+    /// so that progress in between can only overestimate the lag and never makes it negative.
     pub(crate) async fn sample(&mut self) -> Result<(), String> {
         let groups = if self.args.consumer_count() == 0 { 0 } else { self.args.groups as usize };
         if groups == 0 {
@@ -254,7 +257,7 @@ impl LagSampler {
                 }
                 self.max_of_slot[slot] = self.max_of_slot[slot].max(behind);
                 let kept = kept_of_group.as_ref().map(|offsets| offsets[slot]);
-                // Where nothing is committed yet the group began at its start.
+                // Without a committed offset, the lag counts from the run's start offset.
                 let from = self.progress.starts.get(slot).copied().unwrap_or(0);
                 sum_committed +=
                     kept.map_or(0, |kept| (ends[slot] - if kept < 0 { from } else { kept }).max(0));
@@ -277,7 +280,8 @@ impl LagSampler {
             sample.max_partition.push(max);
             sample.max_time_ms.push(max_ms);
         }
-        // While all settles, it is not known yet from when seconds count.
+        // During an automatic warm-up, the start of the measurement, from which the times count, is
+        // still unknown.
         if let Some(csv) = self.csv.as_mut().filter(|_| !self.progress.is_settling()) {
             csv.append(lines.as_bytes());
         }
@@ -285,7 +289,7 @@ impl LagSampler {
         Ok(())
     }
 
-    /// Whether every group has read to where the partitions end now. Asks; errors say no.
+    /// Fetches the log end offsets and returns whether every group has consumed up to them.
     pub(crate) async fn is_drained(&mut self) -> Result<bool, String> {
         let groups = self.args.groups as usize;
         let ends = self.ends().await?;
@@ -296,7 +300,7 @@ impl LagSampler {
         Ok((0..groups).all(|group| (0..ends.len()).all(|slot| read(group, slot))))
     }
 
-    /// Each group's lag between two times.
+    /// Summarizes each group's lag between two times.
     pub(crate) fn groups(&self, from: Nanos, to: Nanos) -> Vec<GroupLag> {
         let groups = if self.args.consumer_count() == 0 { 0 } else { self.args.groups as usize };
         let inside: Vec<&LagSample> =
@@ -332,7 +336,7 @@ impl LagSampler {
         (0..groups).map(of).collect()
     }
 
-    /// The partitions that were furthest behind at any time.
+    /// The lag series of the partitions with the highest peak lag.
     pub(crate) fn worst(&self) -> Vec<PlaceLag> {
         let (slots, start) = (self.layout.slots(), self.progress.window().start());
         let kept: Vec<&LagSample> = self.samples.iter().filter(|s| !s.places.is_empty()).collect();
@@ -375,20 +379,21 @@ impl LagSampler {
         (0..self.layout.slots()).map(of).collect()
     }
 
-    /// Why `lag.csv` is not complete, if it is not.
-    pub(crate) fn missing(&self) -> Option<&String> {
-        self.csv.as_ref().and_then(Growing::error)
+    /// The write error that left `lag.csv` incomplete, if any.
+    pub(crate) fn write_error(&self) -> Option<&String> {
+        self.csv.as_ref().and_then(AppendFile::error)
     }
 }
 
-/// How fast lag grew, with its 95 % interval, and in a word.
+/// The slope of the lag with its 95 % confidence interval, and the name of the trend.
 fn trend(points: &[(f64, f64)]) -> (Option<(f64, f64, f64)>, &'static str) {
     let slope = theil_sen(points);
     let mean = points.iter().map(|(_, lag)| lag).sum::<f64>() / points.len().max(1) as f64;
     let span = points.last().map_or(0.0, |last| last.0 - points[0].0);
     let word = match slope {
         None => "unknown",
-        // Growth is claimed where even its lower bound makes up more than the mean.
+        // The lag counts as growing if even the lowest slope of the interval adds more than the
+        // mean lag.
         Some((_, low, _)) if low * span > mean => "growing",
         Some((_, _, high)) if -high * span > mean => "draining",
         Some(_) => "stable",
@@ -408,7 +413,7 @@ mod tests {
     use runtime::random::Random;
 
     #[test]
-    fn lag_that_grows_is_told_from_lag_that_varies() {
+    fn trend_distinguishes_growing_and_draining_lag_from_noise() {
         let mut random = Random::new(5);
         let mut points = |from: f64, per_s: f64| -> Vec<(f64, f64)> {
             let mut noise = || random.below(400) as f64;

@@ -65,7 +65,7 @@ pub(super) struct Evidence<'e, 'r> {
 
 impl Evidence<'_, '_> {
     pub(super) fn limit(&self) -> Option<Limited> {
-        if self.found.cut.is_some() {
+        if self.found.abort.is_some() {
             return None;
         }
         let all = [self.producer_cpu(), self.round_trips(), self.consumer_cpu()];

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// How often it is looked whether anything went through.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Silence is normal for so long: a slow load has no more to say.
+/// The interval at which the probe checks for acknowledged or consumed records.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The time without progress after which the brokers are probed. Shorter gaps are normal at a low
+/// rate.
 const QUIET: Duration = Duration::from_secs(2);
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks that at least one broker still responds.
 pub(crate) struct LivenessProbe {
@@ -41,25 +42,26 @@ impl LivenessProbe {
         }
     }
 
-    /// Why the cluster is taken for gone, if it is.
+    /// The reason why the cluster counts as unreachable, if it does.
     pub(crate) fn gone(&self) -> Option<String> {
         self.gone.borrow().clone()
     }
 
-    /// Looks while `watching`. Trouble that is made on purpose (`suffering`) is none.
-    pub(crate) async fn watch(&self, watching: &Cell<bool>, suffering: &Cell<bool>) {
+    /// Checks for liveness while `watching` is set. Time during an injected fault (`fault_active`)
+    /// does not count as unresponsive.
+    pub(crate) async fn watch(&self, watching: &Cell<bool>, fault_active: &Cell<bool>) {
         let counts = || self.progress.acked.load(Relaxed) + self.progress.consumed.load(Relaxed);
         let (mut known, mut heard_at) = (counts(), clock::now());
         while watching.get() && self.gone.borrow().is_none() {
-            timer::sleep(LOOK_EVERY).await;
+            timer::sleep(POLL_INTERVAL).await;
             let now = clock::now();
-            if std::mem::replace(&mut known, counts()) != counts() || suffering.get() {
+            if std::mem::replace(&mut known, counts()) != counts() || fault_active.get() {
                 heard_at = now;
             }
             if now < heard_at + QUIET {
                 continue;
             }
-            match self.ask(watching).await {
+            match self.probe(watching).await {
                 Ok(()) => heard_at = clock::now(),
                 Err(why) if clock::now() >= heard_at + self.limit => {
                     let seconds = clock::now().since(heard_at) as f64 / 1e9;
@@ -71,14 +73,14 @@ impl LivenessProbe {
         }
     }
 
-    /// Whether any broker says which versions it speaks.
-    async fn ask(&self, watching: &Cell<bool>) -> Result<(), String> {
+    /// Succeeds if any broker accepts a connection and responds to ApiVersions.
+    async fn probe(&self, watching: &Cell<bool>) -> Result<(), String> {
         let mut last = "no broker is known".to_owned();
         for address in &self.brokers {
             if !watching.get() {
                 break;
             }
-            match within(ANSWER_WITHIN, Connection::open(address, &self.settings)).await {
+            match within(PROBE_TIMEOUT, Connection::open(address, &self.settings)).await {
                 Some(Ok(_)) => return Ok(()),
                 Some(Err(why)) => last = why.into(),
                 None => last = format!("broker {address} does not respond"),

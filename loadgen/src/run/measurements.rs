@@ -12,7 +12,7 @@ use crate::workers::consumer::ConsumerOutcome;
 use crate::workers::layout::Layout;
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::Window;
-use crate::workers::reread::Kept;
+use crate::workers::reread::StoredRecords;
 use crate::workers::verifier::Seen;
 use std::collections::BTreeMap;
 
@@ -20,19 +20,20 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AbortReason {
     Interrupted,
-    /// No broker answers any more.
-    Gone(String),
-    /// The cluster takes nothing of the load.
+    /// No broker responds any more.
+    Unreachable(String),
+    /// The cluster rejects all of the load.
     Refused(String),
 }
 
 /// The outcome of rereading all partitions after the load.
-pub(crate) enum ReadAgain {
-    NotAsked,
-    /// A topic is, or does not tell: what is missing there may have been replaced.
+pub(crate) enum Reread {
+    NotRequested,
+    /// A topic is compacted or its `cleanup.policy` is unknown, so missing records may have been
+    /// compacted away.
     Compacted,
     Failed(String),
-    Done(Kept),
+    Done(StoredRecords),
 }
 
 /// All raw measurements of a run, from which its result is built.
@@ -52,16 +53,16 @@ pub(crate) struct Measurements<'r> {
     pub(crate) produced: Vec<ProducerOutcome>,
     pub(crate) consumed: Vec<ConsumerOutcome>,
     pub(crate) drained: Option<f64>,
-    pub(crate) again: ReadAgain,
+    pub(crate) reread: Reread,
     pub(crate) sampler: &'r LagSampler,
     pub(crate) monitor: Monitor<'r>,
     pub(crate) layout: &'r Layout,
     pub(crate) faults: Vec<FaultFound>,
     pub(crate) copies: Option<CopiesFound>,
-    /// What ended it before its time.
-    pub(crate) cut: Option<AbortReason>,
-    /// Load machines that went away, and why.
-    pub(crate) lost: Vec<String>,
+    /// The reason why the run ended early, if it did.
+    pub(crate) abort: Option<AbortReason>,
+    /// One message for each agent or worker thread that was lost.
+    pub(crate) lost_workers: Vec<String>,
 }
 
 pub(super) fn merge_producers(parts: &[ProducerOutcome]) -> ProducerOutcome {
@@ -119,7 +120,7 @@ pub(super) struct Consumed {
     pub(super) total: ConsumerOutcome,
     pub(super) seen: BTreeMap<(usize, usize, u32), Seen>,
     pub(super) redelivered: u64,
-    /// The longest pause of each consumer.
+    /// The longest pause of each consumer, in nanoseconds.
     pub(super) pauses_ns: Vec<u64>,
 }
 
@@ -162,7 +163,7 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         total.racks.add(&part.racks);
         total.skipped_offsets.extend(part.skipped_offsets);
         total.anomalies.extend(part.anomalies);
-        // What the members of a group saw, one after the other, must be everything.
+        // Merge the sessions of a group's members, which together must cover every record.
         for (key, session) in part.sessions {
             all.redelivered += all.seen.entry(key).or_default().join(&session);
         }

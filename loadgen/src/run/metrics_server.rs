@@ -28,7 +28,8 @@ impl MetricsServer {
         Ok(())
     }
 
-    /// Takes in a second: its sample, what was sent, acknowledged, read and failed so far, and all latencies.
+    /// Renders the metrics after one second. `counts` holds the totals of sent, acknowledged,
+    /// consumed and failed records.
     pub(crate) fn update(
         &self,
         sample: &Sample,

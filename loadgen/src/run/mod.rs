@@ -1,4 +1,4 @@
-//! One run, from its topics to its report, watched as it goes.
+//! The execution and monitoring of one run, from topic creation to its result.
 
 mod backlog;
 pub(crate) mod broker_stages;

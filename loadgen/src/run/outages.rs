@@ -3,12 +3,14 @@
 use crate::verdict::result::FaultFound;
 use crate::workers::stalls::{OUTAGE_MIN_S, Stall};
 
-/// A fault is over once acknowledgements are at this share of the plan again, for so long.
+/// Throughput has recovered once acknowledgements reach this fraction of the scheduled rate over
+/// `RECOVERED_FOR_S` seconds.
 const RECOVERED: f64 = 0.95;
 const RECOVERED_FOR_S: f64 = 0.5;
 
-/// Gives each fault the stall that lasted longest between its begin and the next fault's, with all of its length.
-pub(super) fn charge(faults: &mut [FaultFound], stalls: &[Stall]) {
+/// Sets each fault's outage to the stall that lasted longest between the fault's start and the next
+/// fault. The outage extends to the end of that stall.
+pub(super) fn attribute(faults: &mut [FaultFound], stalls: &[Stall]) {
     let mut until = f64::INFINITY;
     for fault in faults.iter_mut().rev() {
         let inside = |stall: &&Stall| stall.to_s.min(until) - stall.from_s.max(fault.began_s);
@@ -20,7 +22,8 @@ pub(super) fn charge(faults: &mut [FaultFound], stalls: &[Stall]) {
     }
 }
 
-/// Seconds from a fault's begin until nearly as much was acknowledged as `planned`. `acked`: how many records at which second.
+/// The seconds from a fault's start until the acknowledged rate is again close to `planned`.
+/// `acked` holds (second, cumulative count) pairs.
 pub(super) fn recovery(
     fault: &FaultFound,
     acked: &[(f64, u64)],
@@ -42,14 +45,14 @@ mod tests {
         let fault = |&began_s| FaultFound { began_s, ..FaultFound::default() };
         let mut faults: Vec<_> = begins.iter().map(fault).collect();
         let stall = |&(from_s, to_s)| Stall { from_s, to_s, is_open: false };
-        charge(&mut faults, &stalls.iter().map(stall).collect::<Vec<_>>());
+        attribute(&mut faults, &stalls.iter().map(stall).collect::<Vec<_>>());
         faults.iter().map(|fault| fault.outage_s).collect()
     }
 
     #[test]
-    fn a_fault_has_its_own_outage_and_all_of_it() {
+    fn each_fault_gets_its_longest_stall_as_outage() {
         assert_eq!(outages(&[5.8], &[(5.8, 8.8)]), [Some((5.8, 8.8))]);
-        // Records that were under way wait from a moment before the next fault.
+        // A stall of in-flight records starts slightly before the fault that causes it.
         let stalls = [(1.0, 1.2), (1.299, 4.3)];
         assert_eq!(outages(&[1.0, 1.3], &stalls), [Some((1.0, 1.2)), Some((1.3, 4.3))]);
         assert_eq!(outages(&[1.0, 1.3], &stalls[1..]), [None, Some((1.3, 4.3))]);

@@ -15,15 +15,16 @@ use std::time::Duration;
 
 const CHUNK_BYTES: usize = 256 * 1024;
 const SPARE_CHUNKS: usize = 64;
-/// While a link is cut, and until all of them end, that is looked at so often.
-const LOOK: Duration = Duration::from_millis(5);
+/// The interval at which tasks check whether a network partition has healed or the proxy was
+/// dropped.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// State shared by the forwarding tasks and the fault injector.
 struct Shared {
-    /// The process of each broker; 0: there is none.
+    /// The process ID of each broker, or 0 before the broker has started.
     pids: Vec<AtomicU32>,
-    /// Who is cut off from the others.
-    is_cut: Vec<AtomicBool>,
+    /// For each broker, whether it is isolated from the others.
+    is_isolated: Vec<AtomicBool>,
     ended: AtomicBool,
 }
 
@@ -35,15 +36,16 @@ pub(crate) struct Proxy {
 /// A broker's listener that the other brokers reach through the proxy.
 pub(crate) struct ProxiedListener {
     pub(crate) broker: usize,
-    /// Where it listens.
+    /// The port on which the broker itself listens.
     pub(crate) port: u16,
 }
 
 impl Proxy {
-    /// Opens a way to each door; returns where the others find it, in this order.
+    /// Opens a proxy port for each listener. Returns the proxy and these ports, in the order of the
+    /// listeners.
     pub(crate) fn open(
         brokers: usize,
-        doors: Vec<ProxiedListener>,
+        targets: Vec<ProxiedListener>,
     ) -> Result<(Self, Vec<u16>), Failure> {
         let cannot = |error| {
             Failure::unreachable(format!(
@@ -51,34 +53,34 @@ impl Proxy {
             ))
         };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let (mut ways, mut found) = (Vec::new(), Vec::new());
-        for door in doors {
+        let (mut routes, mut found) = (Vec::new(), Vec::new());
+        for target in targets {
             let listener = Listener::bind(any, false).map_err(cannot)?;
             found.push(listener.local_address().map_err(cannot)?.port());
-            ways.push((listener, door));
+            routes.push((listener, target));
         }
         let shared = Arc::new(Shared {
             pids: (0..brokers).map(|_| AtomicU32::new(0)).collect(),
-            is_cut: (0..brokers).map(|_| AtomicBool::new(false)).collect(),
+            is_isolated: (0..brokers).map(|_| AtomicBool::new(false)).collect(),
             ended: AtomicBool::new(false),
         });
         let theirs = Arc::clone(&shared);
         let run = move || {
             let runtime = Runtime::new(Io::Host);
-            runtime.map(|runtime| runtime.block_on(carry_all(&theirs, ways))).is_ok()
+            runtime.map(|runtime| runtime.block_on(forward_all(&theirs, routes))).is_ok()
         };
         thread::spawn("links", None, run).map_err(cannot)?;
         Ok((Self { shared }, found))
     }
 
-    /// A broker runs as this process now.
-    pub(crate) fn know(&self, broker: usize, pid: u32) {
+    /// Records the process ID of a broker that has started or restarted.
+    pub(crate) fn set_pid(&self, broker: usize, pid: u32) {
         self.shared.pids[broker].store(pid, Ordering::Relaxed);
     }
 
-    /// Cuts a broker off from the others, or ends that.
-    pub(crate) fn cut(&self, broker: usize, is_cut: bool) {
-        self.shared.is_cut[broker].store(is_cut, Ordering::Relaxed);
+    /// Starts or heals a network partition between one broker and the others.
+    pub(crate) fn set_isolated(&self, broker: usize, is_cut: bool) {
+        self.shared.is_isolated[broker].store(is_cut, Ordering::Relaxed);
     }
 }
 
@@ -88,42 +90,44 @@ impl Drop for Proxy {
     }
 }
 
-async fn carry_all(shared: &Arc<Shared>, ways: Vec<(Listener, ProxiedListener)>) {
+async fn forward_all(shared: &Arc<Shared>, routes: Vec<(Listener, ProxiedListener)>) {
     let pool = Rc::new(RefCell::new(ReceivePool::new(CHUNK_BYTES, SPARE_CHUNKS)));
-    for (listener, door) in ways {
+    for (listener, target) in routes {
         let (shared, pool) = (Arc::clone(shared), Rc::clone(&pool));
         spawn(async move {
             while let Ok(from) = listener.accept().await {
                 let link =
-                    Link { shared: Arc::clone(&shared), to: door.broker, from: OnceCell::new() };
-                spawn(connect(Rc::new(link), from, door.port, Rc::clone(&pool)));
+                    Link { shared: Arc::clone(&shared), to: target.broker, from: OnceCell::new() };
+                spawn(connect(Rc::new(link), from, target.port, Rc::clone(&pool)));
             }
         });
     }
     while !shared.ended.load(Ordering::Relaxed) {
-        timer::sleep(LOOK).await;
+        timer::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// One connection between two brokers.
+/// A proxied connection between two brokers.
 struct Link {
     shared: Arc<Shared>,
     to: usize,
-    /// Who has opened it, once that matters.
+    /// The broker that opened the connection. It is looked up when the first network partition
+    /// occurs.
     from: OnceCell<Option<usize>>,
 }
 
 impl Link {
-    /// Waits until bytes get through: what is on its way meanwhile comes later, as TCP would send it again.
+    /// Waits while a network partition blocks the connection. Data is delayed rather than dropped,
+    /// as with TCP retransmission.
     async fn until_open(&self, opened_by: &Socket) {
-        while self.is_cut(opened_by) && !self.shared.ended.load(Ordering::Relaxed) {
-            timer::sleep(LOOK).await;
+        while self.is_blocked(opened_by) && !self.shared.ended.load(Ordering::Relaxed) {
+            timer::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn is_cut(&self, opened_by: &Socket) -> bool {
-        let is_cut = |broker: usize| self.shared.is_cut[broker].load(Ordering::Relaxed);
-        if !(0..self.shared.is_cut.len()).any(is_cut) {
+    fn is_blocked(&self, opened_by: &Socket) -> bool {
+        let is_cut = |broker: usize| self.shared.is_isolated[broker].load(Ordering::Relaxed);
+        if !(0..self.shared.is_isolated.len()).any(is_cut) {
             return false;
         }
         let from = self.from.get_or_init(|| {
@@ -140,18 +144,18 @@ async fn connect(link: Rc<Link>, from: Socket, port: u16, pool: Rc<RefCell<Recei
     let Ok(to) = Socket::connect(SocketAddr::from(([127, 0, 0, 1], port))).await else { return };
     let (from, to) = (Rc::new(from), Rc::new(to));
     let opened_by = Rc::clone(&from);
-    spawn(carry(
+    spawn(forward(
         Rc::clone(&link),
         Rc::clone(&opened_by),
         Rc::clone(&to),
         Rc::clone(&from),
         Rc::clone(&pool),
     ));
-    carry(link, opened_by, from, to, pool).await;
+    forward(link, opened_by, from, to, pool).await;
 }
 
-/// Hands on what comes, until one end closes.
-async fn carry(
+/// Forwards data in one direction until either side closes.
+async fn forward(
     link: Rc<Link>,
     opened_by: Rc<Socket>,
     from: Rc<Socket>,
@@ -172,7 +176,7 @@ async fn carry(
         }
         buffer.make_room(0, &mut pool.borrow_mut());
     }
-    // The other way ends with this one.
+    // Close the opposite direction too.
     to.shutdown();
     from.shutdown();
 }

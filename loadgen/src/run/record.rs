@@ -1,4 +1,5 @@
-//! `loadgen record`: keeps when a topic's records came, how large they were and which shared a key, for `--replay`.
+//! `loadgen record`: saves the timestamps, sizes and key hashes of a topic's records for
+//! `--replay`.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::load::envelope::ENVELOPE_BYTES;
@@ -35,7 +36,7 @@ pub(crate) struct RecordArgs {
     output: Option<PathBuf>,
 }
 
-/// Reads the end of a topic and writes the recording.
+/// Reads the newest records of a topic and writes the recording.
 pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<ExitStatus, Failure> {
     let mut settings = Settings::plaintext("loadgen");
     if let Some(config) = &args.command_config {
@@ -69,12 +70,12 @@ pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<ExitStatus
     let path = args.output.unwrap_or_else(|| format!("{}.csv", args.topic).into());
     std::fs::write(&path, text_of(&records))
         .map_err(|error| Failure::own(format!("{}: {error}", path.display())))?;
-    print_lines(&told(&records, &path.display().to_string()));
-    Ok(ExitStatus::Fine)
+    print_lines(&summary(&records, &path.display().to_string()));
+    Ok(ExitStatus::Success)
 }
 
-/// What was kept, and what to do with it.
-fn told(records: &[Recorded], path: &str) -> String {
+/// Summarizes the recording and shows the command that replays it.
+fn summary(records: &[Recorded], path: &str) -> String {
     let span_ms = records[records.len() - 1].at_ms - records[0].at_ms + 1;
     let sizes = records.iter().filter_map(|record| record.value_bytes);
     let (bytes, small) = (
@@ -142,7 +143,7 @@ async fn read(
     Ok(records)
 }
 
-/// Keeps what a batch tells of its records from an offset on.
+/// Appends the batch's records at or after offset `from` to `records`.
 fn take(
     batch: RecordBatch<'_>,
     from: i64,
@@ -154,7 +155,7 @@ fn take(
     let base = batch.base_offset().0;
     for record in read.map_while(Result::ok).filter(|r| base + i64::from(r.offset_delta) >= from) {
         let key = record.key.map(|key| {
-            // Salted, so that nobody finds out keys by trying them.
+            // The hash is salted, so that keys cannot be recovered by hashing guesses.
             let mut hasher = DefaultHasher::new();
             (salt, key).hash(&mut hasher);
             (hasher.finish(), key.len() as u32)

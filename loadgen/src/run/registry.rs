@@ -1,4 +1,4 @@
-//! A schema registry, told of what the values are (`--schema-registry`).
+//! Registers the payload's schema with a schema registry (`--schema-registry`).
 
 use crate::exit::Failure;
 use crate::load::payload::PayloadKind;
@@ -6,7 +6,8 @@ use crate::options::args::Args;
 use http::HttpRequest;
 use model::text::redacted;
 
-/// Registers the schema of the payload for these topics, as a producer's serializer does; its id.
+/// Registers the payload's schema for each topic, as a producer's serializer does, and returns the
+/// schema ID.
 pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u32>, Failure> {
     let (Some(url), PayloadKind::Document(format)) = (&args.schema_registry, &args.payload) else {
         return Ok(None);

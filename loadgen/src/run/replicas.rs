@@ -13,13 +13,13 @@ use wire::messages::{
     MetadataPartition, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataTopic,
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-const BROKERS_ASKED: usize = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const BROKERS_POLLED: usize = 3;
 
 /// Polls metadata to count leader changes and to find the smallest ISR.
 pub(crate) struct ReplicaMonitor<'l> {
     layout: &'l Layout,
-    /// Of each slot, the latest epoch of its leader.
+    /// The highest leader epoch seen for each slot.
     epochs: RefCell<Vec<Option<LeaderEpoch>>>,
     found: RefCell<Option<CopiesFound>>,
     seen_at: Cell<Nanos>,
@@ -31,8 +31,8 @@ impl<'l> ReplicaMonitor<'l> {
         Self { layout, epochs, found: RefCell::default(), seen_at: Cell::default() }
     }
 
-    /// Looks while `watching`, by several brokers: the one that a fault meets is silent, or tells how it was. Where no fault
-    /// is asked for there is nothing to see.
+    /// Polls metadata while `watching` is set, unless the run has no faults. It polls several
+    /// brokers, because the one that a fault affects does not respond or returns stale metadata.
     pub(crate) async fn watch(&self, args: &Args, servers: &str, watching: &Cell<bool>) {
         if args.fault.is_empty() {
             return;
@@ -42,15 +42,16 @@ impl<'l> ReplicaMonitor<'l> {
             let cluster = loop {
                 match Cluster::open(servers, &settings).await {
                     Ok(cluster) => break cluster,
-                    Err(_) => timer::sleep(LOOK_EVERY).await,
+                    Err(_) => timer::sleep(POLL_INTERVAL).await,
                 }
             };
-            let some = cluster.nodes().iter().take(BROKERS_ASKED);
-            runtime::all(some.map(|node| self.watch_by(&node.address, &settings)).collect()).await;
+            let some = cluster.nodes().iter().take(BROKERS_POLLED);
+            runtime::all(some.map(|node| self.poll_broker(&node.address, &settings)).collect())
+                .await;
         };
         let over = async {
             while watching.get() {
-                timer::sleep(LOOK_EVERY).await;
+                timer::sleep(POLL_INTERVAL).await;
             }
         };
         runtime::race(look, over).await;
@@ -59,33 +60,33 @@ impl<'l> ReplicaMonitor<'l> {
         }
     }
 
-    /// Asks one broker, for ever.
-    async fn watch_by(&self, address: &str, settings: &Settings) {
+    /// Polls one broker until the future is dropped.
+    async fn poll_broker(&self, address: &str, settings: &Settings) {
         let topic =
             |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let topics = self.layout.topics.iter().map(topic).collect();
         let request = MetadataRequest { topics: Some(topics), ..Default::default() };
         loop {
             if let Ok(mut connection) = Connection::open(address, settings).await {
-                while let Ok(told) = connection.ask::<_, MetadataResponse>(&request).await {
-                    told.topics.iter().for_each(|topic| self.see(topic));
-                    timer::sleep(LOOK_EVERY).await;
+                while let Ok(response) = connection.request::<_, MetadataResponse>(&request).await {
+                    response.topics.iter().for_each(|topic| self.observe_topic(topic));
+                    timer::sleep(POLL_INTERVAL).await;
                 }
             }
-            timer::sleep(LOOK_EVERY).await;
+            timer::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn see(&self, topic: &MetadataTopic) {
+    fn observe_topic(&self, topic: &MetadataTopic) {
         let name = topic.name.as_deref().unwrap_or_default();
         for one in &topic.partitions {
             if let Some(slot) = self.layout.slot_of(name, one.partition_index) {
-                self.see_one(slot, one);
+                self.observe_partition(slot, one);
             }
         }
     }
 
-    fn see_one(&self, slot: usize, one: &MetadataPartition) {
+    fn observe_partition(&self, slot: usize, one: &MetadataPartition) {
         let mut found = self.found.borrow_mut();
         let copies = one.replica_nodes.len();
         self.seen_at.set(clock::now());
@@ -95,7 +96,7 @@ impl<'l> ReplicaMonitor<'l> {
         found.in_sync_min = found.in_sync_min.min(one.isr_nodes.len());
         let Some(epoch) = one.leader_epoch else { return };
         let known = &mut self.epochs.borrow_mut()[slot];
-        // Who was cut off may tell an older one.
+        // An isolated broker may return an older leader epoch.
         let risen = known.map_or(0, |known| epoch.0.saturating_sub(known.0));
         if risen >= 0 {
             found.elections += u64::from(risen > 0);

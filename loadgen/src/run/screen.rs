@@ -1,4 +1,4 @@
-//! A run on the whole terminal (`--full-screen`): what a line a second has no room for.
+//! The terminal dashboard (`--full-screen`), which shows more than the per-second progress line.
 
 use crate::histogram::Latency;
 use crate::numbers::{counted, thousands};
@@ -17,10 +17,10 @@ use ratatui::{Frame, Terminal};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal as _, Stderr, stderr};
 
-/// What is known of a run after a second of it.
-pub(super) struct Seen<'s> {
+/// The data that the dashboard shows for one second of a run.
+pub(super) struct DashboardData<'s> {
     pub(super) phase: &'static str,
-    /// Seconds of the measured time that are left; `None` while that is not known.
+    /// The remaining seconds of the measurement, or `None` during an automatic warm-up.
     pub(super) left_s: Option<f64>,
     pub(super) sample: &'s Sample,
     pub(super) earlier: &'s [Sample],
@@ -29,14 +29,14 @@ pub(super) struct Seen<'s> {
     pub(super) errors: &'s BTreeMap<String, u64>,
 }
 
-/// The terminal while it is ours; given back when dropped.
+/// The terminal's alternate screen. Dropping the value restores the terminal.
 pub(super) struct Screen {
     terminal: Terminal<CrosstermBackend<Stderr>>,
     about: String,
 }
 
 impl Screen {
-    /// Takes the terminal if that was asked for and there is one.
+    /// Enters the alternate screen if `--full-screen` is set and standard error is a terminal.
     pub(super) fn open(args: &Args) -> Option<Self> {
         if !args.full_screen || args.quiet || !stderr().is_terminal() {
             return None;
@@ -57,9 +57,9 @@ impl Screen {
         Some(Self { terminal, about })
     }
 
-    pub(super) fn show(&mut self, seen: &Seen<'_>) {
+    pub(super) fn show(&mut self, seen: &DashboardData<'_>) {
         let about = &self.about;
-        // A terminal that cannot be written to loses the show, not the run.
+        // An error in drawing must not end the run.
         let _ = self.terminal.draw(|frame| draw(frame, about, seen));
     }
 }
@@ -74,7 +74,7 @@ fn ms(value: Option<f64>) -> String {
     value.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.2}"))
 }
 
-fn draw(frame: &mut Frame<'_>, about: &str, seen: &Seen<'_>) {
+fn draw(frame: &mut Frame<'_>, about: &str, seen: &DashboardData<'_>) {
     let groups = seen.sample.lag_records.len().clamp(1, 6) as u16;
     let [head, rates, latencies, lag, errors] = Layout::vertical([
         Constraint::Length(2),
@@ -155,7 +155,7 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     #[test]
-    fn everything_has_its_place_also_in_a_small_terminal() {
+    fn dashboard_shows_all_figures_and_renders_in_a_small_terminal() {
         let mut produce = Latency::default();
         produce.record(5_000_000, 1000);
         let sample = Sample {
@@ -167,7 +167,7 @@ mod tests {
             ..Sample::default()
         };
         let errors = BTreeMap::from([("retried: NOT_LEADER".to_owned(), 17)]);
-        let seen = Seen {
+        let seen = DashboardData {
             phase: "measure",
             left_s: Some(18.0),
             sample: &sample,

@@ -1,5 +1,5 @@
-//! The cluster under load: one of the user's, or an embedded broker; what it uses, and what faults do
-//! to it.
+//! The cluster under load, external or embedded: its addresses, its resource usage and the
+//! injection of faults.
 #![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use crate::exit::Failure;
@@ -19,23 +19,23 @@ use std::process::Command;
 use std::time::Duration;
 use wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
-/// How often it is looked whether the load is over.
+/// The polling interval while a fault is in progress.
 const STEP: Duration = Duration::from_millis(20);
 
-/// Where the load goes.
+/// The cluster that a run sends its load to.
 pub(crate) struct Target {
     servers: String,
     embedded: RefCell<Option<EmbeddedCluster>>,
     /// The processes of an external cluster that run on this machine.
     external_pids: Vec<u32>,
     metrics: Option<String>,
-    /// What processes used that are gone.
-    before: Cell<Usage>,
+    /// The resource usage of broker processes that were killed.
+    killed_usage: Cell<Usage>,
     pub(crate) data_dir: Option<PathBuf>,
 }
 
 impl Target {
-    /// Starts the embedded broker if no cluster is named.
+    /// Creates the target, and starts the embedded cluster unless `--bootstrap-server` is set.
     pub(crate) fn of(args: &Args) -> Result<Self, Failure> {
         if args.io == Some(IoChoice::Uring) {
             runtime::check_uring().map_err(|error| Failure::own(io::explain(&error)))?;
@@ -55,7 +55,7 @@ impl Target {
             embedded: RefCell::new(embedded),
             external_pids: args.broker_pids().to_vec(),
             metrics: args.broker_metrics.clone(),
-            before: Cell::default(),
+            killed_usage: Cell::default(),
             data_dir,
         })
     }
@@ -64,16 +64,16 @@ impl Target {
         &self.servers
     }
 
-    /// Where Weir tells Prometheus.
+    /// The address of Weir's Prometheus endpoint, if known.
     pub(crate) fn metrics(&self) -> Option<String> {
         let embedded = self.embedded.borrow();
         let own = embedded.as_ref().and_then(EmbeddedCluster::metrics);
         self.metrics.clone().or(own)
     }
 
-    /// Whether the cluster ends with this run, and everything in it.
-    pub(crate) fn is_thrown_away(&self) -> bool {
-        self.embedded.borrow().as_ref().is_some_and(EmbeddedCluster::is_thrown_away)
+    /// Whether the cluster and its data are deleted after the run.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.embedded.borrow().as_ref().is_some_and(EmbeddedCluster::is_temporary)
     }
 
     pub(crate) fn is_embedded(&self) -> bool {
@@ -85,7 +85,7 @@ impl Target {
         embedded.as_ref().map_or_else(|| self.external_pids.clone(), EmbeddedCluster::pids)
     }
 
-    /// What its brokers used so far, if they run here.
+    /// The brokers' total resource usage so far, if they run on this machine.
     pub(crate) fn usage(&self) -> Option<Usage> {
         let pids = self.pids();
         let all = pids.iter().map(|pid| process::usage(*pid).unwrap_or_default());
@@ -93,31 +93,36 @@ impl Target {
             resident_peak_bytes: a.resident_peak_bytes + b.resident_peak_bytes,
             ..sum(a, b)
         };
-        all.reduce(concurrent).map(|running| sum(self.before.get(), running))
+        all.reduce(concurrent).map(|running| sum(self.killed_usage.get(), running))
     }
 
-    /// Which of the embedded brokers is meant. During an election that is none yet.
-    pub(crate) async fn find(&self, whom: FaultTarget, topics: &[String]) -> Result<usize, String> {
+    /// Returns the index of the embedded broker that a fault affects. Retries for up to 10 s,
+    /// because an election may be in progress.
+    pub(crate) async fn find(
+        &self,
+        target: FaultTarget,
+        topics: &[String],
+    ) -> Result<usize, String> {
         let until = clock::now() + Duration::from_secs(10);
         loop {
-            match self.find_now(whom, topics).await {
+            match self.find_now(target, topics).await {
                 Err(_) if clock::now() < until => timer::sleep(STEP).await,
                 found => return found,
             }
         }
     }
 
-    async fn find_now(&self, whom: FaultTarget, topics: &[String]) -> Result<usize, String> {
+    async fn find_now(&self, target: FaultTarget, topics: &[String]) -> Result<usize, String> {
         if self.pids().len() < 2 {
             return Ok(0);
         }
         let settings = Settings::plaintext("loadgen");
-        if whom == FaultTarget::Controller {
+        if target == FaultTarget::Controller {
             let mut cluster = Cluster::open(&self.servers, &settings).await?;
-            let asked = DescribeQuorumRequest::of_metadata();
-            let told: DescribeQuorumResponse = cluster.ask(&asked).await?;
-            let leader = told.metadata().filter(|one| one.leader_id > 0);
-            // Their ids are from 1 on.
+            let request = DescribeQuorumRequest::of_metadata();
+            let response: DescribeQuorumResponse = cluster.request(&request).await?;
+            let leader = response.metadata().filter(|one| one.leader_id > 0);
+            // Node IDs start at 1.
             return leader
                 .map(|one| one.leader_id as usize - 1)
                 .ok_or_else(|| "no controller is active".to_owned());
@@ -128,34 +133,35 @@ impl Target {
         }
         let address = leads.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address);
         let embedded = self.embedded.borrow();
-        let found = address.and_then(|address| embedded.as_ref()?.at(&address));
+        let found = address.and_then(|address| embedded.as_ref()?.index_of(&address));
         found.ok_or_else(|| "no partition has a leader".to_owned())
     }
 
-    /// Kills an embedded broker, and starts it again after a while; `wipes`: without what it had.
+    /// Kills an embedded broker and restarts it after `duration`. With `wipes`, the broker restarts
+    /// without its data.
     async fn kill(
         &self,
         which: usize,
         wipes: bool,
-        long: Duration,
+        duration: Duration,
         running: &Cell<bool>,
     ) -> Result<(), String> {
         let used = process::usage(self.pids()[which]).unwrap_or_default();
-        self.before.set(sum(self.before.get(), Usage { resident_bytes: 0, ..used }));
+        self.killed_usage.set(sum(self.killed_usage.get(), Usage { resident_bytes: 0, ..used }));
         if let Some(cluster) = self.embedded.borrow_mut().as_mut() {
             cluster.kill(which);
             if wipes {
                 cluster.wipe(which)?;
             }
         }
-        let lasted = last(long, running).await;
-        self.start_again(which..which + 1).await.map_err(|failure| failure.why).and(lasted)
+        let lasted = wait_for_fault_end(duration, running).await;
+        self.restart(which..which + 1).await.map_err(|failure| failure.message).and(lasted)
     }
 
-    /// Starts embedded brokers that were killed, and waits until they serve.
-    async fn start_again(&self, which: std::ops::Range<usize>) -> Result<(), Failure> {
+    /// Restarts killed embedded brokers and waits until they are ready.
+    async fn restart(&self, which: std::ops::Range<usize>) -> Result<(), Failure> {
         const WITHIN: Duration = Duration::from_secs(120);
-        let starting = self.embedded.borrow_mut().as_mut().map(|all| all.start_again(which));
+        let starting = self.embedded.borrow_mut().as_mut().map(|all| all.restart(which));
         let Some(mut starting) = starting.transpose()? else { return Ok(()) };
         let until = clock::now() + WITHIN;
         while clock::now() < until {
@@ -172,22 +178,24 @@ impl Target {
         Err(Failure::unreachable(format!("a restarted broker was not ready within {WITHIN:?}")))
     }
 
-    /// Takes the power from all embedded brokers, and gives it back after a while.
-    async fn cut_power(&self, long: Duration, running: &Cell<bool>) -> Result<(), String> {
+    /// Simulates a power loss: kills all embedded brokers, discards their shared-memory tail caches
+    /// and restarts them after `duration`.
+    async fn cut_power(&self, duration: Duration, running: &Cell<bool>) -> Result<(), String> {
         let used = self.pids().into_iter().filter_map(process::usage);
         let gone = used.map(|used| Usage { resident_bytes: 0, ..used });
-        self.before.set(gone.fold(self.before.get(), sum));
+        self.killed_usage.set(gone.fold(self.killed_usage.get(), sum));
         let count = self.pids().len();
         if let Some(cluster) = self.embedded.borrow_mut().as_mut() {
             (0..count).for_each(|which| cluster.kill(which));
             cluster.lose_memory();
         }
-        let lasted = last(long, running).await;
-        self.start_again(0..count).await.map_err(|failure| failure.why).and(lasted)
+        let lasted = wait_for_fault_end(duration, running).await;
+        self.restart(0..count).await.map_err(|failure| failure.message).and(lasted)
     }
 
-    /// Makes trouble, and ends it; at the latest when the load is over (`running` is false). `which`: the broker that `find` has given.
-    pub(crate) async fn suffer(
+    /// Injects a fault and reverts it after its duration, or earlier if the load ends (`running` is
+    /// false). `which` is the broker index from `find`.
+    pub(crate) async fn inject(
         &self,
         fault: &Fault,
         which: usize,
@@ -199,16 +207,19 @@ impl Target {
             Action::Pause(_) => {
                 let pid = *self.pids().get(which).ok_or("there is no process to pause")?;
                 process::pause(pid);
-                let lasted = last(fault.long, running).await;
+                let lasted = wait_for_fault_end(fault.long, running).await;
                 process::resume(pid);
                 lasted
             }
             Action::Partition(_) => {
                 let cut = |is_cut| {
-                    self.embedded.borrow().iter().for_each(|cluster| cluster.cut(which, is_cut));
+                    self.embedded
+                        .borrow()
+                        .iter()
+                        .for_each(|cluster| cluster.set_isolated(which, is_cut));
                 };
                 cut(true);
-                let lasted = last(fault.long, running).await;
+                let lasted = wait_for_fault_end(fault.long, running).await;
                 cut(false);
                 lasted
             }
@@ -235,15 +246,17 @@ impl Target {
     }
 }
 
-/// Waits so long, but not longer than the load goes on.
-async fn last(long: Duration, running: &Cell<bool>) -> Result<(), String> {
-    let until = clock::now() + long;
+/// Waits for `duration` or until the load ends. Returns an error if the load ended significantly
+/// earlier.
+async fn wait_for_fault_end(duration: Duration, running: &Cell<bool>) -> Result<(), String> {
+    let until = clock::now() + duration;
     while running.get() && clock::now() < until {
         timer::sleep_until(until.min(clock::now() + STEP)).await;
     }
-    // One that is to end with the load begins a moment late.
+    // Allow some slack, because a fault that is scheduled to end with the load starts slightly
+    // late.
     match Duration::from_nanos(until.since(clock::now())) {
-        left if left > long / 10 + 5 * STEP => {
+        left if left > duration / 10 + 5 * STEP => {
             Err(format!("the load ended {left:.1?} before the fault's scheduled end"))
         }
         _ => Ok(()),

@@ -1,4 +1,4 @@
-//! The topics of a run: found or made, and removed with its groups afterwards.
+//! Finds or creates the topics of a run, and deletes them and the run's groups afterwards.
 
 use crate::exit::Failure;
 use crate::options::applicability;
@@ -14,7 +14,8 @@ use wire::messages::{
     MetadataResponse,
 };
 
-/// The first of the servers that answers, and all of them with that one in front.
+/// Connects to the first bootstrap server that responds. Also returns the server list with that
+/// server first.
 pub(crate) async fn bootstrap(
     servers: &str,
     settings: &Settings,
@@ -37,7 +38,7 @@ pub(crate) async fn topics_of(
     for number in 0..args.topics {
         let name = if args.topics == 1 { name.clone() } else { format!("{name}-{number}") };
         if let Some(view) = describe(connection, &name).await.map_err(Failure::unreachable)? {
-            as_asked(connection, args, &view).await?;
+            check_existing_topic(connection, args, &view).await?;
             views.push(view);
             continue;
         }
@@ -53,9 +54,9 @@ pub(crate) async fn topics_of(
     Ok(views)
 }
 
-/// An existing topic must be what was asked for; its number of partitions is taken as it is unless
-/// another one was asked for.
-async fn as_asked(
+/// Checks that an existing topic matches the options. Its partition count is accepted unless
+/// `--partitions` requests a different one.
+async fn check_existing_topic(
     connection: &mut Connection,
     args: &Args,
     view: &TopicView,
@@ -103,12 +104,12 @@ async fn replication_factor(connection: &mut Connection, topic: &str) -> Result<
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let response: MetadataResponse = connection.ask(&request).await?;
+    let response: MetadataResponse = connection.request(&request).await?;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.map(|partition| partition.replica_nodes.len()).min().unwrap_or(0))
 }
 
-/// A topic's settings, as far as the broker tells them.
+/// A topic's configuration, which is empty if the broker does not return it.
 pub(crate) async fn settings_of(
     connection: &mut Connection,
     topic: &str,
@@ -119,20 +120,21 @@ pub(crate) async fn settings_of(
         configuration_keys: None,
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let asked = connection.ask::<_, DescribeConfigsResponse>(&request).await;
+    let asked = connection.request::<_, DescribeConfigsResponse>(&request).await;
     let results = asked.map(|response| response.results).unwrap_or_default();
     let entries = results.into_iter().flat_map(|result| result.configs);
     entries.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()
 }
 
-/// What a topic may take away by itself. What its settings do not tell, it may.
-pub(super) struct Keeping {
+/// The ways in which a topic may remove records by itself. An unknown setting is assumed to allow
+/// removal.
+pub(super) struct Retention {
     pub(super) may_compact: bool,
-    /// So long it keeps every record; `None`: for ever.
-    for_ms: Option<u64>,
+    /// The time for which the topic keeps every record, or `None` if it is unlimited.
+    guaranteed_ms: Option<u64>,
 }
 
-impl Keeping {
+impl Retention {
     /// The retention of each topic, if the run rereads them.
     pub(super) async fn of_all(
         connection: &mut Connection,
@@ -154,19 +156,20 @@ impl Keeping {
             may_compact: settings
                 .get("cleanup.policy")
                 .is_none_or(|policy| policy.contains("compact")),
-            for_ms: u64::try_from(for_ms).ok(),
+            guaranteed_ms: u64::try_from(for_ms).ok(),
         }
     }
 
-    /// Whether a record of this age may be gone. Twice the age: the broker's clock is another one.
+    /// Whether retention may have deleted a record of this age. The age is doubled, because the
+    /// broker uses a different clock.
     pub(super) fn may_delete(&self, age_ns: u64) -> bool {
-        self.for_ms.is_some_and(|for_ms| for_ms <= 2 * (age_ns / 1_000_000))
+        self.guaranteed_ms.is_some_and(|for_ms| for_ms <= 2 * (age_ns / 1_000_000))
     }
 }
 
 /// Deletes the topics that a run created, unless they are to be kept.
 pub(super) async fn delete_topics(args: &Args, target: &Target, made: &[String]) {
-    if args.keep_topic || target.is_thrown_away() {
+    if args.keep_topic || target.is_temporary() {
         return;
     }
     if let Ok((mut connection, _)) = bootstrap(target.servers(), &args.client()).await {
@@ -179,7 +182,7 @@ pub(super) async fn delete_topics(args: &Args, target: &Target, made: &[String])
 /// Deletes the topics and groups that a run created, unless they are to be kept.
 pub(crate) async fn clean_up(args: &Args, target: &Target, made: &[String], run: u64) {
     delete_topics(args, target, made).await;
-    if args.keep_topic || target.is_thrown_away() || args.consumer_count() == 0 {
+    if args.keep_topic || target.is_temporary() || args.consumer_count() == 0 {
         return;
     }
     let Ok(mut cluster) = Cluster::open(target.servers(), &args.client()).await else { return };
@@ -187,7 +190,7 @@ pub(crate) async fn clean_up(args: &Args, target: &Target, made: &[String], run:
         let group = group_id(run, group);
         if let Ok(address) = cluster.coordinator_of(&group).await {
             let request = DeleteGroupsRequest { groups_names: vec![group] };
-            let _ = cluster.ask_at::<_, DeleteGroupsResponse>(&address, &request).await;
+            let _ = cluster.request_at::<_, DeleteGroupsResponse>(&address, &request).await;
         }
     }
 }
@@ -197,13 +200,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_settings_that_say_so_excuse_what_is_missing() {
+    fn topic_settings_decide_whether_records_may_be_compacted_or_deleted() {
         let after_a_minute = |policy: &str, bytes: &str, ms: &str| {
             let all =
                 [("cleanup.policy", policy), ("retention.bytes", bytes), ("retention.ms", ms)];
             let told = all.into_iter().filter(|(_, value)| !value.is_empty());
             let keeping =
-                Keeping::of(&told.map(|(name, value)| (name.into(), value.into())).collect());
+                Retention::of(&told.map(|(name, value)| (name.into(), value.into())).collect());
             (keeping.may_compact, keeping.may_delete(60_000_000_000))
         };
         assert_eq!(after_a_minute("delete", "-1", "604800000"), (false, false));

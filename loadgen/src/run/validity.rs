@@ -2,7 +2,7 @@
 
 use crate::options::args::{Acks, Args};
 use crate::run::limits::Limited;
-use crate::run::measurements::{AbortReason, Consumed, Measurements, ReadAgain};
+use crate::run::measurements::{AbortReason, Consumed, Measurements, Reread};
 use crate::verdict::assertions::Assertion;
 use crate::verdict::outcome::{
     NO_STEADY_STATE, NOT_DRAINED, NOTHING_SENT, OWN_LIMIT, RATE_NOT_REACHED, RECORDS_FAILED,
@@ -21,7 +21,7 @@ const SHORT_GROWTH_S: f64 = 0.5;
 /// A fault that starts later than this gets a note.
 const FAULT_LATE_S: f64 = 0.25;
 /// A p99 delay of the generator above this fraction of the produce p99 gets a note.
-const OWN_DELAY_TOLD: f64 = 0.1;
+const OWN_DELAY_NOTE_SHARE: f64 = 0.1;
 /// Pending warm-up records distort the measurement if they exceed both this fraction of the
 /// scheduled records and this many seconds of load.
 const UNSETTLED_SHARE: f64 = 0.02;
@@ -47,13 +47,13 @@ pub(super) fn schedule_met(found: &Measurements<'_>, produced: &ProducerOutcome)
 }
 
 pub(super) fn is_behind(found: &Measurements<'_>, met: f64) -> bool {
-    found.args.plan().is_some() && met < ACHIEVED_MIN && found.cut.is_none()
+    found.args.plan().is_some() && met < ACHIEVED_MIN && found.abort.is_none()
 }
 
 /// Failed records invalidate a run, unless an objective says how many are acceptable.
 fn has_failed_records(found: &Measurements<'_>, produced: &ProducerOutcome) -> bool {
-    let is_judged = found.args.assert.iter().any(Assertion::limits_failures);
-    produced.failed > 0 && found.cut.is_none() && !is_judged
+    let has_objective = found.args.assert.iter().any(Assertion::limits_failures);
+    produced.failed > 0 && found.abort.is_none() && !has_objective
 }
 
 /// The side that fell behind, if any.
@@ -69,14 +69,15 @@ pub(super) fn bottleneck(
     (is_behind(found, met) || has_failed_records(found, produced)).then(|| "cluster".to_owned())
 }
 
-/// The generator's own p99 delay and the produce p99 that it is part of, if it is more than a share of that.
+/// The generator's p99 delay and the produce p99, if the delay exceeds both 1 ms and `share` of the
+/// produce p99.
 fn late_beyond(produced: &ProducerOutcome, share: f64) -> Option<(f64, f64)> {
     let late = produced.lateness.percentile_ms(99.0).unwrap_or(0.0);
     let whole = produced.ack.percentile_ms(99.0).unwrap_or(0.0);
     (late > (whole * share).max(1.0)).then_some((late, whole))
 }
 
-/// Records that the warm-up left over, if they are so many that what was measured is their time as well.
+/// The number of pending warm-up records, if there were enough to distort the measurement.
 fn unsettled(found: &Measurements<'_>, produced: &ProducerOutcome) -> Option<u64> {
     let offered = (produced.sent + produced.unsent) as f64;
     let drained = produced.acked_in_window as f64 - offered;
@@ -88,7 +89,7 @@ fn unsettled(found: &Measurements<'_>, produced: &ProducerOutcome) -> Option<u64
 }
 
 /// A run says nothing about a fault that was not injected.
-fn faults_not_made(found: &Measurements<'_>) -> Vec<String> {
+fn faults_not_injected(found: &Measurements<'_>) -> Vec<String> {
     let why = |fault: &FaultFound| {
         let is_late = fault.began_s > found.window.seconds();
         let why = fault
@@ -98,7 +99,7 @@ fn faults_not_made(found: &Measurements<'_>) -> Vec<String> {
         why.map(|why| format!("fault {}: {why}", fault.fault))
     };
     let left = found.args.fault.len() - found.faults.len();
-    let left = (left > 0 && found.cut.is_none()).then(|| {
+    let left = (left > 0 && found.abort.is_none()).then(|| {
         format!(
             "{left} faults were not injected because the load ended first; use a longer --duration"
         )
@@ -107,7 +108,7 @@ fn faults_not_made(found: &Measurements<'_>) -> Vec<String> {
 }
 
 /// A fault waits until the previous fault's broker has restarted and its own target is known.
-fn faults_made_late(found: &Measurements<'_>) -> Vec<String> {
+fn faults_injected_late(found: &Measurements<'_>) -> Vec<String> {
     let mut due: Vec<f64> = found.args.fault.iter().map(|fault| fault.at().as_secs_f64()).collect();
     due.sort_by(f64::total_cmp);
     let late = found.faults.iter().zip(due).map(|(fault, at)| (fault, fault.began_s - at));
@@ -117,36 +118,40 @@ fn faults_made_late(found: &Measurements<'_>) -> Vec<String> {
     late.filter(|(_, late_s)| *late_s > FAULT_LATE_S).map(told).collect()
 }
 
-/// Where loss may have gone unseen.
-fn doubts_of_loss(found: &Measurements<'_>, invalid: &mut Vec<String>, notes: &mut Vec<String>) {
-    if found.cut.is_some() {
+/// Adds the reasons why data loss may have gone undetected.
+fn check_loss_detection(
+    found: &Measurements<'_>,
+    invalid: &mut Vec<String>,
+    notes: &mut Vec<String>,
+) {
+    if found.abort.is_some() {
         return;
     }
     if found.args.consumer_count() > 0 && found.drained.is_none() {
         invalid.push(format!("{NOT_DRAINED} within --drain-timeout, so loss is unknown"));
     }
-    match &found.again {
-        ReadAgain::Failed(why) => {
+    match &found.reread {
+        Reread::Failed(why) => {
             invalid.push(format!("the partitions could not be reread, so loss is unknown: {why}"));
         }
-        ReadAgain::Compacted => notes.push(
+        Reread::Compacted => notes.push(
             "the final reread was skipped because a topic is compacted or its cleanup.policy is \
              unknown; records lost after they were consumed are not counted"
                 .to_owned(),
         ),
-        ReadAgain::Done(kept) if !kept.trimmed.is_empty() => notes.push(format!(
+        Reread::Done(kept) if !kept.trimmed.is_empty() => notes.push(format!(
             "{} partitions deleted their oldest records before the final reread; these records are \
              not counted as lost",
             kept.trimmed.len()
         )),
-        ReadAgain::Done(_) | ReadAgain::NotAsked => {}
+        Reread::Done(_) | Reread::NotRequested => {}
     }
 }
 
 /// A run whose backlog stayed smaller than `--backlog` did not measure the requested catch-up.
 fn backlog_not_reached(found: &Measurements<'_>) -> Option<String> {
     let backlog = found.backlog.as_ref().filter(|backlog| backlog.grew_s.is_none())?;
-    found.cut.is_none().then(|| {
+    found.abort.is_none().then(|| {
         format!(
             "the backlog reached only {:.1} of {:.1} MB, so no catch-up was measured; use a longer \
              --duration or a smaller --backlog",
@@ -158,7 +163,7 @@ fn backlog_not_reached(found: &Measurements<'_>) -> Option<String> {
 
 /// The reason why a run with `--cold-backlog` has no throughput of cold reads.
 fn cold_reads_missed(found: &Measurements<'_>, verification: &Verification) -> Option<String> {
-    let cold = found.cold_reads.as_ref().filter(|_| found.cut.is_none())?;
+    let cold = found.cold_reads.as_ref().filter(|_| found.abort.is_none())?;
     let why = if verification.skipped > 0 {
         "retention deleted records of the backlog; raise retention.ms and retention.bytes"
             .to_owned()
@@ -212,7 +217,7 @@ fn schedule_missed(
 }
 
 /// The reasons why the run is invalid, and the caveats that apply to it.
-pub(super) fn doubts(
+pub(super) fn invalid_reasons_and_notes(
     found: &Measurements<'_>,
     produced: &ProducerOutcome,
     consumed: &Consumed,
@@ -223,8 +228,8 @@ pub(super) fn doubts(
     let args = found.args;
     let (mut invalid, mut notes) = (Vec::new(), found.monitor.notes.clone());
     let planned = args.plan().is_some();
-    match &found.cut {
-        Some(AbortReason::Gone(why)) => {
+    match &found.abort {
+        Some(AbortReason::Unreachable(why)) => {
             invalid.push(format!("the run was aborted because the cluster is unreachable: {why}"))
         }
         Some(AbortReason::Refused(why)) => {
@@ -237,8 +242,9 @@ pub(super) fn doubts(
         let list = if is_own_limit { &mut invalid } else { &mut notes };
         list.push(format!("{OWN_LIMIT}: {why}"));
     }
-    if planned && found.cut.is_none() {
-        if let Some((late, whole)) = late_beyond(produced, OWN_DELAY_TOLD).filter(|_| !is_own_limit)
+    if planned && found.abort.is_none() {
+        if let Some((late, whole)) =
+            late_beyond(produced, OWN_DELAY_NOTE_SHARE).filter(|_| !is_own_limit)
         {
             notes.push(format!(
                 "latencies include generator delay: the produce p99 of {whole:.3} ms overstates the \
@@ -250,23 +256,23 @@ pub(super) fn doubts(
     if has_failed_records(found, produced) {
         invalid.push(format!("{RECORDS_FAILED}: {} of {}", produced.failed, produced.sent));
     }
-    for why in &found.lost {
+    for why in &found.lost_workers {
         invalid.push(format!("{why}; the results exclude its records"));
     }
     if produced.ack.clamped() + consumed.e2e.clamped() > 0 {
         invalid.push("latencies above one hour were recorded as one hour".to_owned());
     }
-    if produced.sent == 0 && found.cut.is_none() {
+    if produced.sent == 0 && found.abort.is_none() {
         invalid.push(format!("{NOTHING_SENT} during the measurement"));
     }
     notes.extend(notes_on_timing(found, consumed));
     notes.extend(notes_on_records(args, produced, verification));
-    invalid.extend(faults_not_made(found));
+    invalid.extend(faults_not_injected(found));
     invalid.extend(backlog_not_reached(found));
     invalid.extend(cold_reads_missed(found, verification));
-    notes.extend(faults_made_late(found));
-    doubts_of_loss(found, &mut invalid, &mut notes);
-    let missing = found.monitor.missing().chain(found.sampler.missing());
+    notes.extend(faults_injected_late(found));
+    check_loss_detection(found, &mut invalid, &mut notes);
+    let missing = found.monitor.write_errors().chain(found.sampler.write_error());
     notes.extend(missing.map(|why| format!("the result is incomplete: {why}")));
     (invalid, notes)
 }

@@ -1,8 +1,8 @@
 //! Compares the records that producers sent with those that each consumer group received.
 
 use crate::options::args::{Args, Isolation, OffsetReset};
-use crate::run::measurements::{Consumed, Measurements, ReadAgain};
-use crate::run::topics::Keeping;
+use crate::run::measurements::{Consumed, Measurements, Reread};
+use crate::run::topics::Retention;
 use crate::verdict::result::{Anomaly, Pauses, Verification};
 use crate::workers::producer::{ProducerOutcome, SlotNumbers};
 use crate::workers::verifier::{Seen, Span, excuse, joined, length, shared};
@@ -15,12 +15,13 @@ fn is_exact(args: &Args, producer: &ProducerOutcome) -> bool {
     args.is_idempotent() && !has_failed
 }
 
-/// Of what failed or was aborted nothing was promised.
+/// The sequence numbers of failed or aborted records, for which the cluster guaranteed nothing.
 fn excused(numbers: &SlotNumbers) -> Vec<Span> {
     joined(numbers.failed.iter().chain(&numbers.aborted).copied().collect())
 }
 
-/// Counts in what a producer's slot has lost; `group`: whose members never got it.
+/// Adds a producer's lost records in one slot to `verification`. `group` is the group that never
+/// received them, or `None` for the final reread.
 fn count_lost(
     found: &Measurements<'_>,
     (group, slot, producer): (Option<usize>, usize, u32),
@@ -41,18 +42,19 @@ fn count_lost(
     }));
 }
 
-/// Counts in what was acknowledged and is not there in the end; returns it by slot and producer, for slots that lack something.
-fn count_gone(
+/// Counts the acknowledged records that the final reread did not find. Returns them by slot and
+/// producer, only for slots with missing records.
+fn count_missing_on_reread(
     found: &Measurements<'_>,
     verification: &mut Verification,
 ) -> BTreeMap<usize, BTreeMap<u32, Vec<Span>>> {
     let mut all: BTreeMap<usize, BTreeMap<_, _>> = BTreeMap::new();
-    let ReadAgain::Done(kept) = &found.again else { return all };
+    let Reread::Done(kept) = &found.reread else { return all };
     verification.read_again = true;
     for producer in &found.produced {
         for (slot, numbers) in producer.sequences.iter().enumerate() {
             let number = producer.number as u32;
-            let gone = kept.gone(slot, number, numbers.sent, &excused(numbers));
+            let gone = kept.missing(slot, number, numbers.sent, &excused(numbers));
             if !gone.is_empty() {
                 count_lost(found, (None, slot, number), &gone, verification);
                 all.entry(slot).or_default().insert(number, gone);
@@ -72,7 +74,7 @@ fn skipped_by_retention(
 ) -> BTreeMap<(usize, usize), u64> {
     let age_ms = u64::try_from(clock::unix_ms() - found.started_unix_ms).unwrap_or(0);
     let mut skipped = BTreeMap::new();
-    if Keeping::of(&found.topic_settings).may_delete(age_ms * 1_000_000) {
+    if Retention::of(&found.topic_settings).may_delete(age_ms * 1_000_000) {
         for (place, offsets) in &consumed.total.skipped_offsets {
             *skipped.entry(*place).or_default() += offsets;
         }
@@ -100,17 +102,17 @@ pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verif
         foreign: consumed.total.foreign,
         complete: args.consumer_count() > 0
             && found.drained.is_some()
-            && found.cut.is_none()
-            && found.lost.is_empty(),
+            && found.abort.is_none()
+            && found.lost_workers.is_empty(),
         anomalies: std::mem::take(&mut consumed.total.anomalies),
         ..Verification::default()
     };
-    let gone = count_gone(found, &mut verification);
+    let gone = count_missing_on_reread(found, &mut verification);
     let empty = Seen::default();
     let (mut by_retry, mut late_by_retry) = (0, 0);
     let groups = if args.consumer_count() == 0 { 0 } else { args.groups as usize };
     for group in 0..groups {
-        // Who begins at the end has not seen what was before.
+        // A late group that starts at the log end has not seen the earlier records.
         let partial = args.is_late(group) && args.auto_offset_reset == OffsetReset::Latest;
         for producer in &found.produced {
             let is_exact = is_exact(args, producer);
@@ -119,11 +121,12 @@ pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verif
                 let seen = consumed.seen.get(&key).unwrap_or(&empty);
                 let SlotNumbers { sent, failed, unsure, aborted, .. } = numbers;
                 let (failed, unsure) = (joined(failed.clone()), joined(unsure.clone()));
-                // A copy that a retry made, and an order that it changed, are not the broker's.
+                // Duplicates and reordering that the producer's retries caused are not broker
+                // errors.
                 let tried = joined(failed.iter().chain(&unsure).copied().collect());
                 if !is_exact {
                     by_retry += shared(&seen.repeated, &tried);
-                    // Batches behind a repeated one may overtake it while several requests are in flight.
+                    // With several requests in flight, later batches may overtake a retried one.
                     late_by_retry += if numbers.retries > 0 { length(&seen.late) } else { 0 };
                 }
                 if partial || !verification.complete {
@@ -140,13 +143,14 @@ pub(super) fn verify(found: &Measurements<'_>, consumed: &mut Consumed) -> Verif
                     count_lost(found, (Some(group), slot, key.2), &missing, &mut verification);
                     continue;
                 };
-                // A log that was cut gives its offsets again, and a consumer is beyond them.
+                // A truncated log reuses its offsets, and a consumer that is already past them
+                // skips the new records.
                 let gone = gone.get(&key.2).map_or(0, |gone| shared(&missing, gone));
                 verification.passed_over += length(&missing) - gone;
             }
         }
     }
-    verification.complete &= !matches!(found.again, ReadAgain::Failed(_));
+    verification.complete &= !matches!(found.reread, Reread::Failed(_));
     verification.repeated_by_retry = by_retry;
     verification.duplicated = consumed.total.duplicates.saturating_sub(by_retry);
     verification.reordered_by_retry = late_by_retry;

@@ -2,21 +2,22 @@
 
 use crate::statistics::median;
 
-/// Seconds that are compared with as many before them.
+/// The number of recent seconds that are compared with the same number of seconds before them.
 const SPAN: usize = 5;
-/// Less than this share of what it was is falling: caches fill, code is compiled, groups come together.
+/// Latency is still falling if it is below this fraction of its earlier value, for example while
+/// caches fill, code is compiled or groups form.
 const FALLING: f64 = 0.8;
 
-/// One second of the warm-up.
+/// The measurements of one second of the warm-up.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Second {
-    /// As much was acknowledged and read as was planned, or nearly so.
+    /// Whether the acknowledged and consumed rates were close to the scheduled rate.
     pub(super) kept_up: bool,
     pub(super) p50_ms: Option<f64>,
     pub(super) p99_ms: Option<f64>,
 }
 
-/// Whether what comes next can be measured.
+/// Whether the run has reached a steady state, so that the measurement can start.
 pub(super) fn has_settled(seconds: &[Second]) -> bool {
     let Some(at) = seconds.len().checked_sub(2 * SPAN) else { return false };
     let (before, now) = seconds[at..].split_at(SPAN);
@@ -43,18 +44,18 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_when_the_cluster_keeps_up_and_latencies_fall_no_more() {
+    fn warmup_ends_when_the_cluster_keeps_up_and_latency_stops_falling() {
         let second =
             |kept_up, p50: f64, p99: f64| Second { kept_up, p50_ms: Some(p50), p99_ms: Some(p99) };
         assert_eq!(settled_after(|_| second(true, 2.0, 9.0)), Some(2 * SPAN));
-        // Noise is no fall.
+        // Noise does not count as falling latency.
         assert_eq!(
             settled_after(|at| second(true, 2.0 + (at % 3) as f64 * 0.2, 9.0)),
             Some(2 * SPAN)
         );
-        // A cluster that catches up for 12 s.
+        // The cluster needs 12 s to catch up.
         assert_eq!(settled_after(|at| second(at > 12, 2.0, 9.0)), Some(12 + SPAN));
-        // Latencies that fall by a tenth a second for 20 s.
+        // Latency falls by 10 % per second for 20 s.
         let falling = |at: usize| 100.0 * 0.9f64.powi(at.min(20) as i32);
         let found = settled_after(|at| second(true, 2.0, falling(at))).unwrap();
         assert!((20..=26).contains(&found), "{found}");

@@ -4,7 +4,8 @@ use crate::load::{kept_as_text, number, require_unit, seconds};
 use crate::verdict::result::{LatencyFound, Objective, RunResult};
 use std::str::FromStr;
 
-/// A generator is never more exact than this: a smaller delay of its own decides nothing.
+/// The generator's timing resolution. A smaller generator delay never makes an objective
+/// inconclusive.
 const OWN_DELAY_MS: f64 = 1.0;
 
 /// The unit of an objective's metric.
@@ -33,7 +34,7 @@ enum Comparison {
     Equal,
 }
 
-/// Metrics that are not percentiles.
+/// The metrics other than latency percentiles, with their units.
 const METRICS: [(&str, Unit); 15] = [
     ("rate", Unit::Percent),
     ("throughput", Unit::Count),
@@ -142,8 +143,9 @@ impl Assertion {
             .any(|start| self.metric.starts_with(start))
     }
 
-    /// The value that is judged; `None` if the run was too short, or did not see it.
-    fn found(&self, result: &RunResult) -> Option<f64> {
+    /// The measured value of the metric, or `None` if the run had too few samples or did not
+    /// measure it.
+    fn measured_value(&self, result: &RunResult) -> Option<f64> {
         let latency = &result.latency;
         if let Some((of, name)) = self.metric.split_once('.') {
             let of = match of {
@@ -170,7 +172,7 @@ impl Assertion {
             "consumed" => Some(result.throughput.consumed_per_s),
             "lag.max" => over_groups(|group| group.max_records as f64),
             "lag.end" => Some(result.lag.end_records as f64),
-            // The lower end of the interval: growing is claimed only where it is sure.
+            // Use the lower end of the confidence interval, so that only significant growth counts.
             "lag.slope" => {
                 let slopes: Option<Vec<f64>> =
                     groups.iter().map(|group| group.slope_per_s.map(|(_, low, _)| low)).collect();
@@ -199,7 +201,8 @@ impl Assertion {
         }
     }
 
-    /// Whether a latency would have been kept without the generator's own delay, which is part of it.
+    /// Whether a missed latency objective might have been met without the generator's own delay,
+    /// which the latency includes.
     fn own_delay_decides(&self, found: f64, result: &RunResult) -> bool {
         let is_latency = ["produce.", "ack.", "e2e."].iter().any(|of| self.metric.starts_with(of));
         let is_bound = matches!(self.comparison, Comparison::AtMost | Comparison::Below);
@@ -211,8 +214,8 @@ impl Assertion {
         is_latency && is_bound && (is_near || latency.is_spoiled(statistic))
     }
 
-    pub(crate) fn judge(&self, result: &RunResult) -> Objective {
-        let found = self.found(result);
+    pub(crate) fn evaluate(&self, result: &RunResult) -> Objective {
+        let found = self.measured_value(result);
         let kept = found.map(|found| match self.comparison {
             Comparison::AtMost => found <= self.wanted,
             Comparison::Below => found < self.wanted,
@@ -220,7 +223,8 @@ impl Assertion {
             Comparison::Above => found > self.wanted,
             Comparison::Equal => (found - self.wanted).abs() < 1e-9,
         });
-        // What did not end is at least so long: an upper bound on it cannot be shown to hold.
+        // The duration of an outage that did not end is a lower bound, so it cannot satisfy an
+        // upper limit.
         let is_open =
             self.metric == "outage.max" && result.faults.iter().any(|one| one.outage_is_open);
         let is_bound = !matches!(self.comparison, Comparison::AtLeast | Comparison::Above);
@@ -240,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objectives_are_read_and_nonsense_is_named() {
+    fn objectives_parse_and_errors_name_the_invalid_part() {
         for good in ["e2e.p99<=25ms", "ack.p99.9 < 50ms", "rate>=99%", "lag.max<100k", "lost==0"] {
             let read: Assertion = good.parse().unwrap();
             assert_eq!(read.to_string().parse::<Assertion>().unwrap(), read);

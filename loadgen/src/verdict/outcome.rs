@@ -24,11 +24,11 @@ fn follows_from_overload(reason: &str) -> bool {
 
 impl RunResult {
     pub(crate) fn outcome(&self) -> Outcome {
-        match ExitStatus::of(self.exit_code) {
-            ExitStatus::Fine if !self.open_loop && self.is_limited_by(self.throttle.produce) => {
+        match ExitStatus::from_code(self.exit_code) {
+            ExitStatus::Success if !self.open_loop && self.is_limited_by(self.throttle.produce) => {
                 Outcome::Throttled
             }
-            ExitStatus::Fine => Outcome::Passed,
+            ExitStatus::Success => Outcome::Passed,
             ExitStatus::ObjectiveMissed | ExitStatus::Regression => Outcome::ObjectiveMissed,
             ExitStatus::Inconclusive => Outcome::Inconclusive,
             ExitStatus::RecordsLostOrRepeated => Outcome::VerificationFailed,

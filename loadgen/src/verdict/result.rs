@@ -7,9 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The name that `result.json` begins with.
+/// The value of the `format` field in `result.json`.
 pub(crate) const FORMAT: &str = "weir-loadgen-result";
-/// Raised whenever a field changes its meaning or goes away; fields may be added.
+/// The format version. It increases when a field is removed or changes its meaning, but not when
+/// one is added.
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
 /// The result of one run.
@@ -392,8 +393,9 @@ impl LatencyFound {
         }
     }
 
-    /// The curve as far as ten records carry it: without the largest value, which is one.
-    pub(crate) fn told_curve(&self) -> Vec<(f64, f64)> {
+    /// The percentile curve without the maximum, which is a single sample. Each remaining point has
+    /// enough samples beyond it.
+    pub(crate) fn reliable_curve(&self) -> Vec<(f64, f64)> {
         self.curve.iter().copied().filter(|(percentile, _)| *percentile < 100.0).collect()
     }
 
@@ -750,7 +752,7 @@ pub(crate) struct Objective {
 }
 
 impl RunResult {
-    /// Reads what a run left behind.
+    /// Reads a run's `result.json`.
     pub(crate) fn read(path: &std::path::Path) -> Result<Self, String> {
         let named = |why: String| format!("{}: {why}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;

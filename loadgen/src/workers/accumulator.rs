@@ -20,24 +20,27 @@ use runtime::clock::{self, Nanos};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Records made before others get a turn.
+/// The maximum number of records that a producer generates before it yields to other tasks.
 pub(super) const BURST_RECORDS: u64 = 2_000;
-/// Records made between two looks at the clock.
+/// The number of records generated between two clock reads.
 const CLOCK_RECORDS: u64 = 64;
-/// Who is so far behind the plan when the window opens has a backlog.
+/// A producer that lags its schedule by this much when the measurement starts skips its remaining
+/// warm-up records.
 const BACKLOG: Duration = Duration::from_millis(500);
-/// What a record takes beyond key, value and headers, at most.
+/// The maximum size of a record, excluding its key, value and headers.
 const RECORD_OVERHEAD: usize = 40;
-/// What was planned and could not be handed over has a tenth of the measured time for it, and this long at least.
+/// The minimum grace period for sending overdue records after the measurement. The period is
+/// otherwise a tenth of the measurement.
 const GRACE_MIN: Duration = Duration::from_secs(2);
 
 /// Generates the records that are due and collects them into batches.
 pub(super) struct Accumulator {
     partitioner: Partitioner,
     batch_size: usize,
-    /// Producers of this run: asked once, since it asks the kernel for the cores.
+    /// The number of producers in the run. It is cached, because computing it queries the kernel
+    /// for the CPUs.
     producers: u64,
-    /// What is measured, as far as it is known: a warm-up may end early.
+    /// The current measurement window. It moves if an automatic warm-up ends early.
     window: Window,
     schedule: Schedule,
     contents: Contents,
@@ -48,15 +51,16 @@ pub(super) struct Accumulator {
     slot: usize,
     /// The slots among which a rack-aware producer rotates. If it is empty, all slots take part.
     local_slots: Vec<usize>,
-    made: u64,
-    /// Records wait for the cluster, or the time so lost is being made up for.
+    generated: u64,
+    /// Whether the producer is behind its schedule because of backpressure from the cluster, or is
+    /// still catching up from that.
     pub(super) held_back: bool,
     late_run: Run,
 }
 
 impl Accumulator {
-    pub(super) fn begin(outbox: &BatchSender) -> Self {
-        let producer = &outbox.producer;
+    pub(super) fn begin(sender: &BatchSender) -> Self {
+        let producer = &sender.producer;
         let args = &producer.args;
         let slots = producer.layout.slots();
         let (layout, rack) = (&producer.layout, args.rack_of(producer.number));
@@ -75,23 +79,24 @@ impl Accumulator {
             lingering: VecDeque::new(),
             slot: local_slots.get(first % local_slots.len().max(1)).copied().unwrap_or(first),
             local_slots,
-            made: 0,
+            generated: 0,
             held_back: false,
             late_run: Run::default(),
         }
     }
 
-    /// Makes the records that are due, up to a number. Returns the time then, when the
-    /// next record is due (`None`: there is none any more), and how many were made.
-    pub(super) fn burst(&mut self, outbox: &BatchSender) -> (Nanos, Option<Nanos>, u64) {
-        let producer = &outbox.producer;
+    /// Generates the records that are due, at most `BURST_RECORDS`. Returns the current time, the
+    /// due time of the next record (`None` at the end of the schedule) and the number of records
+    /// generated.
+    pub(super) fn burst(&mut self, sender: &BatchSender) -> (Nanos, Option<Nanos>, u64) {
+        let producer = &sender.producer;
         let (mut now, mut unix_ms) = (clock::now(), clock::unix_ms());
         let (mut burst, mut bytes_made, mut next_due) = (0, 0u64, None);
-        let mut outcome = outbox.outcome.borrow_mut();
-        let mut queues = outbox.queues.borrow_mut();
+        let mut outcome = sender.outcome.borrow_mut();
+        let mut queues = sender.queues.borrow_mut();
         self.window = producer.progress.window();
         if now >= self.window.start() {
-            self.give_up_warmup(now, &mut outcome);
+            self.skip_overdue_warmup(now, &mut outcome);
         }
         while !producer.progress.stopping() {
             if burst % CLOCK_RECORDS == CLOCK_RECORDS - 1 {
@@ -106,16 +111,17 @@ impl Accumulator {
                 self.held_back = false;
                 break;
             }
-            if outbox.buffered_bytes.get() >= producer.args.buffer_memory {
+            if sender.buffered_bytes.get() >= producer.args.buffer_memory {
                 self.held_back = true;
                 break;
             }
             if burst >= BURST_RECORDS {
                 break;
             }
-            bytes_made += self.make(outbox, &mut queues, planned, (now, unix_ms), &mut outcome);
+            bytes_made +=
+                self.append_record(sender, &mut queues, planned, (now, unix_ms), &mut outcome);
             self.schedule.advance();
-            self.made += 1;
+            self.generated += 1;
             burst += 1;
         }
         outcome.lateness.record_run(&mut self.late_run);
@@ -123,9 +129,9 @@ impl Accumulator {
         (clock::now(), next_due, burst)
     }
 
-    /// The window is open: a backlog of the warm-up is not carried into it, or an overloaded cluster would be measured by
-    /// records of another time.
-    fn give_up_warmup(&mut self, now: Nanos, outcome: &mut ProducerOutcome) {
+    /// Skips overdue warm-up records once the measurement has started. Otherwise an overloaded
+    /// cluster would be measured with records from the warm-up.
+    fn skip_overdue_warmup(&mut self, now: Nanos, outcome: &mut ProducerOutcome) {
         let start = self.window.start();
         let due = self.schedule.due(now);
         if self.schedule.is_open_loop() && due < start && due + BACKLOG <= now {
@@ -135,9 +141,9 @@ impl Accumulator {
     }
 
     fn is_over(&self, producer: &Producer, planned: Nanos, now: Nanos) -> bool {
-        let number = self.made * self.producers + producer.number as u64;
+        let number = self.generated * self.producers + producer.number as u64;
         !self.window.is_before_end(planned)
-            // What could not be handed over by now is counted as never sent.
+            // Records that are still overdue after the grace period count as never sent.
             || !self.window.is_before_end(now) && now >= self.over_at(producer)
             || producer.progress.records_max.is_some_and(|max| number >= max)
     }
@@ -147,28 +153,29 @@ impl Accumulator {
         self.window.end() + tenth.max(GRACE_MIN).min(producer.args.drain_timeout)
     }
 
-    /// Puts a record into its batch; returns its bytes.
-    fn make(
+    /// Generates a record and appends it to its partition's batch. Returns the size of its key and
+    /// value.
+    fn append_record(
         &mut self,
-        outbox: &BatchSender,
+        sender: &BatchSender,
         queues: &mut [PartitionQueue],
         planned: Nanos,
         (now, unix_ms): (Nanos, i64),
         outcome: &mut ProducerOutcome,
     ) -> u64 {
-        let producer = &outbox.producer;
+        let producer = &sender.producer;
         let layout = &producer.layout;
-        self.contents.draw(producer, self.made, self.schedule.number(), unix_ms);
+        self.contents.draw(producer, self.generated, self.schedule.number(), unix_ms);
         if self.partitioner == Partitioner::Murmur2 {
-            let (first, partitions) = layout.span_of(self.made as usize % layout.topics.len());
-            // Those without a key take turns.
-            let by_turns = self.made as usize / layout.topics.len() % partitions;
+            let (first, partitions) = layout.span_of(self.generated as usize % layout.topics.len());
+            // Records without a key are distributed round-robin.
+            let by_turns = self.generated as usize / layout.topics.len() % partitions;
             let key = self.contents.key();
             self.slot = first + key.map_or(by_turns, |key| partition_of_key(key, partitions));
         }
         let record_bytes = self.contents.bytes();
         if self.partitioner == Partitioner::Sticky
-            && self.made > 0
+            && self.generated > 0
             && queues[self.slot].open.is_empty()
         {
             self.next_slot(layout.slots());
@@ -177,7 +184,7 @@ impl Accumulator {
         let bytes =
             batch.builder.len() + record_bytes + self.contents.header_bytes() + RECORD_OVERHEAD;
         if !batch.is_empty() && bytes > self.batch_size {
-            outbox.seal(self.slot, &mut queues[self.slot], outcome);
+            sender.seal(self.slot, &mut queues[self.slot], outcome);
             if self.partitioner == Partitioner::Sticky {
                 self.next_slot(layout.slots());
             }
@@ -186,9 +193,9 @@ impl Accumulator {
         if queue.open.is_empty() {
             queue.open.opened = now;
             queue.open.builder.begin(unix_ms);
-            let due = now + outbox.linger;
+            let due = now + sender.linger;
             self.lingering.push_back((due, self.slot, queue.open.first_sequence));
-            outbox.list(self.slot, queue, due);
+            sender.list(self.slot, queue, due);
         }
         let batch = &mut queue.open;
         let envelope = Envelope {
@@ -224,8 +231,8 @@ impl Accumulator {
     }
 
     /// When the next open batch has lingered long enough.
-    pub(super) fn next_linger_end(&mut self, outbox: &BatchSender, now: Nanos) -> Option<Nanos> {
-        let queues = outbox.queues.borrow();
+    pub(super) fn next_linger_end(&mut self, sender: &BatchSender, now: Nanos) -> Option<Nanos> {
+        let queues = sender.queues.borrow();
         while let Some(&(due, slot, sequence)) = self.lingering.front() {
             if due > now && queues[slot].open.first_sequence == sequence {
                 return Some(due);
@@ -235,18 +242,20 @@ impl Accumulator {
         None
     }
 
-    /// Numbers that were sealed since the last call, by slot: what a transaction holds.
-    pub(super) fn take_transaction(&mut self, outbox: &BatchSender) -> Vec<(usize, Span)> {
-        let ends = outbox.next_sequences();
+    /// The sequence numbers generated since the last call, by slot. These are the records of the
+    /// current transaction.
+    pub(super) fn take_transaction(&mut self, sender: &BatchSender) -> Vec<(usize, Span)> {
+        let ends = sender.next_sequences();
         let starts = std::mem::replace(&mut self.transaction_starts, ends.clone());
         starts.into_iter().zip(ends).enumerate().filter(|(_, (from, to))| from < to).collect()
     }
 
-    /// Planned, but its time never came: its latency has no end either.
-    pub(super) fn count_unsent(&mut self, outbox: &BatchSender) {
-        let producer = &outbox.producer;
-        let mut outcome = outbox.outcome.borrow_mut();
-        for (numbers, sent) in outcome.sequences.iter_mut().zip(outbox.next_sequences()) {
+    /// Counts the records that were scheduled but never sent. Their latencies are recorded as lower
+    /// bounds.
+    pub(super) fn count_unsent(&mut self, sender: &BatchSender) {
+        let producer = &sender.producer;
+        let mut outcome = sender.outcome.borrow_mut();
+        for (numbers, sent) in outcome.sequences.iter_mut().zip(sender.next_sequences()) {
             numbers.sent = sent;
         }
         let now = clock::now();
@@ -257,13 +266,14 @@ impl Accumulator {
         self.schedule.skip_to(self.window.start());
         for (due, records) in self.schedule.skip_to(self.window.end()) {
             outcome.unsent += records;
-            outcome.ack_interval.record_open(now.since(due), records);
-            // Whose fault that was shows as for those that were handed over.
+            outcome.ack_interval.record_lower_bound(now.since(due), records);
+            // Attribute the delay to the cluster or to the generator, as for records that were
+            // sent.
             let late = match self.held_back {
                 true => &mut outcome.held_back,
                 false => &mut outcome.lateness,
             };
-            late.record_open(now.since(due), records);
+            late.record_lower_bound(now.since(due), records);
         }
     }
 }

@@ -33,21 +33,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-/// Round trips by which a clock is learnt.
+/// The number of round trips used to estimate an agent's clock offset.
 const PINGS: u64 = 40;
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// How often an agent tells how far it is.
-const TELL_EVERY: Duration = Duration::from_millis(100);
-/// What its threads may take to end, once they were told to.
-const ENDED_WITHIN: Duration = Duration::from_secs(4);
-/// An agent looks after its threads this often.
-const TURN: Duration = Duration::from_millis(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which an agent reports its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The time that an agent's threads get to exit after they are stopped.
+const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
+/// The interval at which an agent polls its threads.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The largest request, which includes the run's files.
-const ASK_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// What an agent found in a long run is longer.
-const TELL_BYTES_MAX: usize = 1024 * 1024 * 1024;
-/// An agent that is silent for longer is gone.
-const SILENT_MAX: Duration = Duration::from_secs(15);
+const REQUEST_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The largest response, which holds the results of a long run.
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024 * 1024;
+/// An agent that sends no message within this time counts as lost.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Options of `loadgen agent`.
 #[derive(clap::Args, Debug)]
@@ -72,15 +72,15 @@ enum AgentRequest {
         start_ns: u64,
         window: Window,
     },
-    /// The warm-up ends: this is what is measured.
+    /// Ends an automatic warm-up and sets the final measurement window.
     Settle(Window),
-    /// Consumers wait, or go on.
+    /// Pauses (true) or resumes (false) the consumers.
     HoldConsumers(bool),
     Stop,
     StopConsumers,
 }
 
-/// An agent's part of a run.
+/// The part of a run that the coordinator assigns to one agent.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Share {
     version: String,
@@ -119,12 +119,13 @@ struct AgentProgress {
     /// The CPU time since the run was prepared, in user mode and in the kernel.
     cpu_us: [u64; 2],
     refused: Option<String>,
-    /// What moved: place, position, planned time of the last record on the run's clock.
+    /// The changed positions, as (index into `Progress::places`, position, scheduled time of the
+    /// last record on the run's clock).
     places: Vec<(usize, i64, u64)>,
     intervals: Vec<Interval>,
 }
 
-/// A connection that carries JSON.
+/// Sends JSON messages over a channel.
 struct Wire {
     channel: Rc<Channel>,
 }
@@ -144,7 +145,7 @@ struct Inbox<T> {
 }
 
 impl<T: serde::de::DeserializeOwned + 'static> Inbox<T> {
-    /// Takes in what comes over a channel, until it ends.
+    /// Spawns a task that queues the channel's messages until the connection ends.
     fn of(channel: &Rc<Channel>, message_bytes_max: usize) -> Rc<Self> {
         let inbox = Rc::new(Self {
             queue: RefCell::default(),
@@ -171,7 +172,8 @@ impl<T: serde::de::DeserializeOwned + 'static> Inbox<T> {
         inbox
     }
 
-    /// The next message; an error if there will be none.
+    /// Waits for the next message. Returns an error once the connection has ended and the queue is
+    /// empty.
     async fn next(&self) -> Result<T, String> {
         let there = || match self.queue.borrow_mut().pop_front() {
             Some(message) => Some(Ok(message)),
@@ -180,13 +182,13 @@ impl<T: serde::de::DeserializeOwned + 'static> Inbox<T> {
         self.changed.until(there).await
     }
 
-    /// The next message, if one comes by then.
+    /// Waits for the next message, or returns `None` at the deadline `at`.
     async fn next_by(&self, at: Nanos) -> Result<Option<T>, String> {
         timer::before(Some(at), self.next()).await.transpose()
     }
 }
 
-/// Serves conductors, one after the other, until interrupted.
+/// Serves coordinators one at a time until interrupted.
 pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatus, Failure> {
     let usage = |why: String| Failure::usage(format!("--listen {}: {why}", args.listen));
     let address = names::first_blocking(&args.listen).map_err(|error| usage(error.to_string()))?;
@@ -212,7 +214,7 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
     });
     loop {
         if session.is_interrupted() {
-            return Ok(ExitStatus::Fine);
+            return Ok(ExitStatus::Success);
         }
         let next = waiting.borrow_mut().pop_front();
         let Some(socket) = next else {
@@ -221,7 +223,7 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
         };
         let peer = socket.peer_address().map_or_else(|| "?".to_owned(), |peer| peer.to_string());
         say(format!("{peer} has connected"));
-        let opened = within(ANSWER_WITHIN, Channel::accept(socket, &secret)).await;
+        let opened = within(RESPONSE_TIMEOUT, Channel::accept(socket, &secret)).await;
         let opened = opened.unwrap_or_else(|| Err("the peer sent no message".to_owned()));
         let done = match opened {
             Ok(channel) => take_share(Rc::new(channel), &session).await,
@@ -238,7 +240,7 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
 async fn receive_share(inbox: &Inbox<AgentRequest>, wire: &Wire) -> Result<Option<Share>, String> {
     loop {
         // Other coordinators are waiting, so a silent one is disconnected.
-        let request = inbox.next_by(clock::now() + ANSWER_WITHIN).await?;
+        let request = inbox.next_by(clock::now() + RESPONSE_TIMEOUT).await?;
         match request.ok_or("the peer sent no message")? {
             AgentRequest::Ping(number) => {
                 wire.send(&AgentResponse::Pong(number, clock::now().0)).await?
@@ -273,7 +275,7 @@ fn changed_places(
 }
 
 async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), String> {
-    let inbox = Inbox::<AgentRequest>::of(&channel, ASK_BYTES_MAX);
+    let inbox = Inbox::<AgentRequest>::of(&channel, REQUEST_BYTES_MAX);
     let wire = Wire { channel };
     let Some(share) = receive_share(&inbox, &wire).await? else { return Ok(()) };
     let prepared = prepare(share);
@@ -286,15 +288,15 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
     };
     let progress = Arc::clone(&job.progress);
     let offset = job.clock_offset;
-    let mut crew = WorkerPool::start(job).map_err(|failure| failure.why)?;
+    let mut workers = WorkerPool::start(job).map_err(|failure| failure.message)?;
     wire.send(&AgentResponse::Prepared).await?;
-    let mut told: Vec<(i64, u64)> = vec![(-1, 0); progress.places.len()];
+    let mut reported: Vec<(i64, u64)> = vec![(-1, 0); progress.places.len()];
     let (mut producing, mut consuming) = (false, true);
     let here = |run_ns: u64| Nanos(run_ns.wrapping_add_signed(-offset));
     let window_here = |window: Window| Window::new(here(window.start().0), here(window.end().0));
-    let (mut tell_at, cpu_before) = (clock::now(), cpu_us());
+    let (mut report_at, cpu_before) = (clock::now(), cpu_us());
     loop {
-        let gone = match inbox.next_by(clock::now() + TURN).await {
+        let gone = match inbox.next_by(clock::now() + POLL_INTERVAL).await {
             Err(why) => Some(why),
             Ok(message) => {
                 match message {
@@ -303,7 +305,9 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
                     }
                     Some(AgentRequest::Produce { start_ns, window }) => {
                         progress.begin(here(start_ns), window_here(window));
-                        crew.produce(&payloads, here(start_ns)).map_err(|failure| failure.why)?;
+                        workers
+                            .produce(&payloads, here(start_ns))
+                            .map_err(|failure| failure.message)?;
                         producing = true;
                     }
                     Some(AgentRequest::Settle(window)) => progress.settle(window_here(window)),
@@ -319,19 +323,19 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
             }
         };
         if gone.is_some() || session.is_interrupted() {
-            // Nobody asks any more: let the threads end.
+            // The coordinator disconnected or the agent was interrupted, so stop the threads.
             progress.stop();
             progress.stop_consumers();
-            let _ = crew.produced(clock::now() + ENDED_WITHIN).await;
-            let _ = crew.consumed(clock::now() + ENDED_WITHIN).await;
+            let _ = workers.produced(clock::now() + WORKERS_TIMEOUT).await;
+            let _ = workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
             return match gone {
                 Some(why) if consuming => Err(why),
                 _ => Ok(()),
             };
         }
-        if clock::now() >= tell_at && consuming {
-            tell_at = clock::now() + TELL_EVERY;
-            let places = changed_places(&progress, &mut told, offset);
+        if clock::now() >= report_at && consuming {
+            report_at = clock::now() + PROGRESS_INTERVAL;
+            let places = changed_places(&progress, &mut reported, offset);
             let cpu_now = cpu_us();
             wire.send(&AgentResponse::Progress(Box::new(AgentProgress {
                 sent: progress.sent.load(Relaxed),
@@ -346,18 +350,18 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
             })))
             .await?;
         }
-        if producing && !crew.is_producing() {
+        if producing && !workers.is_producing() {
             producing = false;
-            let outcomes = crew.produced(clock::now() + ENDED_WITHIN).await;
-            match crew.lost().pop() {
+            let outcomes = workers.produced(clock::now() + WORKERS_TIMEOUT).await;
+            match workers.lost().pop() {
                 None => wire.send(&AgentResponse::Produced(outcomes)).await?,
                 Some(why) => wire.send(&AgentResponse::Failed(why)).await?,
             }
         }
         if consuming && progress.consumers_stopping() {
             consuming = false;
-            let outcomes = crew.consumed(clock::now() + ENDED_WITHIN).await;
-            match crew.lost().pop() {
+            let outcomes = workers.consumed(clock::now() + WORKERS_TIMEOUT).await;
+            match workers.lost().pop() {
                 None => wire.send(&AgentResponse::Consumed(outcomes)).await?,
                 Some(why) => wire.send(&AgentResponse::Failed(why)).await?,
             }
@@ -404,23 +408,23 @@ fn prepare(share: Share) -> Result<Prepared, String> {
 
 /// The coordinator's view of an agent's state.
 #[derive(Default)]
-struct Known {
+struct AgentState {
     counts: [u64; 7],
     producing: bool,
     produced: Option<Vec<ProducerOutcome>>,
     consumed: Option<Vec<ConsumerOutcome>>,
     pong: Option<(u64, u64)>,
-    /// When the answer to the last ping was read.
+    /// When the response to the last ping was received.
     pong_at: Nanos,
-    /// When it was last heard of; it tells how far it is ten times a second.
+    /// When the agent's last message arrived. An agent reports its progress ten times per second.
     heard_at: Nanos,
-    /// Everything was told: that the connection ends is no loss.
+    /// Whether the agent has returned all results, after which a disconnect is not an error.
     done: bool,
-    /// Why it is gone, if it is.
+    /// The reason why the agent was lost, if it was.
     lost: Option<String>,
 }
 
-impl Known {
+impl AgentState {
     fn lose(&mut self, why: String) {
         self.producing = false;
         self.lost.get_or_insert(why);
@@ -430,7 +434,7 @@ impl Known {
 struct Link {
     address: String,
     wire: Wire,
-    known: Rc<RefCell<Known>>,
+    known: Rc<RefCell<AgentState>>,
     offset: i64,
     error_ns: u64,
 }
@@ -440,8 +444,12 @@ pub(crate) struct Coordinator {
     links: Vec<Link>,
 }
 
-/// How far a clock is from this one, by the shortest round trip, and half of that.
-async fn learn_clock(wire: &Wire, known: &RefCell<Known>) -> Result<(i64, u64), String> {
+/// Estimates an agent's clock offset from the shortest round trip. Returns the offset and its
+/// maximum error, which is half that round trip.
+async fn estimate_clock_offset(
+    wire: &Wire,
+    known: &RefCell<AgentState>,
+) -> Result<(i64, u64), String> {
     let mut best: Option<(u64, i64)> = None;
     for number in 0..PINGS {
         known.borrow_mut().pong = None;
@@ -454,7 +462,7 @@ async fn learn_clock(wire: &Wire, known: &RefCell<Known>) -> Result<(i64, u64), 
             if let Some(why) = &known.borrow().lost {
                 return Err(why.clone());
             }
-            if clock::now() > sent + ANSWER_WITHIN {
+            if clock::now() > sent + RESPONSE_TIMEOUT {
                 return Err("the request timed out".to_owned());
             }
             timer::sleep(Duration::from_micros(50)).await;
@@ -466,7 +474,7 @@ async fn learn_clock(wire: &Wire, known: &RefCell<Known>) -> Result<(i64, u64), 
             best = Some((took, offset));
         }
     }
-    let (took, offset) = best.expect("there was a ping");
+    let (took, offset) = best.expect("at least one ping was sent");
     Ok((offset, took / 2))
 }
 
@@ -481,7 +489,7 @@ async fn connect(address: &str, args: &Args) -> Result<Rc<Channel>, String> {
         let socket = Socket::connect(resolved).await.map_err(|error| error.to_string())?;
         Channel::open(socket, &secret).await
     };
-    within(ANSWER_WITHIN, opened).await.ok_or("the request timed out")?.map(Rc::new)
+    within(RESPONSE_TIMEOUT, opened).await.ok_or("the request timed out")?.map(Rc::new)
 }
 
 /// The default number of producers: one for each core of the agents, up to the number of
@@ -495,9 +503,9 @@ pub(crate) async fn default_producers(
     for address in &addresses {
         let ask = async {
             let channel = connect(address, args).await?;
-            let inbox = Inbox::<AgentResponse>::of(&channel, TELL_BYTES_MAX);
+            let inbox = Inbox::<AgentResponse>::of(&channel, RESPONSE_BYTES_MAX);
             Wire { channel }.send(&AgentRequest::Cores).await?;
-            match inbox.next_by(clock::now() + ANSWER_WITHIN).await {
+            match inbox.next_by(clock::now() + RESPONSE_TIMEOUT).await {
                 Ok(Some(AgentResponse::Cores(count))) => Ok(count),
                 _ => Err("it did not report its cores; use the same version of loadgen".to_owned()),
             }
@@ -509,7 +517,7 @@ pub(crate) async fn default_producers(
 }
 
 impl Coordinator {
-    /// Connects to all agents, learns their clocks, and has their consumers start.
+    /// Connects to all agents, estimates their clock offsets and starts their consumers.
     pub(crate) async fn start(job: Job, agents: &str) -> Result<Self, Failure> {
         let (addresses, mut links) = (addresses(agents), Vec::new());
         let of = addresses.len();
@@ -527,11 +535,16 @@ impl Coordinator {
         for (number, address) in addresses.into_iter().enumerate() {
             let cannot = |why: String| Failure::own(format!("agent {address}: {why}"));
             let channel = connect(&address, &job.args).await.map_err(cannot)?;
-            let known: Rc<RefCell<Known>> = Rc::default();
-            let inbox = Inbox::<AgentResponse>::of(&channel, TELL_BYTES_MAX);
-            spawn(hear(inbox, Rc::clone(&known), Arc::clone(&job.progress), job.intervals.clone()));
+            let known: Rc<RefCell<AgentState>> = Rc::default();
+            let inbox = Inbox::<AgentResponse>::of(&channel, RESPONSE_BYTES_MAX);
+            spawn(receive_responses(
+                inbox,
+                Rc::clone(&known),
+                Arc::clone(&job.progress),
+                job.intervals.clone(),
+            ));
             let wire = Wire { channel };
-            let (offset, error_ns) = learn_clock(&wire, &known).await.map_err(cannot)?;
+            let (offset, error_ns) = estimate_clock_offset(&wire, &known).await.map_err(cannot)?;
             let share = Share {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 inputs: inputs.clone(),
@@ -555,9 +568,9 @@ impl Coordinator {
         Ok(Self { links })
     }
 
-    /// The agents that are gone, and why.
+    /// One message for each agent that was lost.
     pub(crate) fn lost(&self) -> Vec<String> {
-        let why = |link: &Link| Some(format!("agent {}: {}", link.address, link.is_lost()?));
+        let why = |link: &Link| Some(format!("agent {}: {}", link.address, link.lost_reason()?));
         self.links.iter().filter_map(why).collect()
     }
 
@@ -567,18 +580,18 @@ impl Coordinator {
         }
         for link in &self.links {
             link.known.borrow_mut().producing = true;
-            let ask = AgentRequest::Produce { start_ns: start.0, window };
-            let sent = link.wire.send(&ask).await;
+            let request = AgentRequest::Produce { start_ns: start.0, window };
+            let sent = link.wire.send(&request).await;
             sent.map_err(|why| Failure::own(format!("agent {}: {why}", link.address)))?;
         }
         Ok(())
     }
 
     pub(crate) fn is_producing(&self) -> bool {
-        self.links.iter().any(|link| link.is_lost().is_none() && link.known.borrow().producing)
+        self.links.iter().any(|link| link.lost_reason().is_none() && link.known.borrow().producing)
     }
 
-    fn tell_all(&self, ask: impl Fn() -> AgentRequest) {
+    fn broadcast(&self, ask: impl Fn() -> AgentRequest) {
         for link in &self.links {
             let (wire, ask) = (Wire { channel: Rc::clone(&link.wire.channel) }, ask());
             spawn(async move {
@@ -588,22 +601,22 @@ impl Coordinator {
     }
 
     pub(crate) fn settle(&self, window: Window) {
-        self.tell_all(|| AgentRequest::Settle(window));
+        self.broadcast(|| AgentRequest::Settle(window));
     }
 
     pub(crate) fn hold_consumers(&self, held: bool) {
-        self.tell_all(|| AgentRequest::HoldConsumers(held));
+        self.broadcast(|| AgentRequest::HoldConsumers(held));
     }
 
     pub(crate) fn stop(&self) {
-        self.tell_all(|| AgentRequest::Stop);
+        self.broadcast(|| AgentRequest::Stop);
     }
 
     pub(crate) fn stop_consumers(&self) {
-        self.tell_all(|| AgentRequest::StopConsumers);
+        self.broadcast(|| AgentRequest::StopConsumers);
     }
 
-    /// What the producers of all agents found that are not gone.
+    /// Collects the producer outcomes of all agents that were not lost.
     pub(crate) async fn produced(&mut self, by: Nanos) -> Vec<ProducerOutcome> {
         let mut all = Vec::new();
         for link in &self.links {
@@ -612,16 +625,17 @@ impl Coordinator {
         all
     }
 
-    /// What the consumers of all agents found that are not gone. The clocks are looked at once more.
+    /// Collects the consumer outcomes of all agents that were not lost, and estimates their clock
+    /// offsets again.
     pub(crate) async fn consumed(&mut self, by: Nanos) -> Vec<ConsumerOutcome> {
         let mut all = Vec::new();
         for link in &mut self.links {
             all.extend(link.outcomes(by, |known| known.consumed.take()).await);
-            if link.is_lost().is_some() {
+            if link.lost_reason().is_some() {
                 continue;
             }
-            if let Ok((offset, error_ns)) = learn_clock(&link.wire, &link.known).await {
-                // Clocks that ran apart meanwhile were off by that as well.
+            if let Ok((offset, error_ns)) = estimate_clock_offset(&link.wire, &link.known).await {
+                // Clock drift during the run adds to the error.
                 let apart = offset.abs_diff(link.offset);
                 link.error_ns = link.error_ns.max(error_ns) + apart;
             }
@@ -641,15 +655,19 @@ impl Coordinator {
 }
 
 impl Link {
-    /// Why the agent is gone, if it is.
-    fn is_lost(&self) -> Option<String> {
+    /// The reason why the agent counts as lost, if it does.
+    fn lost_reason(&self) -> Option<String> {
         let known = self.known.borrow();
-        let silent = clock::now() > known.heard_at + SILENT_MAX && !known.done;
+        let silent = clock::now() > known.heard_at + AGENT_TIMEOUT && !known.done;
         known.lost.clone().or_else(|| silent.then(|| "the agent stopped responding".to_owned()))
     }
 
-    /// Waits for what it found; nothing if it is gone.
-    async fn outcomes<T>(&self, by: Nanos, take: impl Fn(&mut Known) -> Option<Vec<T>>) -> Vec<T> {
+    /// Waits for the agent's outcomes. Returns none if the agent is lost or misses the deadline.
+    async fn outcomes<T>(
+        &self,
+        by: Nanos,
+        take: impl Fn(&mut AgentState) -> Option<Vec<T>>,
+    ) -> Vec<T> {
         loop {
             if let Some(outcomes) = take(&mut self.known.borrow_mut()) {
                 return outcomes;
@@ -657,7 +675,7 @@ impl Link {
             if clock::now() >= by {
                 self.known.borrow_mut().lose("the agent did not return its results".to_owned());
             }
-            if self.is_lost().is_some() {
+            if self.lost_reason().is_some() {
                 return Vec::new();
             }
             timer::sleep(Duration::from_millis(5)).await;
@@ -665,17 +683,17 @@ impl Link {
     }
 }
 
-/// Takes in what an agent tells: counts are added to the run's own.
-async fn hear(
+/// Processes an agent's responses, and adds its progress to the run's counters.
+async fn receive_responses(
     inbox: Rc<Inbox<AgentResponse>>,
-    known: Rc<RefCell<Known>>,
+    known: Rc<RefCell<AgentState>>,
     progress: Arc<Progress>,
     intervals: Sender<Interval>,
 ) {
     loop {
-        let told = inbox.next().await;
+        let response = inbox.next().await;
         known.borrow_mut().heard_at = clock::now();
-        match told {
+        match response {
             Err(why) => {
                 let mut known = known.borrow_mut();
                 if !known.done {
@@ -695,10 +713,17 @@ async fn hear(
                 known.producing = false;
             }
             Ok(AgentResponse::Consumed(outcomes)) => known.borrow_mut().consumed = Some(outcomes),
-            Ok(AgentResponse::Progress(told)) => {
-                let [user, system] = told.cpu_us;
-                let now =
-                    [told.sent, told.acked, told.failed, told.consumed, told.ready, user, system];
+            Ok(AgentResponse::Progress(report)) => {
+                let [user, system] = report.cpu_us;
+                let now = [
+                    report.sent,
+                    report.acked,
+                    report.failed,
+                    report.consumed,
+                    report.ready,
+                    user,
+                    system,
+                ];
                 let before = std::mem::replace(&mut known.borrow_mut().counts, now);
                 let counters = [
                     &progress.sent,
@@ -712,16 +737,16 @@ async fn hear(
                 for (at, counter) in counters.into_iter().enumerate() {
                     counter.fetch_add(now[at].wrapping_sub(before[at]), Relaxed);
                 }
-                if let Some(why) = told.refused {
+                if let Some(why) = report.refused {
                     progress.refuse(|| why);
                 }
-                for (at, position, planned) in told.places {
+                for (at, position, planned) in report.places {
                     if let Some(place) = progress.places.get(at) {
                         place.position.fetch_max(position, Relaxed);
                         place.last_planned.fetch_max(planned, Relaxed);
                     }
                 }
-                for interval in told.intervals {
+                for interval in report.intervals {
                     let _ = intervals.send(interval);
                 }
             }

@@ -95,7 +95,7 @@ impl Inputs {
         let flags: Result<Vec<_>, _> =
             self.flags.into_iter().map(|one| copies.resolve(one)).collect();
         let mut args =
-            parse_run(flags?.into_iter().map(Into::into)).map_err(|failure| failure.why)?;
+            parse_run(flags?.into_iter().map(Into::into)).map_err(|failure| failure.message)?;
         if let Some(security) = self.security {
             let pairs =
                 security.into_iter().map(|(name, value)| Ok((name, copies.resolve(value)?)));

@@ -21,26 +21,27 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-/// Anomalies that a consumer tells with their offsets; all are counted.
+/// The maximum number of anomalies that a consumer reports in detail. All anomalies are counted.
 const ANOMALIES_MAX: usize = 200;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// A consumer's measurements and verification results.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ConsumerOutcome {
-    /// From plan to receipt, measured window only.
+    /// The latency from the scheduled send time to receipt, for records of the measurement.
     pub(crate) e2e: Latency,
-    /// The part of `e2e` since the last interval was sent off.
+    /// The samples since the last interval was sent, which are then added to `e2e`.
     pub(super) e2e_interval: Latency,
     pub(crate) warmup_e2e: Latency,
-    /// The part of `warmup_e2e` since the last interval was sent off.
+    /// The samples since the last interval was sent, which are then added to `warmup_e2e`.
     pub(super) warmup_interval: Latency,
-    /// Records planned in the window that were received.
+    /// The number of received records that were scheduled during the measurement.
     pub(crate) consumed: u64,
-    /// Received within the window, whenever planned.
+    /// The number of records received during the measurement, whenever they were scheduled.
     pub(crate) consumed_in_window: u64,
     pub(crate) bytes_in_window: u64,
-    /// Received before they were planned, by two machines' clocks.
+    /// The number of records received before their scheduled time, because two machines' clocks
+    /// differ.
     pub(crate) before_plan: u64,
     pub(crate) duplicates: u64,
     pub(crate) out_of_order: u64,
@@ -59,30 +60,30 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) errors: BTreeMap<String, u64>,
     /// The part of `errors` since the last interval was sent off.
     errors_interval: BTreeMap<String, u64>,
-    /// Assignments this member had.
+    /// The number of assignments that this member received.
     pub(crate) rebalances: u64,
-    /// When records came last.
+    /// When records were last received.
     #[serde(skip)]
     received_at: Option<Nanos>,
-    /// The longest time between two receipts of records, as far as it lies within the window.
+    /// The longest gap between received records, clipped to the measurement window.
     pub(crate) pause_ns: u64,
     pub(crate) anomalies: Vec<Anomaly>,
-    /// Of the current assignment, by slot and producer.
+    /// The sequence numbers seen in the current assignment, by slot and producer.
     #[serde(skip)]
     pub(super) seen: BTreeMap<(usize, u32), Seen>,
-    /// Of each assignment that is over, by group, slot and producer.
+    /// The sequence numbers seen in each past assignment, by group, slot and producer.
     pub(crate) sessions: Vec<((usize, usize, u32), Seen)>,
 }
 
 impl ConsumerOutcome {
-    /// Records came now.
+    /// Records that records arrived at `now`, and updates the longest pause.
     pub(super) fn receive(&mut self, now: Nanos, window: Window) {
         let since = self.received_at.replace(now).unwrap_or(now);
         self.pause_ns = self.pause_ns.max(now.min(window.end()).since(since.max(window.start())));
     }
 
-    /// Keeps what is not as it should be, up to a number.
-    pub(super) fn tell(&mut self, what: Anomaly) {
+    /// Stores an anomaly, up to `ANOMALIES_MAX`.
+    pub(super) fn report_anomaly(&mut self, what: Anomaly) {
         if self.anomalies.len() < ANOMALIES_MAX {
             self.anomalies.push(what);
         }
@@ -111,25 +112,25 @@ impl ConsumerOutcome {
     }
 }
 
-/// One member of a group.
+/// The configuration and shared state of one consumer in a group.
 pub(crate) struct Consumer {
     pub(crate) args: Arc<Args>,
     pub(crate) layout: Arc<Layout>,
     pub(crate) run: u64,
     pub(crate) bootstrap: String,
-    /// Which group, from 0.
+    /// The number of the group, from 0.
     pub(crate) group: usize,
-    /// Which member of it, from 0.
+    /// The number of the consumer within its group, from 0.
     pub(crate) number: usize,
-    /// Added to this machine's clock to get the run's.
+    /// The offset that converts this machine's clock to the run's clock.
     pub(crate) clock_offset: i64,
     pub(crate) progress: Arc<Progress>,
-    /// Where the run begins in each partition.
+    /// The first offset of the run in each slot.
     pub(crate) starts: Arc<Vec<i64>>,
     pub(crate) intervals: Sender<Interval>,
 }
 
-/// The id of a run's group.
+/// The group ID of one of a run's consumer groups.
 pub(crate) fn group_id(run: u64, group: usize) -> String {
     format!("loadgen-{run:012x}-{group}")
 }
@@ -139,7 +140,7 @@ impl Consumer {
         &self.progress.places[self.group * self.layout.slots() + slot]
     }
 
-    /// Adds what was timed since the last call to the whole, and shows it to the main thread.
+    /// Adds the latencies since the last call to the totals, and sends them to the main thread.
     fn send_interval(&self, outcome: &RefCell<ConsumerOutcome>, second: u64) {
         let mut outcome = outcome.borrow_mut();
         let interval = Interval {
@@ -156,8 +157,8 @@ impl Consumer {
         }
     }
 
-    /// When this member comes and goes, if the group grows and shrinks.
-    fn stay(&self) -> (f64, f64) {
+    /// The fractions of the run at which this consumer joins and leaves with `--scale-consumers`.
+    fn membership_period(&self) -> (f64, f64) {
         let count = self.args.consumer_count() as f64;
         if self.args.scale_consumers && self.number > 0 {
             let share = self.number as f64 / count;
@@ -167,7 +168,7 @@ impl Consumer {
         }
     }
 
-    /// How much of the run is over: 0 at its start, 1 at its end.
+    /// The elapsed fraction of the run: 0 at its start, 1 at its end.
     fn elapsed(&self) -> f64 {
         if !self.progress.has_begun() {
             return 0.0;
@@ -176,7 +177,7 @@ impl Consumer {
         clock::now().since(start) as f64 / end.since(start).max(1) as f64
     }
 
-    fn may_come(&self, comes: f64) -> bool {
+    fn may_join(&self, comes: f64) -> bool {
         if !self.args.is_late(self.group) {
             return self.elapsed() >= comes;
         }
@@ -184,7 +185,7 @@ impl Consumer {
             && clock::now() >= self.progress.starts_at() + self.args.late_after
     }
 
-    /// Joins, consumes and commits until told to stop.
+    /// Joins the group, consumes and commits until the consumers are stopped.
     pub(crate) async fn run(self) -> Result<ConsumerOutcome, String> {
         let me = Rc::new(self);
         let outcome = Rc::new(RefCell::new(ConsumerOutcome::default()));
@@ -195,8 +196,8 @@ impl Consumer {
                 ticking.send_interval(&ticked, second);
             }
         });
-        race(me.stay_in_group(&outcome), me.progress.until_consumers_are_given_up()).await;
-        // No record may ever have ended its last pause.
+        race(me.stay_in_group(&outcome), me.progress.until_consumer_stop_timeout()).await;
+        // Count the last pause, which no record may have ended.
         outcome.borrow_mut().receive(clock::now(), me.progress.window());
         me.end_assignment(&outcome);
         me.send_interval(&outcome, me.progress.second_at(clock::now()));
@@ -206,8 +207,8 @@ impl Consumer {
 
     async fn stay_in_group(self: &Rc<Self>, outcome: &Rc<RefCell<ConsumerOutcome>>) {
         let me = self;
-        let (comes, goes) = me.stay();
-        while !me.may_come(comes) && !me.progress.consumers_stopping() {
+        let (comes, goes) = me.membership_period();
+        while !me.may_join(comes) && !me.progress.consumers_stopping() {
             timer::sleep(Duration::from_millis(20)).await;
         }
         let mut member = Member::new(
@@ -246,7 +247,8 @@ impl Consumer {
         member.leave().await;
     }
 
-    /// What an assignment saw is kept apart: the next one may see some of it again.
+    /// Closes the current assignment's sequence tracking, because the next assignment may
+    /// legitimately redeliver some of its records.
     fn end_assignment(&self, outcome: &RefCell<ConsumerOutcome>) {
         let mut outcome = outcome.borrow_mut();
         let seen = std::mem::take(&mut outcome.seen);
@@ -259,8 +261,8 @@ impl Consumer {
         KnownLeaders::new(&self.bootstrap, self.args.client(), &self.layout)
     }
 
-    /// Where to begin where nothing is committed.
-    async fn begin(&self, leaders: &KnownLeaders, slot: usize) -> Result<i64, String> {
+    /// The offset to start from in a slot without a committed offset.
+    async fn initial_offset(&self, leaders: &KnownLeaders, slot: usize) -> Result<i64, String> {
         if self.args.is_late(self.group) && self.args.auto_offset_reset == OffsetReset::Latest {
             let (topic, partition) = self.layout.place(slot);
             let leader = leaders.by_slot()[slot].clone();
@@ -274,7 +276,7 @@ impl Consumer {
         Ok(self.starts.get(slot).copied().unwrap_or(0))
     }
 
-    /// Consumes an assignment until it is not valid any more.
+    /// Consumes an assignment until it is revoked or the consumer stops.
     async fn consume(
         self: &Rc<Self>,
         member: &mut Member,
@@ -285,7 +287,8 @@ impl Consumer {
     ) -> Result<(), String> {
         let committed = member.committed(&assigned).await?;
         for (&slot, committed) in assigned.iter().zip(committed) {
-            let offset = if committed >= 0 { committed } else { self.begin(leaders, slot).await? };
+            let offset =
+                if committed >= 0 { committed } else { self.initial_offset(leaders, slot).await? };
             self.place(slot).position.store(offset, Relaxed);
         }
         let positions = || -> Vec<(usize, i64)> {
@@ -293,7 +296,7 @@ impl Consumer {
         };
         let mut is_ready = member.is_settled().await;
         self.progress.members_ready.fetch_add(u64::from(is_ready), Relaxed);
-        let beat_every = member.beats_every();
+        let beat_every = member.heartbeat_interval();
         let commit_every = Duration::from_millis(self.args.auto_commit_interval_ms);
         let (mut beat_at, mut commit_at) = (clock::now() + beat_every, clock::now() + commit_every);
         let wait_ms = u64::try_from(self.args.fetch_max_wait_ms).unwrap_or(0);
@@ -338,7 +341,7 @@ impl Consumer {
         self.progress.members_ready.fetch_sub(u64::from(is_ready), Relaxed);
         self.end_assignment(outcome);
         if let Err(why) = member.commit(&positions()).await {
-            // What was read since the last commit comes again.
+            // The records consumed since the last commit will be redelivered.
             outcome.borrow_mut().count(why);
         }
         Ok(())
@@ -350,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_counts_also_if_it_begins_before_the_window_or_ends_behind_it() {
+    fn pause_that_overlaps_the_window_is_clipped_to_it() {
         let longest = |receipts: &[u64]| {
             let (mut outcome, window) =
                 (ConsumerOutcome::default(), Window::new(Nanos(100), Nanos(200)));

@@ -10,9 +10,9 @@ use crate::workers::producer::Producer;
 use model::BatchBuilder;
 use runtime::random::Random;
 
-/// Headers that a record may have, our own besides.
+/// The maximum number of headers per record, excluding the envelope header.
 const HEADERS_MAX: usize = 32;
-/// What a header takes beyond its value, at most.
+/// The maximum size of a header, excluding its value.
 const HEADER_OVERHEAD: usize = 16;
 
 /// Generates record contents, and holds those of the latest record.
@@ -21,16 +21,16 @@ pub(super) struct Contents {
     keyed: bool,
     /// Whether envelopes are made incompressible, like the rest of a random value.
     scrambles: bool,
-    /// What values are, if they have a form of their own, and what stands in front of each.
+    /// The format of structured values, and the schema registry prefix of each value.
     document: Option<(Format, Vec<u8>)>,
     header_names: Vec<String>,
     header_bytes: usize,
-    /// Where payload bytes are taken from next.
+    /// The position of the next payload bytes in the pool.
     cursor: usize,
     has_key: bool,
     key: Vec<u8>,
     value: Vec<u8>,
-    /// `None`: a tombstone.
+    /// The size of the value, or `None` for a tombstone.
     value_bytes: Option<usize>,
     scratch: Vec<u8>,
 }
@@ -52,7 +52,8 @@ impl Contents {
             document,
             header_names: (0..args.headers).map(|number| format!("header-{number}")).collect(),
             header_bytes: args.headers as usize * (args.header_size as usize + HEADER_OVERHEAD),
-            // Producers begin at different places, so that they do not move in step.
+            // Each producer starts at a different position, so that producers do not send the same
+            // bytes.
             cursor: producer.payloads.start_of(producer.number, args.producer_count()),
             has_key: false,
             key: Vec::new(),
@@ -62,8 +63,15 @@ impl Contents {
         }
     }
 
-    /// Draws the next record: `made` counts this producer's, `number` those of the whole plan.
-    pub(super) fn draw(&mut self, producer: &Producer, made: u64, number: u64, unix_ms: i64) {
+    /// Generates the next record's key and value size. `record_index` counts this producer's
+    /// records, and `number` those of the whole plan.
+    pub(super) fn draw(
+        &mut self,
+        producer: &Producer,
+        record_index: u64,
+        number: u64,
+        unix_ms: i64,
+    ) {
         let args = &producer.args;
         let bytes = match &args.replay {
             Some(recording) => self.as_recorded(recording.record(number)),
@@ -71,7 +79,13 @@ impl Contents {
                 let (random, key_size) = (&mut self.random, args.key_size as usize);
                 let bytes = args.record_size.next(random);
                 self.has_key = self.keyed
-                    && args.key.next(random, producer.number, made, key_size, &mut self.key);
+                    && args.key.next(
+                        random,
+                        producer.number,
+                        record_index,
+                        key_size,
+                        &mut self.key,
+                    );
                 let is_tombstone = args.tombstones > 0.0 && unit(random) <= args.tombstones;
                 (!is_tombstone).then_some(bytes)
             }
@@ -83,7 +97,7 @@ impl Contents {
         };
     }
 
-    /// Takes on a recorded record's key; the length of its value.
+    /// Sets the key from a recorded record, and returns the recorded value size.
     fn as_recorded(&mut self, recorded: Recorded) -> Option<usize> {
         self.has_key = recorded.key.is_some();
         if let Some((hash, bytes)) = recorded.key {
@@ -92,9 +106,9 @@ impl Contents {
         recorded.value_bytes.map(|bytes| bytes as usize)
     }
 
-    /// Makes a document of about so many bytes; how many it took.
+    /// Encodes a document of about `bytes` into `value`, and returns its actual size.
     fn write(&mut self, producer: &Producer, bytes: usize, unix_ms: i64) -> usize {
-        let (format, prefix) = self.document.as_ref().expect("asked for");
+        let (format, prefix) = self.document.as_ref().expect("the payload is a document format");
         let order = Order::random(&mut self.random, unix_ms);
         let left = bytes.saturating_sub(prefix.len());
         let note_bytes = format.note_bytes(&order, left, &mut self.scratch);
@@ -111,18 +125,18 @@ impl Contents {
         self.has_key.then_some(&self.key[..])
     }
 
-    /// Bytes of key and value.
+    /// The size of the key and value.
     pub(super) fn bytes(&self) -> usize {
         self.key().map_or(0, <[u8]>::len) + self.value_bytes.unwrap_or(0)
     }
 
-    /// Bytes of its headers, at most.
+    /// The maximum size of the record's headers.
     pub(super) fn header_bytes(&self) -> usize {
         let has_own = self.document.is_some() || self.value_bytes.is_none();
         self.header_bytes + if has_own { ENVELOPE_BYTES + HEADER_OVERHEAD } else { 0 }
     }
 
-    /// Puts the record that was drawn into a batch, under this name.
+    /// Appends the generated record to a batch, with this envelope.
     pub(super) fn put(
         &mut self,
         producer: &Producer,
@@ -146,7 +160,7 @@ impl Contents {
             }
         }
         let value = self.value_bytes.map(|bytes| &self.value[..bytes]);
-        let own = envelope.beside(value);
+        let own = envelope.header_for(value);
         let mut headers = [("", None); HEADERS_MAX + 1];
         headers[0] = (HEADER, Some(&own[..]));
         for (header, name) in headers[1..].iter_mut().zip(&self.header_names) {

@@ -21,7 +21,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits, Fetched};
+use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 use wire::header::read_response_header;
 
 const BACKOFF: Duration = Duration::from_millis(100);
@@ -185,9 +185,9 @@ impl Consumer {
     }
 
     /// The request entry for a slot and an offset.
-    pub(super) fn ask_for(&self, (slot, offset): (usize, i64)) -> (TopicRef<'_>, FetchAsk) {
+    pub(super) fn ask_for(&self, (slot, offset): (usize, i64)) -> (TopicRef<'_>, FetchPosition) {
         let (topic, partition) = self.layout.place(slot);
-        (TopicRef::Name(topic), FetchAsk { partition, offset })
+        (TopicRef::Name(topic), FetchPosition { partition, offset })
     }
 
     pub(super) fn limits(&self) -> FetchLimits {
@@ -399,7 +399,7 @@ impl Consumer {
         let malformed = |error| format!("malformed fetch response: {error}");
         let (_, body) = read_response_header(frame, ApiKey::Fetch, version).map_err(malformed)?;
         let throttle_time_ms = fetch::throttle_time_ms(body).map_err(malformed)?;
-        let (mut taker, mut errors) = (self.taker(scratch), Vec::new());
+        let (mut taker, mut errors) = (self.record_processor(scratch), Vec::new());
         let (mut redirects, mut records) = (Vec::new(), 0);
         taker.busy_until = busy_until.get();
         let top = fetch::read_response(body, version, |part| {

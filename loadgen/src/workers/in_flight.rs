@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-/// A broker knows a producer's last five batches of a partition. One that is sent again from before those is refused for good,
-/// though it is there.
+/// A broker remembers a producer's last five batches in each partition. It permanently rejects a
+/// retry of an older batch, although that batch was stored.
 const KNOWN_TO_BROKER: usize = 5;
 
 /// One partition's batches, from the oldest unacknowledged one on: the first sequence number of
@@ -28,7 +28,7 @@ impl InFlightWindow {
         self.0.back().is_none_or(|(last, _)| *last < first)
     }
 
-    /// A batch was acknowledged, or given up.
+    /// Marks a batch as acknowledged or failed.
     pub(super) fn end(&mut self, first: u64) {
         self.0.iter_mut().filter(|(one, _)| *one == first).for_each(|(_, is_over)| *is_over = true);
         while self.0.front().is_some_and(|(_, is_over)| *is_over) {
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn four_batches_at_most_overtake_one_without_an_answer() {
+    fn at_most_four_batches_overtake_an_unacknowledged_one() {
         let mut sent = InFlightWindow::default();
         for first in [0, 10, 20, 30, 40] {
             assert!(sent.admit(first));
@@ -50,8 +50,8 @@ mod tests {
         for first in [10, 20, 30, 40] {
             sent.end(first);
         }
-        assert!(!sent.admit(50), "the broker would forget the first");
-        assert!(sent.admit(0), "which may be sent again");
+        assert!(!sent.admit(50), "the broker would forget the first batch");
+        assert!(sent.admit(0), "the first batch may be retried");
         sent.end(0);
         assert!([50, 60, 70, 80, 90].into_iter().all(|first| sent.admit(first)));
         assert!(!sent.admit(100));

@@ -7,9 +7,9 @@ use client::TopicView;
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Layout {
     pub(crate) topics: Vec<String>,
-    /// Per slot, its leader's HOST:PORT when the run began.
+    /// The HOST:PORT of each slot's leader at the start of the run.
     pub(crate) leaders: Vec<String>,
-    /// Per topic, its first slot; at the end, the number of all.
+    /// The first slot of each topic, followed by the total number of slots.
     first: Vec<usize>,
     topic_of: Vec<usize>,
     pub(crate) racks: Racks,
@@ -31,12 +31,12 @@ impl Layout {
         self.leaders.len()
     }
 
-    /// First slot and number of partitions of a topic.
+    /// The first slot and the partition count of a topic.
     pub(crate) fn span_of(&self, topic: usize) -> (usize, usize) {
         (self.first[topic], self.first[topic + 1] - self.first[topic])
     }
 
-    /// Topic and partition of a slot.
+    /// The topic and partition of a slot.
     pub(crate) fn place(&self, slot: usize) -> (&str, i32) {
         let topic = self.topic_of[slot];
         (&self.topics[topic], (slot - self.first[topic]) as i32)
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_and_partitions_are_the_same_thing() {
+    fn slots_map_one_to_one_to_partitions() {
         let view = |name: &str, count: usize| TopicView {
             name: name.to_owned(),
             leaders: vec!["a:1".to_owned(); count],

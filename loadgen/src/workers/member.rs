@@ -17,13 +17,13 @@ use wire::messages::{
     OffsetCommitResponse, OffsetFetchTopic, SyncGroupResponse,
 };
 
-/// Kafka's name of the assignor.
+/// Kafka's name for the range assignor.
 const RANGE: &str = "range";
-/// How long a join may take beyond the time that members have for it.
+/// The time that a JoinGroup or SyncGroup request may take beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(100);
 
-/// A member and its connection to the group's coordinator.
+/// A group member and its connection to the group coordinator.
 pub(crate) struct Member {
     pub(super) membership: Membership,
     protocol: GroupProtocol,
@@ -34,27 +34,27 @@ pub(crate) struct Member {
     heartbeat_interval_ms: u64,
     pub(super) rebalance_timeout_ms: i32,
     pub(super) coordinator: Option<Connection>,
-    pub(super) led: Led,
+    pub(super) heartbeat_state: HeartbeatState,
 }
 
 /// The additional member state of the KIP-848 consumer protocol.
 #[derive(Default)]
-pub(crate) struct Led {
-    /// The ids of the run's topics, in their order.
+pub(crate) struct HeartbeatState {
+    /// The IDs of the run's topics, in the order of the layout.
     pub(super) topics: Vec<TopicId>,
-    /// What it is to have, as told last.
+    /// The slots of the latest assignment from the coordinator.
     pub(super) slots: Vec<usize>,
-    /// How often the coordinator wants to hear of it.
+    /// The heartbeat interval that the coordinator requested.
     pub(super) interval_ms: u64,
 }
 
 /// The reason why a group operation failed.
-pub(super) enum Stop {
-    /// The group is rebalancing, or does not know the member any more: join again.
+pub(super) enum GroupError {
+    /// The group is rebalancing or no longer knows the member, which must rejoin.
     Rejoin,
-    /// The coordinator is elsewhere, or gone.
+    /// The coordinator has moved or is unreachable.
     Lost(String),
-    /// No use in trying again.
+    /// The error is not retriable.
     Fatal(String),
 }
 
@@ -75,55 +75,56 @@ impl Member {
             heartbeat_interval_ms: args.heartbeat_interval_ms,
             rebalance_timeout_ms: args.max_poll_interval_ms,
             coordinator: None,
-            led: Led::default(),
+            heartbeat_state: HeartbeatState::default(),
         }
     }
 
-    /// How often it is to be heard of: in the consumer protocol its coordinator says so.
-    pub(crate) fn beats_every(&self) -> Duration {
+    /// The heartbeat interval. In the consumer and share protocols, the coordinator sets it.
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
         Duration::from_millis(match self.protocol {
             GroupProtocol::Classic => self.heartbeat_interval_ms,
-            GroupProtocol::Consumer | GroupProtocol::Share => self.led.interval_ms,
+            GroupProtocol::Consumer | GroupProtocol::Share => self.heartbeat_state.interval_ms,
         })
     }
 
-    /// Whether the members have come to their partitions. In the classic protocol all get them at once.
+    /// Whether all members have their partitions. In the classic protocol, they all receive them at
+    /// once.
     pub(crate) async fn is_settled(&mut self) -> bool {
         self.protocol == GroupProtocol::Classic || self.is_group_stable().await
     }
 
-    pub(super) async fn coordinator(&mut self) -> Result<&mut Connection, Stop> {
+    pub(super) async fn coordinator(&mut self) -> Result<&mut Connection, GroupError> {
         if self.coordinator.as_ref().is_none_or(Connection::is_due_for_renewal) {
             let (mut first, _) = open_any(&self.bootstrap, &self.settings).await.map_err(lost)?;
             let found =
                 find_coordinator(&mut first, &self.membership.group_id).await.map_err(lost)?;
-            let address = found.map_err(|error| self.stop(error))?;
+            let address = found.map_err(|error| self.classify_error(error))?;
             self.coordinator =
                 Some(Connection::open(&address, &self.settings).await.map_err(lost)?);
         }
-        Ok(self.coordinator.as_mut().expect("made above"))
+        Ok(self.coordinator.as_mut().expect("the connection was opened above"))
     }
 
-    pub(super) fn stop(&mut self, error: ErrorCode) -> Stop {
+    pub(super) fn classify_error(&mut self, error: ErrorCode) -> GroupError {
         match error {
             _ if self.membership.must_rejoin_after(error) => {
                 if error != ErrorCode::RebalanceInProgress {
                     self.membership.generation_id = -1;
                 }
-                Stop::Rejoin
+                GroupError::Rejoin
             }
-            error if error.is_retriable() => Stop::Lost(error.name().to_owned()),
+            error if error.is_retriable() => GroupError::Lost(error.name().to_owned()),
             error => {
                 let group = format!("group {}", self.membership.group_id);
                 let refusal =
                     self.coordinator.as_ref().map(|c| c.refusal("Read", &group, error).into());
-                Stop::Fatal(refusal.unwrap_or_else(|| format!("{group}: {}", error.name())))
+                GroupError::Fatal(refusal.unwrap_or_else(|| format!("{group}: {}", error.name())))
             }
         }
     }
 
-    /// Joins until there is an assignment. `errors` counts what went wrong meanwhile; gives up when
-    /// `stopping` says so.
+    /// Retries the join until the member has an assignment, and counts retriable errors in
+    /// `errors`. Returns `None` once `stopping` returns true.
     pub(crate) async fn join(
         &mut self,
         errors: &mut BTreeMap<String, u64>,
@@ -132,40 +133,42 @@ impl Member {
         while !stopping() {
             let joined = match self.protocol {
                 GroupProtocol::Classic => self.try_join().await,
-                GroupProtocol::Consumer | GroupProtocol::Share => self.try_join_led().await,
+                GroupProtocol::Consumer | GroupProtocol::Share => {
+                    self.try_join_consumer_protocol().await
+                }
             };
             match joined {
                 Ok(slots) => return Ok(Some(slots)),
-                Err(Stop::Rejoin) => {}
-                Err(Stop::Lost(why)) => {
+                Err(GroupError::Rejoin) => {}
+                Err(GroupError::Lost(why)) => {
                     *errors.entry(why).or_default() += 1;
                     self.coordinator = None;
                     timer::sleep(RETRY).await;
                 }
-                Err(Stop::Fatal(why)) => return Err(why),
+                Err(GroupError::Fatal(why)) => return Err(why),
             }
         }
         Ok(None)
     }
 
     /// Sends a request that the coordinator holds until the other members have sent theirs.
-    async fn send_held<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, Stop> {
+    async fn send_held<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, GroupError> {
         let limit = Duration::from_millis(self.rebalance_timeout_ms as u64) + JOIN_GRACE;
         let connection = self.coordinator().await?;
         let version = connection.version(Q::KEY, Q::KEY.api().version_max);
-        let version = version.map_err(|why| Stop::Fatal(why.into()))?;
-        connection.ask_within(request, version, limit).await.map_err(lost)
+        let version = version.map_err(|why| GroupError::Fatal(why.into()))?;
+        connection.request_in_version(request, version, limit).await.map_err(lost)
     }
 
-    async fn try_join(&mut self) -> Result<Vec<usize>, Stop> {
+    async fn try_join(&mut self) -> Result<Vec<usize>, GroupError> {
         let topics: Vec<&str> = self.layout.topics.iter().map(String::as_str).collect();
         let timeouts = (self.session_timeout_ms, self.rebalance_timeout_ms);
         let request = self.membership.join_request(&topics, &[RANGE], timeouts);
         let mut joined: JoinGroupResponse = self.send_held(&request).await?;
         match self.membership.on_joined(&joined) {
             ErrorCode::None => {}
-            ErrorCode::MemberIdRequired => return Err(Stop::Rejoin),
-            error => return Err(self.stop(error)),
+            ErrorCode::MemberIdRequired => return Err(GroupError::Rejoin),
+            error => return Err(self.classify_error(error)),
         }
         // A response before version 7 does not name the assignor.
         joined.protocol_name = Some(RANGE.to_owned());
@@ -178,18 +181,18 @@ impl Member {
             ErrorCode::None => {
                 let assigned = partitions_of(&synced.assignment);
                 let assigned = assigned
-                    .ok_or_else(|| Stop::Fatal("the assignment cannot be read".to_owned()))?;
+                    .ok_or_else(|| GroupError::Fatal("the assignment cannot be read".to_owned()))?;
                 let layout = &self.layout;
                 let slots = assigned.iter().flat_map(|(topic, partitions)| {
                     partitions.iter().filter_map(move |index| layout.slot_of(topic, *index))
                 });
                 Ok(slots.collect())
             }
-            error => Err(self.stop(error)),
+            error => Err(self.classify_error(error)),
         }
     }
 
-    /// Where the group goes on in these partitions; -1 where it has not been yet.
+    /// The group's committed offsets for these slots, with -1 where it has none.
     pub(crate) async fn committed(&mut self, slots: &[usize]) -> Result<Vec<i64>, String> {
         let by_topic = by_topic(&self.layout, slots.iter().map(|slot| (*slot, ())));
         let asked = by_topic.into_iter().map(|(name, partitions)| OffsetFetchTopic {
@@ -199,7 +202,7 @@ impl Member {
         });
         let asked = Some(asked.collect());
         let group = self.membership.group_id.clone();
-        let connection = self.coordinator().await.map_err(said)?;
+        let connection = self.coordinator().await.map_err(error_message)?;
         let found = committed_offsets(connection, &group, asked).await?;
         let topics = found.map_err(|error| format!("offset fetch {}", error.name()))?;
         let mut offsets: BTreeMap<usize, i64> = BTreeMap::new();
@@ -213,15 +216,16 @@ impl Member {
         Ok(slots.iter().map(|slot| offsets.get(slot).copied().unwrap_or(-1)).collect())
     }
 
-    /// Keeps these positions. An error is told; the next commit tries again.
+    /// Commits these positions. An error is returned without a retry, because the next commit
+    /// supersedes this one.
     pub(crate) async fn commit(&mut self, positions: &[(usize, i64)]) -> Result<(), String> {
         if positions.is_empty() {
             return Ok(());
         }
         let request =
             self.membership.commit_request(by_topic(&self.layout, positions.iter().copied()));
-        let connection = self.coordinator().await.map_err(said)?;
-        let response: OffsetCommitResponse = connection.ask(&request).await?;
+        let connection = self.coordinator().await.map_err(error_message)?;
+        let response: OffsetCommitResponse = connection.request(&request).await?;
         let failed = response
             .topics
             .iter()
@@ -233,60 +237,60 @@ impl Member {
         }
     }
 
-    /// A sign of life; false: the assignment is not valid any more.
+    /// Sends a heartbeat. Returns false if the assignment is no longer valid.
     pub(crate) async fn heartbeat(&mut self) -> Result<bool, String> {
         let request = self.membership.heartbeat_request();
         let beat = match self.protocol {
-            GroupProtocol::Classic => self.beat(&request).await,
+            GroupProtocol::Classic => self.classic_heartbeat(&request).await,
             GroupProtocol::Consumer | GroupProtocol::Share => {
-                self.beat_led().await.map(|is_other| !is_other)
+                self.consumer_group_heartbeat().await.map(|is_other| !is_other)
             }
         };
         match beat {
             Ok(is_valid) => Ok(is_valid),
-            Err(Stop::Rejoin) => Ok(false),
-            Err(Stop::Lost(why)) => {
-                // The session outlives a lost connection.
+            Err(GroupError::Rejoin) => Ok(false),
+            Err(GroupError::Lost(why)) => {
+                // The group session survives a lost connection.
                 self.coordinator = None;
                 Err(why)
             }
-            Err(Stop::Fatal(why)) => Err(why),
+            Err(GroupError::Fatal(why)) => Err(why),
         }
     }
 
-    async fn beat(&mut self, request: &HeartbeatRequest) -> Result<bool, Stop> {
+    async fn classic_heartbeat(&mut self, request: &HeartbeatRequest) -> Result<bool, GroupError> {
         let connection = self.coordinator().await?;
-        let answer: HeartbeatResponse = connection.ask(request).await.map_err(lost)?;
-        match ErrorCode::from_code(answer.error_code) {
+        let response: HeartbeatResponse = connection.request(request).await.map_err(lost)?;
+        match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => Ok(true),
-            error => Err(self.stop(error)),
+            error => Err(self.classify_error(error)),
         }
     }
 
-    /// Leaves, so that the others need not wait for the session to end.
+    /// Leaves the group, so that the other members need not wait for the session timeout.
     pub(crate) async fn leave(&mut self) {
         if self.protocol == GroupProtocol::Consumer {
-            return self.leave_led().await;
+            return self.leave_consumer_group().await;
         }
         let request = self.membership.leave_request();
         if let Some(mut connection) = self.coordinator.take() {
-            let _ = connection.ask::<_, LeaveGroupResponse>(&request).await;
+            let _ = connection.request::<_, LeaveGroupResponse>(&request).await;
         }
     }
 }
 
-pub(super) fn lost(why: ClientError) -> Stop {
-    Stop::Lost(why.into())
+pub(super) fn lost(why: ClientError) -> GroupError {
+    GroupError::Lost(why.into())
 }
 
-fn said(stop: Stop) -> String {
+fn error_message(stop: GroupError) -> String {
     match stop {
-        Stop::Rejoin => "the group rebalances".to_owned(),
-        Stop::Lost(why) | Stop::Fatal(why) => why,
+        GroupError::Rejoin => "the group rebalances".to_owned(),
+        GroupError::Lost(why) | GroupError::Fatal(why) => why,
     }
 }
 
-/// What belongs to slots, by topic and partition.
+/// Groups per-slot values by topic and partition.
 fn by_topic<T>(
     layout: &Layout,
     slots: impl Iterator<Item = (usize, T)>,

@@ -28,18 +28,19 @@ pub(crate) struct Job {
     pub(crate) seed: u64,
     pub(crate) servers: String,
     pub(crate) starts: Arc<Vec<i64>>,
-    /// Of what values are, if a registry gave one.
+    /// The schema ID of the values, if a schema registry assigned one.
     pub(crate) schema_id: Option<u32>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) intervals: Sender<Interval>,
-    /// Which of how many machines this is: it takes every so-manieth worker.
+    /// This machine's index and the number of machines. Worker `w` runs on the machine with index
+    /// `w % machines`.
     pub(crate) share: (usize, usize),
-    /// Added to this machine's clock to get the run's.
+    /// The offset that converts this machine's clock to the run's clock.
     pub(crate) clock_offset: i64,
 }
 
 impl Job {
-    /// The member of this number in a group.
+    /// Creates consumer `number` of a group.
     pub(crate) fn consumer(&self, group: usize, number: usize) -> Consumer {
         Consumer {
             args: Arc::clone(&self.args),
@@ -59,7 +60,7 @@ impl Job {
 /// The producer and consumer threads of a run on this machine.
 pub(crate) struct WorkerPool {
     job: Job,
-    /// Threads that found nothing, and why.
+    /// One message for each thread that returned no outcomes.
     lost: Vec<String>,
     consumers: Vec<Work<ConsumerOutcome>>,
     producers: Vec<Work<ProducerOutcome>>,
@@ -79,7 +80,8 @@ fn over_threads(count: usize, share: (usize, usize)) -> Vec<Vec<usize>> {
 }
 
 impl WorkerPool {
-    /// Starts the consumers, so that they see the first record.
+    /// Starts the consumers. They start before the producers, so that they receive the first
+    /// record.
     pub(crate) fn start(job: Job) -> Result<Self, Failure> {
         let count = job.args.consumer_count();
         let mut consumers = Vec::new();
@@ -99,7 +101,7 @@ impl WorkerPool {
         Ok(Self { job, lost: Vec::new(), consumers, producers: Vec::new() })
     }
 
-    /// Starts the producers: the first record is planned at `start`.
+    /// Starts the producers, with the first record scheduled at `start`.
     pub(crate) fn produce(
         &mut self,
         payloads: &Arc<Payloads>,
@@ -135,7 +137,7 @@ impl WorkerPool {
                 };
                 let producers: Vec<_> = workers.into_iter().map(make).collect();
                 let work = async {
-                    // Nothing is sent before the schedule starts, also at rate max.
+                    // Nothing is sent before the schedule starts, even with `--rate max`.
                     timer::sleep_until(start).await;
                     all(producers.into_iter().map(Producer::run)).await
                 };
@@ -159,12 +161,12 @@ impl WorkerPool {
         !self.producers.iter().all(JoinHandle::is_finished)
     }
 
-    /// What the producers found that end in time.
+    /// Collects the outcomes of the producer threads that exit before the deadline `by`.
     pub(crate) async fn produced(&mut self, by: Nanos) -> Vec<ProducerOutcome> {
         gather(std::mem::take(&mut self.producers), "producer", by, &mut self.lost).await
     }
 
-    /// What the consumers found; they must have been told to stop.
+    /// Collects the consumers' outcomes. The caller must have stopped the consumers.
     pub(crate) async fn consumed(&mut self, by: Nanos) -> Vec<ConsumerOutcome> {
         gather(std::mem::take(&mut self.consumers), "consumer", by, &mut self.lost).await
     }
@@ -206,7 +208,7 @@ async fn gather<T>(threads: Vec<Work<T>>, what: &str, by: Nanos, lost: &mut Vec<
     all
 }
 
-/// Runs futures side by side on this thread; their outputs in order, or the first error.
+/// Runs futures concurrently on this thread. Returns their outputs in order, or the first error.
 async fn all<T: 'static, F: Future<Output = Result<T, String>>>(
     futures: impl Iterator<Item = F>,
 ) -> Result<Vec<T>, String> {
@@ -224,5 +226,5 @@ async fn all<T: 'static, F: Future<Output = Result<T, String>>>(
         if pending { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
     })
     .await;
-    running.into_iter().map(|(_, output)| output.expect("all are done")).collect()
+    running.into_iter().map(|(_, output)| output.expect("every future has completed")).collect()
 }

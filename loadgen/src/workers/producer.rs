@@ -25,9 +25,9 @@ pub(crate) struct Producer {
     pub(crate) seed: u64,
     pub(crate) number: usize,
     pub(crate) schedule: Schedule,
-    /// Of what values are, if a registry gave one.
+    /// The schema ID of the values, if a schema registry assigned one.
     pub(crate) schema_id: Option<u32>,
-    /// Added to this machine's clock to get the run's.
+    /// The offset that converts this machine's clock to the run's clock.
     pub(crate) clock_offset: i64,
     pub(crate) payloads: Arc<Payloads>,
     pub(crate) progress: Arc<Progress>,
@@ -38,29 +38,33 @@ pub(crate) struct Producer {
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ProducerOutcome {
     pub(crate) number: usize,
-    /// From plan to acknowledgement, measured window only; what failed or was never sent counts as
-    /// a lower bound.
+    /// The latency from the scheduled send time to the acknowledgement, for records of the
+    /// measurement. Records that failed or were never sent count as lower bounds.
     pub(crate) ack: Latency,
-    /// The part of `ack` since the last interval was sent off.
+    /// The samples since the last interval was sent, which are then added to `ack`.
     pub(super) ack_interval: Latency,
-    /// From sending the request to its answer.
+    /// The time from sending a request to its response.
     pub(crate) service: Latency,
-    /// From plan to hand-over: how late loadgen itself was.
+    /// The generator's own delay: from the scheduled send time until the record entered its batch.
     pub(crate) lateness: Latency,
-    /// The same while buffers were full, or the time so lost was made up for: the cluster's doing.
+    /// The same delay while the buffers were full, or while the producer caught up afterwards. It
+    /// is attributed to the cluster.
     pub(crate) held_back: Latency,
-    /// From hand-over of a batch's first record to its request: linger, and the queue of a client.
+    /// The time from a batch's first record to its request, which includes linger and client-side
+    /// queueing.
     pub(crate) queue: Latency,
     pub(crate) warmup_ack: Latency,
-    /// The part of `warmup_ack` since the last interval was sent off.
+    /// The samples since the last interval was sent, which are then added to `warmup_ack`.
     pub(super) warmup_interval: Latency,
-    /// Records planned in the window that were handed over, acknowledged, failed, never sent.
+    /// The records scheduled during the measurement that entered a batch. `acked`, `failed` and
+    /// `unsent` also count only records of the measurement.
     pub(crate) sent: u64,
     pub(crate) sent_bytes: u64,
     pub(crate) acked: u64,
     pub(crate) failed: u64,
     pub(crate) unsent: u64,
-    /// Acknowledged within the window, whenever planned; and of these, planned before it.
+    /// The records acknowledged during the measurement, whenever they were scheduled.
+    /// `acked_of_warmup` counts those that were scheduled earlier.
     pub(crate) acked_in_window: u64,
     pub(crate) acked_of_warmup: u64,
     /// Records that were put into their first request within the window, whenever scheduled.
@@ -68,44 +72,46 @@ pub(crate) struct ProducerOutcome {
     pub(crate) racks: RackTraffic,
     pub(crate) pace: Pace,
     pub(crate) thread: ThreadLoad,
-    /// Planned in the warm-up and still not handed over when the window opened: given up then.
+    /// The warm-up records that were skipped because they were overdue when the measurement
+    /// started.
     pub(crate) skipped: u64,
     pub(crate) batches: u64,
     pub(crate) batch_records: u64,
     pub(crate) batch_bytes: u64,
-    /// Of the records in batches, before compression.
+    /// The key and value bytes of all batches, before compression.
     pub(crate) raw_bytes: u64,
     pub(crate) requests: u64,
-    /// Batches that were sent again.
+    /// The number of batch retries.
     pub(crate) retries: u64,
     pub(crate) throttle: Throttled,
     pub(crate) errors: BTreeMap<String, u64>,
     /// The part of `errors` since the last interval was sent off.
     pub(super) errors_interval: BTreeMap<String, u64>,
     pub(crate) transactions: TransactionsEnded,
-    /// Only in a run with faults.
+    /// The periods without acknowledgements. Recorded only in a run with faults.
     pub(crate) stalls: Vec<Stall>,
-    /// Per slot: what happened to its numbers.
+    /// The outcomes of the sequence numbers in each slot.
     pub(crate) sequences: Vec<SlotNumbers>,
 }
 
 impl ProducerOutcome {
-    /// Counts records that something happened to.
+    /// Counts an error that affected this number of records.
     pub(super) fn count(&mut self, why: String, records: u64) {
         *self.errors_interval.entry(why.clone()).or_default() += records;
         *self.errors.entry(why).or_default() += records;
     }
 }
 
-/// How the transactions of a producer ended.
+/// The outcomes of a producer's transactions.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct TransactionsEnded {
     pub(crate) committed: u64,
-    /// As asked for.
+    /// The transactions aborted on purpose (`--abort-ratio`).
     pub(crate) aborted: u64,
-    /// Aborted because a batch failed, or ended in a way that nobody told.
+    /// The transactions that were aborted because a batch failed, or whose outcome is unknown.
     pub(crate) failed: u64,
-    /// From when the last record was acknowledged to when the coordinator had ended it.
+    /// The time from the last acknowledgement until the coordinator committed or aborted the
+    /// transaction.
     pub(crate) end: Latency,
 }
 
@@ -113,14 +119,14 @@ pub(crate) struct TransactionsEnded {
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct SlotNumbers {
     pub(crate) sent: u64,
-    /// Not acknowledged in the end.
+    /// The records that were never acknowledged.
     pub(crate) failed: Vec<Span>,
-    /// Sent again though the first try may have been stored.
+    /// The records that were retried although an earlier attempt may have been stored.
     pub(crate) unsure: Vec<Span>,
-    /// In transactions that were aborted.
+    /// The records in aborted transactions.
     pub(crate) aborted: Vec<Span>,
-    /// How many were acknowledged.
+    /// The number of acknowledged records.
     pub(crate) acked: u64,
-    /// Batches that were sent again: others may have overtaken them.
+    /// The number of retried batches, which later batches may have overtaken.
     pub(crate) retries: u64,
 }

@@ -3,7 +3,7 @@
 use crate::workers::accumulator::{Accumulator, BURST_RECORDS};
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::Progress;
-use crate::workers::sender::{BatchSender, Known, RETRY};
+use crate::workers::sender::{BatchSender, ProducerIdentity, RETRY};
 use crate::workers::transaction::Transactions;
 use client::{Connection, Settings};
 use model::ErrorCode;
@@ -13,84 +13,91 @@ use std::rc::Rc;
 use std::time::Duration;
 use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-/// The clock is looked at this often at most: a producer sends everything that became due since.
+/// The minimum interval between wake-ups. A producer then sends all records that became due in
+/// between.
 const TICK: Duration = Duration::from_micros(250);
-/// How often it is looked whether the run was stopped, and what a coordinator may take then.
-const LOOK: Duration = Duration::from_millis(20);
-const STOPPED_WITHIN: Duration = Duration::from_secs(1);
-/// A cluster that has just started gives out no producer ids for a while.
-const IDENTITY_WITHIN: Duration = Duration::from_secs(30);
+/// The interval at which a task checks whether the run was stopped. The transaction coordinator
+/// then has `STOP_GRACE` to respond.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// How long InitProducerId is retried. A cluster that has just started cannot allocate producer IDs
+/// at first.
+const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Producer {
-    /// Runs the schedule to its end and waits for the answers.
+    /// Runs the schedule to its end and waits for the outstanding responses.
     pub(crate) async fn run(self) -> Result<ProducerOutcome, String> {
-        let outbox = BatchSender::open(self).await;
-        let known = vec![0; outbox.producer.layout.slots()];
-        if outbox.producer.args.is_idempotent() {
-            identify(&outbox, known).await;
+        let sender = BatchSender::open(self).await;
+        let known = vec![0; sender.producer.layout.slots()];
+        if sender.producer.args.is_idempotent() {
+            init_producer(&sender, known).await;
         }
-        let ticking = Rc::clone(&outbox);
+        let ticking = Rc::clone(&sender);
         spawn(async move {
             loop {
                 let second = ticking.producer.progress.until_second_ends().await;
                 ticking.send_interval(second);
-                ticking.give_up_silent();
+                ticking.close_timed_out_connections();
             }
         });
-        let mut making = Accumulator::begin(&outbox);
-        produce(&outbox, &mut making).await;
-        outbox.flush();
-        making.count_unsent(&outbox);
-        outbox.drain().await;
-        end_transaction(&outbox, &mut making).await;
-        outbox.send_interval(outbox.producer.progress.second_at(clock::now()));
-        Ok(outbox.close())
+        let mut accumulator = Accumulator::begin(&sender);
+        produce(&sender, &mut accumulator).await;
+        sender.flush();
+        accumulator.count_unsent(&sender);
+        sender.drain().await;
+        end_transaction(&sender, &mut accumulator).await;
+        sender.send_interval(sender.producer.progress.second_at(clock::now()));
+        Ok(sender.close())
     }
 }
 
-/// Has the cluster know this producer: by an id that nobody has, or by its transactional id, in a new epoch. Its sequence
-/// numbers begin with these.
-async fn identify(outbox: &BatchSender, sequences_from: Vec<u64>) {
-    let producer = &outbox.producer;
-    let known = match &outbox.transactions {
+/// Gets a new producer ID, or a new epoch for the transactional ID. `sequences_from` holds each
+/// slot's record number that becomes sequence 0.
+async fn init_producer(sender: &BatchSender, sequences_from: Vec<u64>) {
+    let producer = &sender.producer;
+    let known = match &sender.transactions {
         Some(transactions) => transactions.begin().await,
-        None => identity_at(&producer.layout.leaders[0], &producer.args.client()).await,
+        None => request_producer_id(&producer.layout.leaders[0], &producer.args.client()).await,
     };
     match known {
-        Ok(producer) => *outbox.identity.borrow_mut() = Some(Known { producer, sequences_from }),
+        Ok(producer) => {
+            *sender.identity.borrow_mut() = Some(ProducerIdentity { producer, sequences_from })
+        }
         Err(why) => producer.progress.refuse(|| why),
     }
 }
 
-/// Resolves some time after the run was stopped: nobody waits for a coordinator that is gone.
+/// Returns an error shortly after the run is stopped, so that a producer does not wait for an
+/// unreachable coordinator.
 async fn stopped(progress: &Progress) -> Result<(), String> {
     while !progress.stopping() {
-        timer::sleep(LOOK).await;
+        timer::sleep(POLL_INTERVAL).await;
     }
-    timer::sleep(STOPPED_WITHIN).await;
+    timer::sleep(STOP_GRACE).await;
     Err("the run was stopped before its transaction had ended".to_owned())
 }
 
-/// Ends the transaction that is open, if there is one: with all its records acknowledged it is committed, or aborted as
-/// often as was asked for. Whatever else happened to it, its records are promised to nobody.
-async fn end_transaction(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
-    let Some(transactions) = &outbox.transactions else { return };
-    outbox.flush();
-    outbox.settle().await;
-    let held = making.take_transaction(outbox);
-    let is_whole = !outbox.is_doomed.replace(false) && !outbox.producer.progress.stopping();
+/// Ends the open transaction, if any. If all its records were acknowledged, the transaction is
+/// committed, or aborted at the rate of `--abort-ratio`. In any other case, its records carry no
+/// guarantee.
+async fn end_transaction(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
+    let Some(transactions) = &sender.transactions else { return };
+    sender.flush();
+    sender.settle().await;
+    let held = accumulator.take_transaction(sender);
+    let is_whole = !sender.must_abort.replace(false) && !sender.producer.progress.stopping();
     let is_committed = is_whole && transactions.is_to_be_committed();
-    let asked_at = clock::now();
-    let ended = race(transactions.end(is_committed), stopped(&outbox.producer.progress)).await;
+    let requested_at = clock::now();
+    let ended = race(transactions.end(is_committed), stopped(&sender.producer.progress)).await;
     let is_known = ended.is_ok();
-    if (!is_known || !is_whole) && !outbox.producer.progress.stopping() {
-        // An epoch of its own for what comes now: numbers that failed leave a gap behind.
-        identify(outbox, outbox.next_sequences()).await;
+    if (!is_known || !is_whole) && !sender.producer.progress.stopping() {
+        // Start a new epoch, because failed batches leave a gap in the sequence numbers.
+        init_producer(sender, sender.next_sequences()).await;
     }
     if held.is_empty() {
         return;
     }
-    let mut outcome = outbox.outcome.borrow_mut();
+    let mut outcome = sender.outcome.borrow_mut();
     if let Err(why) = ended {
         outcome.count(why, held.iter().map(|(_, (from, behind))| behind - from).sum());
     }
@@ -103,23 +110,26 @@ async fn end_transaction(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
         }
     }
     let ended = &mut outcome.transactions;
-    ended.end.record(clock::now().since(asked_at), 1);
+    ended.end.record(clock::now().since(requested_at), 1);
     *match (is_known && is_whole, is_committed) {
         (true, true) => &mut ended.committed,
         (true, false) => &mut ended.aborted,
         (false, _) => &mut ended.failed,
     } += 1;
-    // What became due meanwhile waited for the cluster.
-    making.held_back = true;
+    // Records that became due in the meantime were delayed by the cluster.
+    accumulator.held_back = true;
 }
 
-/// Asks for a producer id that nobody has.
-async fn identity_at(address: &str, settings: &Settings) -> Result<model::Producer, String> {
-    let until = clock::now() + IDENTITY_WITHIN;
+/// Requests a new producer ID from the broker at `address`.
+async fn request_producer_id(
+    address: &str,
+    settings: &Settings,
+) -> Result<model::Producer, String> {
+    let until = clock::now() + PRODUCER_ID_TIMEOUT;
     let mut connection = Connection::open(address, settings).await?;
     let (error, answer) = loop {
         let answer: InitProducerIdResponse =
-            connection.ask(&InitProducerIdRequest::default()).await?;
+            connection.request(&InitProducerIdRequest::default()).await?;
         let error = ErrorCode::from_code(answer.error_code);
         if !error.is_retriable() || clock::now() > until {
             break (error, answer);
@@ -140,20 +150,20 @@ fn next_tick(now: Nanos) -> Nanos {
     Nanos((now.0 + 1).next_multiple_of(TICK.as_nanos() as u64))
 }
 
-/// Makes and sends what is due until nothing more is planned.
-async fn produce(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
-    let args = &outbox.producer.args;
+/// Generates and sends the due records until the schedule ends.
+async fn produce(sender: &Rc<BatchSender>, accumulator: &mut Accumulator) {
+    let args = &sender.producer.args;
     loop {
-        let (now, next_due, burst) = making.burst(outbox);
+        let (now, next_due, burst) = accumulator.burst(sender);
         let Some(next_due) = next_due else { break };
-        outbox.send_ready(now);
-        let linger_end = making.next_linger_end(outbox, now);
-        let transaction_ends = outbox.transactions.as_ref().map(Transactions::ends_at);
+        sender.send_ready(now);
+        let linger_end = accumulator.next_linger_end(sender, now);
+        let transaction_ends = sender.transactions.as_ref().map(Transactions::ends_at);
         if transaction_ends.is_some_and(|at| now >= at) {
-            end_transaction(outbox, making).await;
+            end_transaction(sender, accumulator).await;
             continue;
         }
-        let full = outbox.buffered_bytes.get() >= args.buffer_memory;
+        let full = sender.buffered_bytes.get() >= args.buffer_memory;
         if burst >= BURST_RECORDS && !full {
             runtime::yield_now().await;
             continue;
@@ -164,7 +174,7 @@ async fn produce(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
         }
         wake_at = transaction_ends.map_or(wake_at, |at| wake_at.min(at));
         if full {
-            outbox.until_changed_or(wake_at).await;
+            sender.until_changed_or(wake_at).await;
         } else {
             timer::sleep_until(wake_at).await;
         }

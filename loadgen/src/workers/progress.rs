@@ -11,13 +11,14 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
-/// How often the series and the histogram logs get a point.
+/// The interval between samples in the time series and the histogram logs.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
-/// What workers may take to end once they are told to.
+/// The time that workers get to exit after they are stopped.
 pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(3);
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The measured part of a run. Records count by their planned time, arrivals by their own.
+/// The measurement window of a run. A record belongs to it by its scheduled time, and an
+/// acknowledgement or receipt by the time it occurred.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Window {
     start_ns: u64,
@@ -50,7 +51,7 @@ impl Window {
     }
 }
 
-/// Which latencies an interval holds.
+/// The kind of latency in an `Interval`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Kind {
     Produce,
@@ -64,15 +65,16 @@ pub(crate) struct Interval {
     /// The second of the run in which the records completed (`Progress::second_at`).
     #[serde(default)]
     pub(crate) second: u64,
-    /// Latencies of what was planned in the measured time, and of what was planned before it.
+    /// The latencies of records scheduled during the measurement. `warmup` holds those of earlier
+    /// records.
     pub(crate) latency: Latency,
     pub(crate) warmup: Latency,
-    /// What went wrong, and how often.
+    /// Error counts by kind.
     pub(crate) errors: BTreeMap<String, u64>,
 }
 
 impl Interval {
-    /// Whether there is nothing to tell.
+    /// Whether the interval has no samples and no errors.
     pub(crate) fn is_empty(&self) -> bool {
         self.latency.count() + self.warmup.count() == 0 && self.errors.is_empty()
     }
@@ -94,21 +96,22 @@ pub(crate) struct Progress {
     pub(crate) consumed: AtomicU64,
     /// The CPU time of all agents, in user mode and in the kernel.
     pub(crate) agents_cpu_us: [AtomicU64; 2],
-    /// Per group and slot.
+    /// The consumer positions, indexed by `group * slots + slot`.
     pub(crate) places: Vec<PartitionPlace>,
-    /// Per slot, where the run begins.
+    /// The first offset of the run in each slot.
     pub(crate) starts: Vec<i64>,
     pub(crate) records_max: Option<u64>,
-    /// Members that have an assignment.
+    /// The number of consumers that have an assignment.
     pub(crate) members_ready: AtomicU64,
-    /// What is measured: its start and end in ns; moved while a warm-up takes as long as it needs.
+    /// The start and end of the measurement in ns. Both move earlier if an automatic warm-up ends
+    /// early.
     window_starts_at: AtomicU64,
     window_ends_at: AtomicU64,
-    /// The warm-up ends once all has settled, and has not yet.
+    /// Whether an automatic warm-up is still in progress.
     is_settling: AtomicBool,
-    /// Consumers wait while a backlog piles up.
+    /// Whether the consumers are paused to build a backlog.
     is_held: AtomicBool,
-    /// Why the cluster takes none of the load, if it refuses all of it.
+    /// The reason why the cluster rejects all of the load, if it does.
     refused: OnceLock<String>,
     starts_at: AtomicU64,
     stop: AtomicBool,
@@ -132,30 +135,33 @@ impl Progress {
         }
     }
 
-    /// Fixes when the first record is planned, and what is measured: the latter may yet move while all settles.
+    /// Sets the time of the first record and the measurement window. An automatic warm-up may still
+    /// move the window.
     pub(crate) fn begin(&self, start: Nanos, window: Window) {
         self.set_window(window);
         self.starts_at.store(start.0, Release);
     }
 
-    /// The warm-up ends: this is what is measured. It must begin later than now, so that nothing of it was counted yet.
+    /// Ends an automatic warm-up and sets the final window. The window must start in the future, so
+    /// that none of its records was already counted as warm-up.
     pub(crate) fn settle(&self, window: Window) {
         self.set_window(window);
         self.is_settling.store(false, Relaxed);
     }
 
-    /// Who reads half of it sees a window that begins too late, never too early.
+    /// Stores the end first, so that a concurrent reader may see a start that is too late, but
+    /// never one that is too early.
     fn set_window(&self, window: Window) {
         self.window_ends_at.store(window.end_ns, Release);
         self.window_starts_at.store(window.start_ns, Release);
     }
 
-    /// Whether the measured time is not fixed yet.
+    /// Whether an automatic warm-up may still move the measurement window.
     pub(crate) fn is_settling(&self) -> bool {
         self.is_settling.load(Relaxed)
     }
 
-    /// Has consumers read nothing, or go on.
+    /// Pauses or resumes the consumers.
     pub(crate) fn hold_consumers(&self, is_held: bool) {
         self.is_held.store(is_held, Relaxed);
     }
@@ -164,7 +170,8 @@ impl Progress {
         self.is_held.load(Relaxed)
     }
 
-    /// Something was refused for good. It ends the run if nothing else went through either.
+    /// Reports a non-retriable error. The error aborts the run only if no record was acknowledged
+    /// or consumed yet.
     pub(crate) fn refuse(&self, why: impl FnOnce() -> String) {
         if self.acked.load(Relaxed) + self.consumed.load(Relaxed) == 0 {
             self.refused.get_or_init(why);
@@ -175,16 +182,16 @@ impl Progress {
         self.refused.get()
     }
 
-    /// Resolves when consumers were told to stop and had some time for it: who still waits for a broker then waits for
-    /// one that says nothing any more.
-    pub(crate) async fn until_consumers_are_given_up(&self) {
+    /// Completes `STOP_WITHIN` after the consumers were stopped. A consumer that is still running
+    /// then is waiting for an unresponsive broker.
+    pub(crate) async fn until_consumer_stop_timeout(&self) {
         while !self.consumers_stopping() {
-            timer::sleep(LOOK).await;
+            timer::sleep(POLL_INTERVAL).await;
         }
         timer::sleep(STOP_WITHIN).await;
     }
 
-    /// Ends the schedule early, and what waits for answers.
+    /// Ends the schedule early, and makes producers stop waiting for responses.
     pub(crate) fn stop(&self) {
         self.stop.store(true, Relaxed);
     }
@@ -201,13 +208,13 @@ impl Progress {
         self.stop_consumers.load(Relaxed)
     }
 
-    /// What is measured; before it is known, nothing.
+    /// The measurement window. It is empty until `begin` is called.
     pub(crate) fn window(&self) -> Window {
         let start_ns = self.window_starts_at.load(Acquire);
         Window { start_ns, end_ns: self.window_ends_at.load(Acquire) }
     }
 
-    /// Whether it is known when the first record is planned.
+    /// Whether the time of the first record is set.
     pub(crate) fn has_begun(&self) -> bool {
         self.starts_at.load(Acquire) > 0
     }
@@ -231,14 +238,14 @@ impl Progress {
     /// Waits for the end of the current second of the run, and returns that second.
     pub(crate) async fn until_second_ends(&self) -> u64 {
         while !self.has_begun() {
-            timer::sleep(LOOK).await;
+            timer::sleep(POLL_INTERVAL).await;
         }
         let second = self.second_at(clock::now());
         timer::sleep_until(self.end_of(second)).await;
         second
     }
 
-    /// When the first record is planned.
+    /// The scheduled time of the first record.
     pub(crate) fn starts_at(&self) -> Nanos {
         Nanos(self.starts_at.load(Relaxed))
     }

@@ -4,30 +4,32 @@ use client::Connection;
 use model::{ErrorCode, RecordBatch, TopicRef};
 use runtime::buffer::SharedBytes;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::header::{finish_frame, read_response_header};
 
-/// Up to here loadgen fetches by topic name.
+/// The highest Fetch version that identifies topics by name, as loadgen does.
 const FETCH_VERSION_MAX: i16 = 12;
-/// For who reads what is there, as fast as that goes.
-pub(super) const WHOLE: FetchLimits = FetchLimits {
+/// The fetch limits for reading existing records as fast as possible.
+pub(super) const BULK_LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 500,
     min_bytes: 1,
     max_bytes: 50 * 1024 * 1024,
     partition_max_bytes: 8 * 1024 * 1024,
     read_committed: false,
 };
-/// Answers in a row without a record, after which there are none: what was there has been deleted.
+/// After this number of consecutive empty responses, the remaining records are assumed to be
+/// deleted.
 const EMPTY_MAX: u32 = 4;
 
-/// Asks once; the version of the answer, and its frame. `out` holds the request, and is used again.
-pub(crate) async fn ask<'t>(
+/// Sends one Fetch request, and returns the response's version and frame. `out` is a reusable
+/// buffer for the request.
+pub(crate) async fn fetch_once<'t>(
     connection: &mut Connection,
     out: &mut Vec<u8>,
     limits: FetchLimits,
-    asked: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
+    partitions: impl Iterator<Item = (TopicRef<'t>, FetchPosition)> + Clone,
 ) -> Result<(i16, SharedBytes), String> {
-    let version = send(connection, out, (limits, ""), asked).await?;
+    let version = send(connection, out, (limits, ""), partitions).await?;
     Ok((version, connection.receive().await?))
 }
 
@@ -36,18 +38,18 @@ pub(super) async fn send<'t>(
     connection: &mut Connection,
     out: &mut Vec<u8>,
     (limits, rack): (FetchLimits, &str),
-    asked: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
+    partitions: impl Iterator<Item = (TopicRef<'t>, FetchPosition)> + Clone,
 ) -> Result<i16, String> {
     let version = connection.version(ApiKey::Fetch, FETCH_VERSION_MAX)?;
     out.clear();
     connection.begin(out, ApiKey::Fetch, version);
-    fetch::put_rack_request(out, version, limits, rack, asked);
+    fetch::put_rack_request(out, version, limits, rack, partitions);
     finish_frame(out, 0, 0);
     let sent = connection.socket.send(&mut vec![SharedBytes::copy_of(out)]).await;
     sent.map(|()| version).map_err(|error| error.to_string())
 }
 
-/// Visits the batches of a partition that hold the offsets from `from` to the one before `to`.
+/// Visits the batches of a partition that contain the offsets `from..to`.
 pub(crate) async fn read(
     connection: &mut Connection,
     topic: &str,
@@ -57,8 +59,8 @@ pub(crate) async fn read(
 ) -> Result<(), String> {
     let (mut offset, mut out, mut empty) = (from, Vec::new(), 0);
     while offset < to && empty < EMPTY_MAX {
-        let asked = std::iter::once((TopicRef::Name(topic), FetchAsk { partition, offset }));
-        let (version, frame) = ask(connection, &mut out, WHOLE, asked).await?;
+        let asked = std::iter::once((TopicRef::Name(topic), FetchPosition { partition, offset }));
+        let (version, frame) = fetch_once(connection, &mut out, BULK_LIMITS, asked).await?;
         let malformed = |error| format!("malformed fetch response: {error}");
         let (_, body) = read_response_header(&frame, ApiKey::Fetch, version).map_err(malformed)?;
         let (before, mut refused) = (offset, ErrorCode::None);

@@ -11,24 +11,26 @@ use std::time::Duration;
 use wire::fetch::FetchLimits;
 
 const RETRY: Duration = Duration::from_millis(100);
-/// A request, or the look for leaders, is given up after so long.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// A broker whose partition ends before what was read of it may not know yet that another one leads. It has so long to find out:
-/// longer than a broker's session lasts by default.
-const NEWS_WITHIN: Duration = Duration::from_secs(10);
+/// The timeout of one request, including any leader refresh.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A broker whose log ends before an offset that was already consumed may be a stale leader. The
+/// reread accepts such a log end offset only after this time, which exceeds the default broker
+/// session timeout.
+const STALE_LEADER_GRACE: Duration = Duration::from_secs(10);
 
 /// The records that the cluster still stores after the run.
 #[derive(Default)]
-pub(crate) struct Kept {
-    /// By slot and producer.
+pub(crate) struct StoredRecords {
+    /// The sequence numbers found, by slot and producer.
     seen: BTreeMap<(usize, u32), Seen>,
-    /// Slots of which retention has taken the beginning of the run.
+    /// The slots in which retention has deleted the first records of the run.
     pub(crate) trimmed: BTreeSet<usize>,
 }
 
-impl Kept {
-    /// As `Seen::lost`, of a producer in a slot. What retention may have taken is not lost.
-    pub(crate) fn gone(
+impl StoredRecords {
+    /// The missing sequence numbers of a producer in a slot, as in `Seen::lost`. Records that
+    /// retention may have deleted are excluded.
+    pub(crate) fn missing(
         &self,
         slot: usize,
         producer: u32,
@@ -46,38 +48,39 @@ impl Kept {
 }
 
 /// The progress of rereading one partition.
-struct Place {
+struct PartitionCursor {
     slot: usize,
     offset: i64,
-    /// Known once its leader has said so.
+    /// The log end offset, once the leader has returned it.
     end: Option<i64>,
-    /// Its leader must have at least that, or be asked again.
+    /// The offset that consumers reached. A leader with a lower log end offset is queried again.
     read_before: i64,
-    /// It had less.
+    /// Whether the last log end offset was below `read_before`.
     is_short: bool,
-    /// Its topic's retention may have deleted records of the run.
+    /// Whether the topic's retention may have deleted records of the run.
     may_be_trimmed: bool,
 }
 
 impl Consumer {
-    /// Reads each slot from where the run began; `read_before` is how far groups have come in each, and
-    /// `may_be_trimmed` says of a topic whether its retention may have deleted some of it.
+    /// Rereads each slot from the run's first offset. `read_before` holds the offsets that
+    /// consumers reached, and `may_be_trimmed` returns whether a topic's retention may have deleted
+    /// records of the run.
     ///
     /// # Errors
-    /// Nothing came for `--drain-timeout`, or it was told to stop.
+    /// A partition made no progress within `--drain-timeout`, or `stops` returned true.
     pub(crate) async fn read_again(
         &self,
         read_before: &[i64],
         may_be_trimmed: impl Fn(&str) -> bool,
         stops: impl Fn() -> bool,
-    ) -> Result<Kept, String> {
-        let (mut kept, mut outcome) = (Kept::default(), ConsumerOutcome::default());
+    ) -> Result<StoredRecords, String> {
+        let (mut kept, mut outcome) = (StoredRecords::default(), ConsumerOutcome::default());
         let (mut connections, leaders, mut is_stale) =
             (BTreeMap::new(), self.known_leaders(), true);
-        let patience = self.args.drain_timeout.max(NEWS_WITHIN + ANSWER_WITHIN);
-        let mut believed_from = None;
+        let patience = self.args.drain_timeout.max(STALE_LEADER_GRACE + REQUEST_TIMEOUT);
+        let mut trusted_from = None;
         for (slot, &read_before) in read_before.iter().enumerate() {
-            let mut place = Place {
+            let mut place = PartitionCursor {
                 slot,
                 offset: self.starts[slot],
                 end: None,
@@ -90,7 +93,7 @@ impl Consumer {
                 if stops() {
                     return Err("the reread was interrupted".to_owned());
                 }
-                if believed_from.is_some_and(|from| clock::now() >= from) {
+                if trusted_from.is_some_and(|from| clock::now() >= from) {
                     place.read_before = 0;
                 }
                 let before = place.offset;
@@ -106,7 +109,7 @@ impl Consumer {
                     let connection = connections.get_mut(leader).expect("inserted above");
                     self.step(connection, &mut place, &mut kept, &mut outcome).await
                 };
-                let stepped = within(ANSWER_WITHIN, step).await;
+                let stepped = within(REQUEST_TIMEOUT, step).await;
                 let why = stepped.unwrap_or_else(|| Err("the request timed out".to_owned())).err();
                 if place.offset > before {
                     moved_at = clock::now();
@@ -116,7 +119,7 @@ impl Consumer {
                     return Err(format!("{topic}-{partition} at offset {before}: {why}"));
                 }
                 if place.is_short {
-                    believed_from.get_or_insert(clock::now() + NEWS_WITHIN);
+                    trusted_from.get_or_insert(clock::now() + STALE_LEADER_GRACE);
                 }
                 if why.is_some() {
                     (is_stale, place.end) = (true, None);
@@ -129,12 +132,13 @@ impl Consumer {
         Ok(kept)
     }
 
-    /// Asks where the slot begins and ends, or for its next records.
+    /// Requests the slot's log start and end offsets if they are unknown, and otherwise fetches its
+    /// next records.
     async fn step(
         &self,
         connection: &mut Connection,
-        place: &mut Place,
-        kept: &mut Kept,
+        place: &mut PartitionCursor,
+        kept: &mut StoredRecords,
         outcome: &mut ConsumerOutcome,
     ) -> Result<(), String> {
         let (topic, partition) = self.layout.place(place.slot);
@@ -151,7 +155,8 @@ impl Consumer {
                 ));
             }
             if start > place.offset && place.may_be_trimmed {
-                // What was read of it so far would leave a gap.
+                // Discard the slot's earlier records, because the deleted range would look like a
+                // gap after them.
                 outcome.seen.retain(|(slot, _), _| *slot != place.slot);
                 kept.trimmed.insert(place.slot);
             }
@@ -160,8 +165,10 @@ impl Consumer {
         }
         let mut position = (place.slot, place.offset);
         let asked = std::iter::once(self.ask_for(position));
-        let limits = FetchLimits { read_committed: self.limits().read_committed, ..reader::WHOLE };
-        let (version, frame) = reader::ask(connection, &mut Vec::new(), limits, asked).await?;
+        let limits =
+            FetchLimits { read_committed: self.limits().read_committed, ..reader::BULK_LIMITS };
+        let (version, frame) =
+            reader::fetch_once(connection, &mut Vec::new(), limits, asked).await?;
         let taken = self.take_response(&frame, version, &mut position, outcome);
         place.offset = position.1;
         taken
@@ -173,16 +180,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_retention_has_taken_is_not_lost_and_what_is_missing_behind_it_is() {
+    fn records_deleted_by_retention_are_not_lost_but_later_gaps_are() {
         let mut seen = Seen::default();
         for number in [4, 5, 8] {
             seen.see(number);
         }
-        let mut kept = Kept { seen: [((0, 7), seen)].into(), ..Kept::default() };
-        assert_eq!(kept.gone(0, 7, 10, &[(1, 2)]), [(0, 1), (2, 4), (6, 8), (9, 10)]);
-        assert_eq!(kept.gone(0, 8, 3, &[]), [(0, 3)]);
+        let mut kept = StoredRecords { seen: [((0, 7), seen)].into(), ..StoredRecords::default() };
+        assert_eq!(kept.missing(0, 7, 10, &[(1, 2)]), [(0, 1), (2, 4), (6, 8), (9, 10)]);
+        assert_eq!(kept.missing(0, 8, 3, &[]), [(0, 3)]);
         kept.trimmed.insert(0);
-        assert_eq!(kept.gone(0, 7, 10, &[(1, 2)]), [(6, 8), (9, 10)]);
-        assert_eq!(kept.gone(0, 8, 3, &[]), []);
+        assert_eq!(kept.missing(0, 7, 10, &[(1, 2)]), [(6, 8), (9, 10)]);
+        assert_eq!(kept.missing(0, 8, 3, &[]), []);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::consumer::{Consumer, ConsumerOutcome};
 use super::leaders::KnownLeaders;
-use super::member::{Member, Stop, lost};
+use super::member::{GroupError, Member, lost};
 use crate::options::args::Isolation;
 use client::Connection;
 use model::{ErrorCode, TopicId};
@@ -23,22 +23,22 @@ use wire::messages::{
 };
 
 const RETRY: Duration = Duration::from_millis(100);
-const LOOK: Duration = Duration::from_millis(20);
-/// The epoch of who joins, and of who leaves; the same of sessions.
-const BEGINS: i32 = 0;
-const ENDS: i32 = -1;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The member epochs that join and leave the group. The same values open and close a share session.
+const INITIAL_EPOCH: i32 = 0;
+const FINAL_EPOCH: i32 = -1;
 const ACCEPT: i8 = 1;
 const RESOURCE_GROUP: i8 = 32;
-/// As many as a Java client asks for at a time (`max.poll.records`).
+/// The number of records per request, as the Java client's default `max.poll.records`.
 const RECORDS_MAX: i32 = 500;
 const BYTES_MAX: i32 = 50 * 1024 * 1024;
 
 /// The member state that its fetch tasks share.
-struct Working {
+struct FetcherState {
     leaders: KnownLeaders,
     /// A request failed in a way that suggests a new leader.
     is_stale: Cell<bool>,
-    /// What it is to fetch from.
+    /// The slots that are assigned to the member.
     slots: RefCell<Vec<usize>>,
     stop: Cell<bool>,
     running: Cell<usize>,
@@ -49,14 +49,14 @@ struct Working {
 #[derive(Default)]
 struct ShareSession {
     epoch: i32,
-    /// Slots that the leader knows.
-    told: Vec<usize>,
-    /// Given and not acknowledged yet.
-    given: Vec<(usize, AcquiredRecords)>,
+    /// The slots that the leader's session contains.
+    slots: Vec<usize>,
+    /// The records that were acquired but not yet acknowledged.
+    acquired: Vec<(usize, AcquiredRecords)>,
 }
 
 impl Consumer {
-    /// Joins, works on records and acknowledges them until it is over.
+    /// Joins the share group, and consumes and acknowledges records until `over` returns true.
     pub(super) async fn work_in_share_group(
         self: &Rc<Self>,
         mut member: Member,
@@ -64,11 +64,11 @@ impl Consumer {
         over: impl Fn() -> bool,
     ) {
         while let Err(stop) = member.begin_share_group(self).await {
-            if !self.goes_on(stop, &mut member, outcome).await || over() {
+            if !self.should_retry(stop, &mut member, outcome).await || over() {
                 return;
             }
         }
-        let working = Rc::new(Working {
+        let working = Rc::new(FetcherState {
             leaders: self.known_leaders(),
             is_stale: Cell::new(false),
             slots: RefCell::default(),
@@ -78,27 +78,27 @@ impl Consumer {
         });
         let (mut is_ready, mut started) = (false, BTreeSet::new());
         while !over() {
-            match member.beat_in_share_group().await {
+            match member.share_group_heartbeat().await {
                 Ok(true) => {
-                    working.slots.replace(member.led.slots.clone());
+                    working.slots.replace(member.heartbeat_state.slots.clone());
                     outcome.borrow_mut().rebalances += 1;
                 }
                 Ok(false) => {}
                 Err(stop) => {
-                    if !self.goes_on(stop, &mut member, outcome).await {
+                    if !self.should_retry(stop, &mut member, outcome).await {
                         break;
                     }
                     continue;
                 }
             }
-            if !is_ready && !member.led.slots.is_empty() {
+            if !is_ready && !member.heartbeat_state.slots.is_empty() {
                 is_ready = true;
                 self.progress.members_ready.fetch_add(1, Relaxed);
             }
             self.start_share_fetchers(&member, &working, &mut started, outcome);
-            let beat_at = clock::now() + member.beats_every();
+            let beat_at = clock::now() + member.heartbeat_interval();
             while clock::now() < beat_at && !over() {
-                timer::sleep(LOOK).await;
+                timer::sleep(POLL_INTERVAL).await;
                 if working.is_stale.take() && !working.leaders.refresh().await.is_empty() {
                     self.start_share_fetchers(&member, &working, &mut started, outcome);
                 }
@@ -114,44 +114,45 @@ impl Consumer {
     fn start_share_fetchers(
         self: &Rc<Self>,
         member: &Member,
-        working: &Rc<Working>,
+        working: &Rc<FetcherState>,
         started: &mut BTreeSet<String>,
         outcome: &Rc<RefCell<ConsumerOutcome>>,
     ) {
-        for slot in &member.led.slots {
+        for slot in &member.heartbeat_state.slots {
             let leader = working.leaders.by_slot()[*slot].clone();
             if !started.insert(leader.clone()) {
                 continue;
             }
             let (me, outcome) = (Rc::clone(self), Rc::clone(outcome));
-            let (working, topics) = (Rc::clone(working), member.led.topics.clone());
+            let (working, topics) = (Rc::clone(working), member.heartbeat_state.topics.clone());
             let (group, id) =
                 (member.membership.group_id.clone(), member.membership.member_id.clone());
             working.running.set(working.running.get() + 1);
             runtime::spawn(async move {
-                me.share_with(&leader, (&group, &id), &topics, &working, &outcome).await;
+                me.share_fetch_loop(&leader, (&group, &id), &topics, &working, &outcome).await;
                 working.running.set(working.running.get() - 1);
                 working.changed.notify();
             });
         }
     }
 
-    /// Whether there is use in trying again, after a while.
-    async fn goes_on(
+    /// Handles a group error, and returns whether to retry. A lost coordinator causes a backoff
+    /// first.
+    async fn should_retry(
         &self,
-        stop: Stop,
+        stop: GroupError,
         member: &mut Member,
         outcome: &RefCell<ConsumerOutcome>,
     ) -> bool {
         match stop {
-            Stop::Rejoin => true,
-            Stop::Lost(why) => {
+            GroupError::Rejoin => true,
+            GroupError::Lost(why) => {
                 outcome.borrow_mut().count(why);
                 member.coordinator = None;
                 timer::sleep(RETRY).await;
                 true
             }
-            Stop::Fatal(why) => {
+            GroupError::Fatal(why) => {
                 self.progress.refuse(|| why.clone());
                 outcome.borrow_mut().count(why);
                 false
@@ -159,13 +160,13 @@ impl Consumer {
         }
     }
 
-    /// Fetches from one leader, and acknowledges what it got with the next request.
-    async fn share_with(
+    /// Fetches from one leader. Each request acknowledges the records of the previous response.
+    async fn share_fetch_loop(
         &self,
         leader: &str,
         member: (&str, &str),
         topics: &[TopicId],
-        working: &Working,
+        working: &FetcherState,
         outcome: &RefCell<ConsumerOutcome>,
     ) {
         let mut connection: Option<Connection> = None;
@@ -174,9 +175,9 @@ impl Consumer {
             let is_last = working.stop.get();
             let mut slots: Vec<usize> = working.slots.borrow().clone();
             slots.retain(|slot| working.leaders.by_slot()[*slot] == leader);
-            let is_idle = slots.is_empty() && session.told.is_empty();
+            let is_idle = slots.is_empty() && session.slots.is_empty();
             if !is_last && (is_idle || self.progress.consumers_are_held()) {
-                timer::sleep(LOOK).await;
+                timer::sleep(POLL_INTERVAL).await;
                 continue;
             }
             let request = self.share_fetch(member, topics, &mut session, slots, is_last);
@@ -184,8 +185,8 @@ impl Consumer {
                 if connection.as_ref().is_none_or(Connection::is_due_for_renewal) {
                     connection = Some(Connection::open(leader, &self.args.client()).await?);
                 }
-                let connection = connection.as_mut().expect("made above");
-                connection.ask::<_, ShareFetchResponse>(&request).await
+                let connection = connection.as_mut().expect("the connection was opened above");
+                connection.request::<_, ShareFetchResponse>(&request).await
             };
             let result = fetched.await.map_err(String::from).and_then(|answer| {
                 self.on_share_response(answer, topics, &mut session, &mut scratch, working, outcome)
@@ -200,7 +201,8 @@ impl Consumer {
                     }
                 }
                 Err(why) => {
-                    // With its connection the session is over, and what was given is given again.
+                    // The share session ends with its connection, and its unacknowledged records
+                    // are redelivered.
                     (connection, session) = (None, ShareSession::default());
                     outcome.borrow_mut().count(why);
                     working.is_stale.set(true);
@@ -221,13 +223,13 @@ impl Consumer {
         let place = |slot: usize| {
             let (name, partition) = self.layout.place(slot);
             let number = self.layout.topics.iter().position(|topic| topic == name);
-            (topics[number.expect("a slot is of one of the topics")], partition)
+            (topics[number.expect("every slot belongs to a topic of the run")], partition)
         };
         let mut named: BTreeMap<(TopicId, i32), Vec<AcknowledgementBatch>> = BTreeMap::new();
-        for slot in slots.iter().filter(|slot| !session.told.contains(slot)) {
+        for slot in slots.iter().filter(|slot| !session.slots.contains(slot)) {
             named.entry(place(*slot)).or_default();
         }
-        for (slot, given) in session.given.drain(..) {
+        for (slot, given) in session.acquired.drain(..) {
             named.entry(place(slot)).or_default().push(AcknowledgementBatch {
                 first_offset: given.first_offset,
                 last_offset: given.last_offset,
@@ -243,17 +245,17 @@ impl Consumer {
             }
         }
         let gone =
-            session.told.iter().filter(|slot| !slots.contains(slot)).map(|slot| place(*slot));
+            session.slots.iter().filter(|slot| !slots.contains(slot)).map(|slot| place(*slot));
         let forgotten = gone.map(|(topic_id, partition)| TopicIdPartitions {
             topic_id,
             partitions: vec![partition],
         });
         let forgotten_topics_data = forgotten.collect();
-        session.told = slots;
+        session.slots = slots;
         ShareFetchRequest {
             group_id: Some(group.to_owned()),
             member_id: Some(id.to_owned()),
-            share_session_epoch: if is_last { ENDS } else { session.epoch },
+            share_session_epoch: if is_last { FINAL_EPOCH } else { session.epoch },
             max_wait_ms: self.args.fetch_max_wait_ms,
             min_bytes: self.args.fetch_min_bytes,
             max_bytes: BYTES_MAX,
@@ -265,27 +267,30 @@ impl Consumer {
         }
     }
 
-    /// Takes in what was given; returns when the next request may be sent.
+    /// Processes the acquired records of a response, and returns when the next request may be sent.
     fn on_share_response(
         &self,
-        answer: ShareFetchResponse,
+        response: ShareFetchResponse,
         topics: &[TopicId],
         session: &mut ShareSession,
         scratch: &mut Vec<u8>,
-        working: &Working,
+        working: &FetcherState,
         outcome: &RefCell<ConsumerOutcome>,
     ) -> Result<clock::Nanos, String> {
-        if answer.error_code != 0 {
-            return Err(format!("share fetch {}", ErrorCode::from_code(answer.error_code).name()));
+        if response.error_code != 0 {
+            return Err(format!(
+                "share fetch {}",
+                ErrorCode::from_code(response.error_code).name()
+            ));
         }
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
         let outcome = &mut *outcome.borrow_mut();
         outcome.fetches += 1;
         let (now, window) = (clock::now(), self.progress.window());
-        let mut next_at = outcome.throttle.record(answer.throttle_time_ms, now, now, window);
-        let mut taker = self.taker(scratch);
+        let mut next_at = outcome.throttle.record(response.throttle_time_ms, now, now, window);
+        let mut taker = self.record_processor(scratch);
         let mut has_records = false;
-        for topic in answer.responses {
+        for topic in response.responses {
             let number = topics.iter().position(|id| *id == topic.topic_id);
             let Some(name) = number.map(|number| &self.layout.topics[number]) else { continue };
             for part in topic.partitions {
@@ -302,8 +307,8 @@ impl Consumer {
                 let Some(last) = part.acquired_records.last() else { continue };
                 self.place(slot).position.fetch_max(last.last_offset + 1, Relaxed);
                 has_records = true;
-                taker.take_given(slot, &part.records, &part.acquired_records, outcome);
-                session.given.extend(part.acquired_records.into_iter().map(|one| (slot, one)));
+                taker.take_acquired(slot, &part.records, &part.acquired_records, outcome);
+                session.acquired.extend(part.acquired_records.into_iter().map(|one| (slot, one)));
             }
         }
         if working.is_stale.get() && !has_records {
@@ -314,10 +319,11 @@ impl Consumer {
 }
 
 impl Member {
-    /// Lets the group begin where the run does, unless others are in it already, who have done so.
-    async fn begin_share_group(&mut self, consumer: &Consumer) -> Result<(), Stop> {
-        if self.led.topics.is_empty() {
-            self.led.topics = self.topic_ids().await?;
+    /// Sets the group's start offsets to those of the run. If the group is not empty, another
+    /// member has already done so.
+    async fn begin_share_group(&mut self, consumer: &Consumer) -> Result<(), GroupError> {
+        if self.heartbeat_state.topics.is_empty() {
+            self.heartbeat_state.topics = self.topic_ids().await?;
         }
         if consumer.args.isolation_level == Isolation::ReadCommitted {
             let config = IncrementalConfig {
@@ -334,9 +340,9 @@ impl Member {
                 IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
             let connection = self.coordinator().await?;
             let answer: IncrementalAlterConfigsResponse =
-                connection.ask(&request).await.map_err(lost)?;
+                connection.request(&request).await.map_err(lost)?;
             if let Some(refused) = answer.responses.iter().find(|one| one.error_code != 0) {
-                return Err(self.stop(ErrorCode::from_code(refused.error_code)));
+                return Err(self.classify_error(ErrorCode::from_code(refused.error_code)));
             }
         }
         let topic = |name: &String| {
@@ -354,20 +360,20 @@ impl Member {
         };
         let connection = self.coordinator().await?;
         let answer: AlterShareGroupOffsetsResponse =
-            connection.ask(&request).await.map_err(lost)?;
+            connection.request(&request).await.map_err(lost)?;
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None | ErrorCode::NonEmptyGroup => Ok(()),
-            error => Err(self.stop(error)),
+            error => Err(self.classify_error(error)),
         }
     }
 
-    /// One heartbeat. True if the member is to fetch from something else now.
-    async fn beat_in_share_group(&mut self) -> Result<bool, Stop> {
+    /// Sends one heartbeat. Returns true if the member's assignment changed.
+    async fn share_group_heartbeat(&mut self) -> Result<bool, GroupError> {
         if self.membership.member_id.is_empty() {
             self.membership.member_id = format!("{:016x}{:016x}", random::seed(), random::seed());
-            self.membership.generation_id = BEGINS;
+            self.membership.generation_id = INITIAL_EPOCH;
         }
-        let joins = self.membership.generation_id == BEGINS;
+        let joins = self.membership.generation_id == INITIAL_EPOCH;
         let request = ShareGroupHeartbeatRequest {
             group_id: self.membership.group_id.clone(),
             member_id: self.membership.member_id.clone(),
@@ -376,33 +382,35 @@ impl Member {
             subscribed_topic_names: joins.then(|| self.layout.topics.clone()),
         };
         let connection = self.coordinator().await?;
-        let answer: ShareGroupHeartbeatResponse = connection.ask(&request).await.map_err(lost)?;
-        match ErrorCode::from_code(answer.error_code) {
+        let response: ShareGroupHeartbeatResponse =
+            connection.request(&request).await.map_err(lost)?;
+        match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {}
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => {
-                self.membership.generation_id = BEGINS;
-                return Err(Stop::Rejoin);
+                self.membership.generation_id = INITIAL_EPOCH;
+                return Err(GroupError::Rejoin);
             }
-            error => return Err(self.stop(error)),
+            error => return Err(self.classify_error(error)),
         }
-        self.membership.generation_id = answer.member_epoch;
-        self.led.interval_ms = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0).max(1);
-        let Some(assignment) = answer.assignment else { return Ok(false) };
+        self.membership.generation_id = response.member_epoch;
+        self.heartbeat_state.interval_ms =
+            u64::try_from(response.heartbeat_interval_ms).unwrap_or(0).max(1);
+        let Some(assignment) = response.assignment else { return Ok(false) };
         let slots = self.slots_of(&assignment.topic_partitions);
-        let is_other = slots != self.led.slots;
-        self.led.slots = slots;
-        Ok(is_other)
+        let has_changed = slots != self.heartbeat_state.slots;
+        self.heartbeat_state.slots = slots;
+        Ok(has_changed)
     }
 
     async fn leave_share_group(&mut self) {
         let request = ShareGroupHeartbeatRequest {
             group_id: self.membership.group_id.clone(),
             member_id: std::mem::take(&mut self.membership.member_id),
-            member_epoch: ENDS,
+            member_epoch: FINAL_EPOCH,
             ..Default::default()
         };
         if let Some(mut connection) = self.coordinator.take() {
-            let _ = connection.ask::<_, ShareGroupHeartbeatResponse>(&request).await;
+            let _ = connection.request::<_, ShareGroupHeartbeatResponse>(&request).await;
         }
     }
 }

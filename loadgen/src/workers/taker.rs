@@ -17,15 +17,15 @@ fn deliveries_of(acquired: &[AcquiredRecords], offset: i64) -> Option<i16> {
     acquired.get(at).filter(|one| one.first_offset <= offset).map(|one| one.delivery_count)
 }
 
-/// A record's time since its plan, on the run's clock; 0 where two clocks disagree by more.
+/// The time since a record's scheduled send time, or 0 if clock skew makes it negative.
 fn latency(at: Nanos, planned: Nanos) -> u64 {
     at.0.saturating_sub(planned.0)
 }
 
 impl Consumer {
-    /// Who takes in what comes now.
-    pub(super) fn taker<'c>(&'c self, scratch: &'c mut Vec<u8>) -> Taker<'c> {
-        Taker {
+    /// Creates the processor for a response that has just arrived.
+    pub(super) fn record_processor<'c>(&'c self, scratch: &'c mut Vec<u8>) -> RecordProcessor<'c> {
+        RecordProcessor {
             consumer: self,
             delay_ns: self.args.record_delay_ns(),
             timed: !self.args.without_timing,
@@ -40,29 +40,29 @@ impl Consumer {
 }
 
 /// Verifies and times the batches of one fetch response.
-pub(super) struct Taker<'c> {
+pub(super) struct RecordProcessor<'c> {
     consumer: &'c Consumer,
     delay_ns: u64,
     timed: bool,
     window: Window,
     pub(super) busy_until: u64,
     now: Nanos,
-    /// Of the partition at hand: whose transactions were aborted, and from which offset on. Only who reads what was
-    /// committed is told.
+    /// The aborted transactions of the current partition, as (producer ID, first offset). Only a
+    /// read_committed consumer receives them.
     pub(super) aborted: Vec<(i64, i64)>,
-    /// In a share group: which records were given, and how often.
+    /// In a share group, the acquired records with their delivery counts.
     acquired: Option<Vec<AcquiredRecords>>,
     scratch: &'c mut Vec<u8>,
 }
 
-impl Taker<'_> {
-    /// Until when the application has something to do.
+impl RecordProcessor<'_> {
+    /// The time at which the simulated application finishes processing the records.
     pub(super) fn is_busy_until(&self) -> Nanos {
         Nanos(self.busy_until)
     }
 
-    /// Takes in records that a member of a share group was given.
-    pub(super) fn take_given(
+    /// Processes the records that a share consumer has acquired.
+    pub(super) fn take_acquired(
         &mut self,
         slot: usize,
         mut records: &[u8],
@@ -76,7 +76,8 @@ impl Taker<'_> {
         }
     }
 
-    /// When the application gets to the next record, on this machine's clock.
+    /// The time at which the simulated application has processed the next record, on this machine's
+    /// clock.
     fn handled_at(&mut self) -> Nanos {
         if self.delay_ns > 0 {
             self.busy_until = self.busy_until.max(self.now.0) + self.delay_ns;
@@ -99,11 +100,16 @@ impl Taker<'_> {
         }
     }
 
-    fn tell_damaged(&self, batch: RecordBatch<'_>, slot: usize, outcome: &mut ConsumerOutcome) {
+    fn report_corrupt_batch(
+        &self,
+        batch: RecordBatch<'_>,
+        slot: usize,
+        outcome: &mut ConsumerOutcome,
+    ) {
         let records = batch.record_count().max(1) as u64;
         outcome.corrupt += records;
         let what = self.anomaly("damaged batch", slot, batch.base_offset().0, None);
-        outcome.tell(Anomaly { records, ..what });
+        outcome.report_anomaly(Anomaly { records, ..what });
     }
 
     /// A record's delivery count, or `None` if it is not acquired or precedes the fetch offset `from`.
@@ -114,7 +120,7 @@ impl Taker<'_> {
         }
     }
 
-    /// Whether a record was not seen before; tells of what is not as it was sent.
+    /// Returns whether a record is seen for the first time, and reports duplicates and reordering.
     fn is_new(
         &self,
         seen: &mut Seen,
@@ -125,30 +131,31 @@ impl Taker<'_> {
     ) -> bool {
         match seen.see(envelope.sequence) {
             Verdict::InOrder => true,
-            // Of a share group others have what is missing, or had it.
+            // In a share group, records may arrive out of order because other members had acquired
+            // them.
             Verdict::OutOfOrder if self.acquired.is_some() => true,
             Verdict::Duplicate if deliveries > 1 => false,
             Verdict::OutOfOrder => {
                 outcome.out_of_order += 1;
-                outcome.tell(self.anomaly("out of order", slot, offset, Some(envelope)));
+                outcome.report_anomaly(self.anomaly("out of order", slot, offset, Some(envelope)));
                 true
             }
             Verdict::Duplicate => {
                 outcome.duplicates += 1;
-                outcome.tell(self.anomaly("duplicate", slot, offset, Some(envelope)));
+                outcome.report_anomaly(self.anomaly("duplicate", slot, offset, Some(envelope)));
                 false
             }
         }
     }
 
-    /// Counts a record in; returns when it was planned.
+    /// Counts and times a record, and returns its scheduled send time.
     fn count(
         &mut self,
         envelope: &Envelope,
         value_bytes: usize,
         outcome: &mut ConsumerOutcome,
     ) -> Nanos {
-        // The window is kept in this machine's clock, plans in the run's.
+        // The window uses this machine's clock, whereas the envelope uses the run's clock.
         let planned = envelope.planned.0.wrapping_add_signed(-self.consumer.clock_offset);
         let (planned, handled) = (Nanos(planned), self.handled_at());
         outcome.before_plan += u64::from(handled < planned);
@@ -167,8 +174,9 @@ impl Taker<'_> {
         planned
     }
 
-    /// Whether a batch is a transaction's marker, or belongs to one that was aborted. Its marker ends it.
-    fn is_passed_over(&mut self, batch: RecordBatch<'_>) -> bool {
+    /// Whether a batch is a control batch or belongs to an aborted transaction. A control batch
+    /// ends its producer's aborted transaction.
+    fn should_skip(&mut self, batch: RecordBatch<'_>) -> bool {
         let producer_id = batch.producer_id();
         let is_its = |&(producer, first): &(i64, i64)| {
             producer == producer_id && first <= batch.last_offset().0
@@ -196,29 +204,29 @@ impl Taker<'_> {
         let consumer = self.consumer;
         let base = batch.base_offset().0;
         if !batch.crc_matches() {
-            self.tell_damaged(batch, slot, outcome);
+            self.report_corrupt_batch(batch, slot, outcome);
             return;
         }
-        if self.is_passed_over(batch) {
+        if self.should_skip(batch) {
             let records = if batch.is_control() { 0 } else { batch.record_count().max(0) as u64 };
             consumer.progress.consumed.fetch_add(records, Relaxed);
             return;
         }
         let mut scratch = std::mem::take(self.scratch);
         let Ok(records) = batch.records(&mut scratch) else {
-            self.tell_damaged(batch, slot, outcome);
+            self.report_corrupt_batch(batch, slot, outcome);
             *self.scratch = scratch;
             return;
         };
         let full = consumer.args.verify == Verify::Full;
         let mut count = 0;
         let mut last_planned = None;
-        // Records of a batch mostly come from one producer: its place is looked up once.
+        // The records of a batch normally have one producer, so its state is looked up only once.
         let mut current: Option<(u32, Seen)> = None;
         for record in records {
             let Ok(record) = record else {
                 outcome.corrupt += 1;
-                outcome.tell(self.anomaly("damaged record", slot, base, None));
+                outcome.report_anomaly(self.anomaly("damaged record", slot, base, None));
                 break;
             };
             let offset = base + i64::from(record.offset_delta);
@@ -234,7 +242,12 @@ impl Taker<'_> {
             let envelope = own.envelope;
             if full && !own.is_intact() {
                 outcome.corrupt += 1;
-                outcome.tell(self.anomaly("damaged record", slot, offset, Some(&envelope)));
+                outcome.report_anomaly(self.anomaly(
+                    "damaged record",
+                    slot,
+                    offset,
+                    Some(&envelope),
+                ));
                 continue;
             }
             if current.as_ref().is_none_or(|(producer, _)| *producer != envelope.producer) {
@@ -266,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_given_counts() {
+    fn only_acquired_offsets_have_a_delivery_count() {
         let given = |first_offset, last_offset, delivery_count| AcquiredRecords {
             first_offset,
             last_offset,

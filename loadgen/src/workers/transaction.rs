@@ -1,4 +1,5 @@
-//! A producer's transactions (KIP-98): partitions join with their first batch, and all is committed or aborted together.
+//! A producer's transactions (KIP-98). A partition is added to the transaction before its first
+//! batch, and all partitions commit or abort together.
 
 use crate::options::args::Args;
 use crate::workers::layout::Layout;
@@ -17,42 +18,44 @@ use wire::messages::{
     EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, Message,
 };
 
-/// Versions of the protocol in which the client says which partitions join, and keeps its epoch (before KIP-890): every
-/// broker with transactions speaks them.
+/// The API versions before KIP-890, in which the client adds partitions explicitly and keeps its
+/// epoch. Every broker with transactions supports them.
 const INIT_VERSION_MAX: i16 = 4;
 const ADD_VERSION_MAX: i16 = 3;
 const END_VERSION_MAX: i16 = 4;
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// The coordinator completes the last transaction, or is being found.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The backoff while the coordinator completes the previous transaction or is being looked up.
 const RETRY: Duration = Duration::from_millis(20);
-/// A transaction that its producer forgot is aborted by the coordinator after so long beyond its duration. Kafka allows no
-/// more than 15 minutes in all.
+/// The transaction timeout exceeds the transaction's duration by this much. Kafka allows at most 15
+/// minutes in total.
 const TIMEOUT_BEYOND_MS: u64 = 60_000;
 const TIMEOUT_MAX_MS: u64 = 900_000;
 
-/// The transactions of one producer, one after the other.
+/// The state of one producer's consecutive transactions.
 pub(super) struct Transactions {
     id: String,
     servers: String,
     settings: Settings,
     every: Duration,
-    /// How long to go on asking.
-    patience: Duration,
+    /// The time limit for retrying a request.
+    retry_timeout: Duration,
     timeout_ms: i32,
     abort_share: f64,
     random: RefCell<Random>,
     producer: Cell<model::Producer>,
-    /// Away while it is asked.
+    /// The connection to the transaction coordinator. `None` while a request uses it, or if the
+    /// coordinator is unknown.
     coordinator: RefCell<Option<Connection>>,
-    /// Requests go one after the other.
+    /// Serializes the requests to the coordinator.
     turns: Rc<Turns<()>>,
-    /// Slots that are in it.
+    /// The slots that were added to the current transaction.
     joined: RefCell<BTreeSet<usize>>,
     ends_at: Cell<Nanos>,
 }
 
 impl Transactions {
-    /// Those of producer `number` of a run; it has no id until `begin`.
+    /// Creates the state for producer `number` of a run. It has no producer ID until `begin` is
+    /// called.
     pub(super) fn new(args: &Args, servers: &str, run: u64, seed: u64, number: usize) -> Self {
         let prefix = args.transactional_id.clone();
         let prefix = prefix.unwrap_or_else(|| format!("loadgen-{run:012x}"));
@@ -62,7 +65,7 @@ impl Transactions {
             servers: servers.to_owned(),
             settings: args.client(),
             every: Duration::from_millis(args.transaction_duration_ms),
-            patience: Duration::from_millis(args.delivery_timeout_ms),
+            retry_timeout: Duration::from_millis(args.delivery_timeout_ms),
             timeout_ms: timeout_ms.min(TIMEOUT_MAX_MS) as i32,
             abort_share: args.abort_share,
             random: RefCell::new(Random::new(seed ^ (number as u64 + 7).wrapping_mul(0x9e37_79b9))),
@@ -82,18 +85,18 @@ impl Transactions {
         self.ends_at.get()
     }
 
-    /// The next one lasts its time from now on.
+    /// Starts the next transaction, whose duration counts from now.
     fn renew(&self) {
         self.joined.borrow_mut().clear();
         self.ends_at.set(clock::now() + self.every);
     }
 
-    /// Whether the one that ends now is to be committed, by chance.
+    /// Decides at random, according to `--abort-ratio`, whether to commit the current transaction.
     pub(super) fn is_to_be_committed(&self) -> bool {
         crate::load::unit(&mut self.random.borrow_mut()) > self.abort_share
     }
 
-    /// Asks for an epoch of its own; what was open under this id is aborted.
+    /// Requests a new producer epoch, which aborts any open transaction of this transactional ID.
     pub(super) async fn begin(&self) -> Result<model::Producer, String> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
@@ -101,17 +104,18 @@ impl Transactions {
             ..Default::default()
         };
         let error = |answer: &InitProducerIdResponse| answer.error_code;
-        let answer = self.ask(&request, INIT_VERSION_MAX, error).await?;
+        let response = self.ask(&request, INIT_VERSION_MAX, error).await?;
         let producer = model::Producer {
-            id: model::ProducerId(answer.producer_id),
-            epoch: answer.producer_epoch,
+            id: model::ProducerId(response.producer_id),
+            epoch: response.producer_epoch,
         };
         self.producer.set(producer);
         self.renew();
         Ok(producer)
     }
 
-    /// Has these slots join. False: that took a while, and things may have changed.
+    /// Adds these slots to the transaction. Returns false if that needed a request, during which
+    /// the caller's state may have changed.
     pub(super) async fn join(&self, layout: &Layout, slots: &[usize]) -> Result<bool, String> {
         let is_new = |slot: &&usize| !self.joined.borrow().contains(slot);
         let new: BTreeSet<usize> = slots.iter().filter(is_new).copied().collect();
@@ -144,7 +148,7 @@ impl Transactions {
         Ok(false)
     }
 
-    /// Ends it for all partitions that joined; the next one begins.
+    /// Commits or aborts the transaction, and starts the next one.
     pub(super) async fn end(&self, committed: bool) -> Result<(), String> {
         let producer = self.producer.get();
         let request = EndTxnRequest {
@@ -161,7 +165,8 @@ impl Transactions {
         Ok(())
     }
 
-    /// Asks the coordinator, wherever it is, until it answers for good.
+    /// Sends a request to the coordinator, and retries until it succeeds, fails with a
+    /// non-retriable error or reaches `retry_timeout`.
     async fn ask<Q: Message, A: Message>(
         &self,
         request: &Q,
@@ -169,8 +174,8 @@ impl Transactions {
         error: impl Fn(&A) -> i16,
     ) -> Result<A, String> {
         let turn = self.turns.take(());
-        turn.come().await;
-        let until = clock::now() + self.patience;
+        turn.wait().await;
+        let until = clock::now() + self.retry_timeout;
         loop {
             let asked = self.ask_once(request, version_max).await;
             let why = match asked {
@@ -213,7 +218,7 @@ impl Transactions {
             }
         };
         let version = connection.version(Q::KEY, version_max)?;
-        let answer = connection.ask_within(request, version, ANSWER_WITHIN).await?;
+        let answer = connection.request_in_version(request, version, REQUEST_TIMEOUT).await?;
         *self.coordinator.borrow_mut() = Some(connection);
         Ok(answer)
     }

@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
-/// Numbers from the first to the one behind the last.
+/// A half-open range of sequence numbers, as (start, end).
 pub(crate) type Span = (u64, u64);
 
-/// What was seen of one producer's records in one partition, by sequence number from 0.
+/// The sequence numbers that were seen from one producer in one partition. They start at 0.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Seen {
     next: u64,
-    /// Gaps below `next`: first number to the number behind the last.
+    /// The gaps below `next`, as a map from start to exclusive end.
     gaps: BTreeMap<u64, u64>,
-    /// Seen more than once.
+    /// The numbers that were seen more than once.
     pub(crate) repeated: Vec<Span>,
-    /// Seen after a later one.
+    /// The numbers that were seen after a higher one.
     pub(crate) late: Vec<Span>,
 }
 
-/// Adds one number to spans that mostly grow at their end.
+/// Appends a number to `spans`, extending the last span if they are adjacent.
 fn note(spans: &mut Vec<Span>, number: u64) {
     match spans.last_mut() {
         Some(last) if last.1 == number => last.1 += 1,
@@ -25,7 +25,7 @@ fn note(spans: &mut Vec<Span>, number: u64) {
     }
 }
 
-/// How many numbers of `spans` lie in one of `others`, which do not overlap.
+/// Counts the numbers of `spans` that also lie in `others`, whose spans must not overlap.
 pub(crate) fn shared(spans: &[Span], others: &[Span]) -> u64 {
     let of = |&(first, behind): &Span| -> u64 {
         others.iter().map(|&(f, b)| behind.min(b).saturating_sub(first.max(f))).sum()
@@ -33,7 +33,7 @@ pub(crate) fn shared(spans: &[Span], others: &[Span]) -> u64 {
     spans.iter().map(of).sum()
 }
 
-/// How many numbers there are in `spans`.
+/// Counts the numbers in `spans`.
 pub(crate) fn length(spans: &[Span]) -> u64 {
     spans.iter().map(|(first, behind)| behind - first).sum()
 }
@@ -49,7 +49,7 @@ pub(crate) fn excuse(spans: Vec<Span>, budget: &mut u64) -> Vec<Span> {
     spans.into_iter().filter_map(rest).collect()
 }
 
-/// The spans in order, joined where they touch or overlap.
+/// Sorts the spans and merges those that touch or overlap.
 pub(crate) fn joined(mut spans: Vec<Span>) -> Vec<Span> {
     spans.sort_unstable();
     let mut all: Vec<Span> = Vec::with_capacity(spans.len());
@@ -66,9 +66,9 @@ pub(crate) fn joined(mut spans: Vec<Span>) -> Vec<Span> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     InOrder,
-    /// Came after a later one.
+    /// The record arrived after one with a higher sequence number.
     OutOfOrder,
-    /// Came before.
+    /// The record was seen before.
     Duplicate,
 }
 
@@ -97,12 +97,12 @@ impl Seen {
         Verdict::OutOfOrder
     }
 
-    /// The lowest number that was seen.
+    /// The lowest sequence number that was seen.
     pub(crate) fn first(&self) -> Option<u64> {
         self.ranges().first().map(|(first, _)| *first)
     }
 
-    /// What was seen, as ranges in order: first number to the number behind the last.
+    /// The sequence numbers that were seen, as sorted spans.
     fn ranges(&self) -> Vec<Span> {
         let mut ranges = Vec::new();
         let mut from = 0;
@@ -118,7 +118,8 @@ impl Seen {
         ranges
     }
 
-    /// Adds what another consumer of the same group saw; returns how many numbers both did.
+    /// Merges the numbers that another consumer of the same group saw. Returns how many numbers
+    /// both saw.
     pub(crate) fn join(&mut self, other: &Self) -> u64 {
         let mut all = self.ranges();
         let mine = length(&all);
@@ -140,8 +141,8 @@ impl Seen {
         sum - length(&all)
     }
 
-    /// Numbers below `sent` that were not seen, but for those in `failed` (joined spans whose send
-    /// was not acknowledged, so that nothing was promised).
+    /// The numbers below `sent` that were not seen, excluding `failed`. `failed` holds the merged
+    /// spans of unacknowledged records, which carry no guarantee.
     pub(crate) fn lost(&self, sent: u64, failed: &[Span]) -> Vec<Span> {
         let tail = (self.next < sent).then_some((self.next, sent));
         let missing = self.gaps.iter().map(|(&first, &behind)| (first, behind)).chain(tail);
@@ -169,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loss_repetition_and_reordering_are_told_apart() {
+    fn loss_duplication_and_reordering_are_distinguished() {
         let mut seen = Seen::default();
         let verdicts: Vec<_> = [0, 1, 4, 2, 2, 9, 1].iter().map(|n| seen.see(*n)).collect();
         use Verdict::{Duplicate, InOrder, OutOfOrder};
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_consumers_saw_is_joined() {
+    fn join_merges_the_sequences_of_two_consumers() {
         let see = |numbers: &[u64]| {
             let mut seen = Seen::default();
             for number in numbers {

@@ -1,4 +1,4 @@
-//! The program, a broker for it, and what it leaves.
+//! Test helpers that run the loadgen executable, start a broker and read the results.
 
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader};
@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use testkit::Command;
 
-/// Where records go. These tests time the generator, and a disk that stalls has no part in that: memory, if there is much.
-fn place() -> PathBuf {
+/// The parent directory for broker data: `/dev/shm` if it has enough space. These tests time the
+/// generator, so a stalling disk must not affect them.
+fn data_root() -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
     let has_room = runtime::fs::space(&memory).is_ok_and(|(_, free)| free > 8 << 30);
     if has_room { memory } else { std::env::temp_dir() }
@@ -15,7 +16,7 @@ fn place() -> PathBuf {
 
 pub(crate) fn program() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
-    command.env("TMPDIR", place());
+    command.env("TMPDIR", data_root());
     command
 }
 
@@ -31,10 +32,10 @@ pub(crate) fn result(output: &TemporaryDir) -> serde_json::Value {
 }
 
 pub(crate) fn temporary() -> TemporaryDir {
-    TemporaryDir::new(&place(), "loadgen-test").unwrap()
+    TemporaryDir::new(&data_root(), "loadgen-test").unwrap()
 }
 
-/// A broker of its own: this program's embedded one, on a free port.
+/// A standalone broker: loadgen's embedded broker, by default on a free port.
 pub(crate) struct OwnBroker {
     pub(crate) child: std::process::Child,
     pub(crate) address: String,
@@ -64,7 +65,7 @@ impl Drop for OwnBroker {
     }
 }
 
-/// Starts a program that says where it listens.
+/// Starts a program and returns it with the address that it prints after "listening on".
 pub(crate) fn listening(command: &mut Command) -> (std::process::Child, String) {
     let mut child = command.spawn().unwrap();
     let mut line = String::new();

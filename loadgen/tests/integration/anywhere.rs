@@ -2,7 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 
 use crate::common::{OwnBroker, loadgen, program, result, temporary, words};
-use runtime::left_memory::LeftMemory;
+use runtime::left_memory::OrphanedMemory;
 use std::path::Path;
 use testkit::seccomp::Filter;
 
@@ -77,7 +77,7 @@ fn an_embedded_run_leaves_nothing_in_shared_memory() {
             !String::from_utf8_lossy(&output.stderr).contains("weir.tail.shared"),
             "{output:?}"
         );
-        let left = LeftMemory::find(memory.path(), memory.path());
+        let left = OrphanedMemory::find(memory.path(), memory.path());
         let owners: Vec<_> = left.iter().map(|left| &left.owner).collect();
         assert_eq!(runtime::fs::list(memory.path()).unwrap(), [""; 0], "{more}: {owners:?}");
     }

@@ -1,4 +1,5 @@
-//! Loads as people have them: transactions, deletes, documents, backlogs, recorded topics, several at once.
+//! Tests of realistic workloads: transactions, tombstones, structured payloads, backlogs, replays
+//! and concurrent loads.
 #![allow(clippy::disallowed_methods)]
 
 use crate::common::{OwnBroker, loadgen, result, temporary, words};
@@ -7,7 +8,8 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 
-/// Runs it; the result and the text. Every record must have come through once, whatever it was.
+/// Runs loadgen and asserts that every record was consumed exactly once. Returns the result and the
+/// output.
 fn verified(line: &str, more: &[&str]) -> (Value, String) {
     let dir = temporary();
     let mut args = words(line);
@@ -26,7 +28,7 @@ fn verified(line: &str, more: &[&str]) -> (Value, String) {
 }
 
 #[test]
-fn who_reads_what_was_committed_sees_nothing_of_aborted_transactions() {
+fn read_committed_consumer_skips_aborted_transactions() {
     let line = "--rate 2000 --partitions 3 --transaction-duration-ms 50 --abort-share 0.5 --duration 2s --warmup 300ms \
                 --seed 3 --quiet --isolation-level";
     let (json, text) = verified(line, &["read_committed"]);
@@ -35,18 +37,18 @@ fn who_reads_what_was_committed_sees_nothing_of_aborted_transactions() {
     let through = |json: &Value, name: &str| json["throughput"][name].as_u64().unwrap();
     let consumed = through(&json, "consumed_records");
     assert!((1000..3000).contains(&consumed), "about a half of 4000: {consumed}: {text}");
-    // Who reads everything sees them all.
+    // A read_uncommitted consumer receives every record.
     let (json, text) = verified(line, &["read_uncommitted"]);
     assert_eq!(through(&json, "consumed_records"), 4000, "{text}");
 }
 
 #[test]
-fn deletes_headers_and_documents_are_verified_like_other_records_and_connections_may_change() {
+fn tombstones_headers_and_documents_are_verified_across_reconnects() {
     let line = "--rate 2000 --partitions 2 --key uniform:100 --tombstones 0.2 --headers 3 --payload json --record-size 200 \
                 --reconnect-every 200ms --duration 2s --warmup 300ms --quiet";
     let (json, text) = verified(line, &[]);
     assert_eq!(json["throughput"]["consumed_records"], 4000, "{text}");
-    // A fifth has no value.
+    // A fifth of the records are tombstones.
     let bytes = json["throughput"]["record_bytes"].as_f64().unwrap();
     assert!((165.0..190.0).contains(&bytes), "{bytes}: {text}");
 }
@@ -61,46 +63,47 @@ fn members_of_consumer_and_share_groups_get_every_record() {
     }
 }
 
-/// A schema registry as far as producers need one: it gives every schema the id 7. Returns what it was asked.
+/// A mock schema registry that assigns the ID 7 to one schema. Returns its address and a thread
+/// that yields the request.
 fn registry() -> (String, std::thread::JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let serving = runtime::thread::spawn("registry", None, move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let mut asked = Vec::new();
+        let mut request = Vec::new();
         let mut piece = [0; 4096];
-        while !String::from_utf8_lossy(&asked).contains("Order") {
+        while !String::from_utf8_lossy(&request).contains("Order") {
             let bytes = stream.read(&mut piece).unwrap();
             assert!(bytes > 0, "the schema is expected");
-            asked.extend_from_slice(&piece[..bytes]);
+            request.extend_from_slice(&piece[..bytes]);
         }
         stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\n{\"id\":7}").unwrap();
-        String::from_utf8_lossy(&asked).into_owned()
+        String::from_utf8_lossy(&request).into_owned()
     });
     (address, serving.unwrap())
 }
 
 #[test]
-fn a_schema_registry_is_told_and_its_password_is_told_to_nobody() {
+fn schema_is_registered_and_the_registry_password_is_redacted() {
     let (address, serving) = registry();
     let url = format!("http://me:very-secret@{address}");
     let line = "--rate 500 --duration 1s --warmup 100ms --topic orders --payload avro --quiet --schema-registry";
     let (json, text) = verified(line, &[&url]);
-    let asked = serving.join().unwrap();
-    assert!(asked.starts_with("POST /subjects/orders-value/versions "), "{asked}");
-    // me:very-secret
-    assert!(asked.contains("authorization: Basic bWU6dmVyeS1zZWNyZXQ="), "{asked}");
+    let request = serving.join().unwrap();
+    assert!(request.starts_with("POST /subjects/orders-value/versions "), "{request}");
+    // The Base64 encoding of me:very-secret.
+    assert!(request.contains("authorization: Basic bWU6dmVyeS1zZWNyZXQ="), "{request}");
     assert!(!json.to_string().contains("very-secret") && !text.contains("very-secret"), "{text}");
 }
 
 #[test]
-fn a_backlog_piles_up_and_is_read() {
+fn backlog_accumulates_and_consumers_catch_up() {
     let line = "--rate 5000 --partitions 2 --groups 2 --record-size 1000 --backlog 5MB --duration 4s --warmup 300ms --quiet";
     let (json, text) = verified(line, &[]);
     let found = |name: &str| json["backlog"][name].as_f64().unwrap_or(f64::NAN);
     assert!(found("bytes") >= 5e6 && found("grew_s") >= 0.9, "{text}");
     assert!(found("caught_up_s") < 3.0 && found("read_per_s") > 5000.0, "{text}");
-    // Who waited for it shows in the latencies.
+    // The end-to-end latency includes the time that records spent in the backlog.
     assert!(json["latency"]["end_to_end"]["max_ms"].as_f64().unwrap() > 800.0, "{text}");
 }
 
@@ -150,10 +153,10 @@ fn a_cold_backlog_is_refused_without_tiering() {
 }
 
 #[test]
-fn a_warm_up_ends_once_all_has_settled() {
+fn automatic_warmup_ends_at_a_steady_state() {
     let line = "--rate 1000 --partitions 2 --warmup auto --duration 1s --quiet";
     let (json, text) = verified(line, &[]);
-    // It takes ten seconds to see that, and a minute at most.
+    // Detecting a steady state takes at least ten seconds and at most a minute.
     let series = json["series"].as_array().unwrap();
     let first = series[0]["at_s"].as_f64().unwrap();
     assert!((-61.0..=-8.0).contains(&first), "{first}: {text}");
@@ -162,7 +165,7 @@ fn a_warm_up_ends_once_all_has_settled() {
     assert!(json["latency"]["warmup_produce"]["count"].as_u64().unwrap() > 8000, "{text}");
 }
 
-/// Runs it in a directory: what has no `--output` leaves its results where it was started.
+/// Runs loadgen in the directory `inside`, where a command without `--output` writes its results.
 fn run(args: &[&str], inside: &Path) -> (Option<i32>, String) {
     let mut program = crate::common::program();
     let output = program.args(args).current_dir(inside).output().unwrap();
@@ -171,10 +174,10 @@ fn run(args: &[&str], inside: &Path) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_topic_is_recorded_and_replayed_and_kafkas_tools_have_their_counterparts() {
+fn kafka_perf_output_matches_kafka_and_its_topic_is_recorded_and_replayed() {
     let (dir, broker) = (temporary(), OwnBroker::start());
     let at = ["--bootstrap-server", &broker.address];
-    // As kafka-producer-perf-test: a line that its users' scripts read.
+    // Existing scripts parse the summary line of kafka-producer-perf-test.
     let line = "kafka-perf producer --topic there --num-records 2000 --record-size 100 --throughput 2000 \
                 --warmup-records 500 --producer-props acks=1";
     let (code, text) = run(&[&words(line)[..], &at].concat(), dir.path());
@@ -191,28 +194,28 @@ fn a_topic_is_recorded_and_replayed_and_kafkas_tools_have_their_counterparts() {
     assert!(code == Some(0) && cells.len() == 10, "{text}");
     assert_eq!((cells[2], cells[4]), ("0.1907", "2000"), "MB and messages: {text}");
     let left = std::fs::read_dir(dir.path().join("loadgen-results")).unwrap().count();
-    assert_eq!(left, 2, "the producer's results are where it was started: {text}");
+    assert_eq!(left, 2, "the producer's results are in the working directory: {text}");
 
     let path = dir.path().join("there.csv");
     let path = path.to_str().unwrap();
     let (code, text) =
         run(&[&words("record --topic there --output")[..], &[path], &at].concat(), dir.path());
     assert!(code == Some(0) && text.contains("2,000 records"), "{text}");
-    // They were made within a second, or less if their producer began late.
+    // The records span about one second, or less if the producer started late.
     let recorded = std::fs::read_to_string(path).unwrap();
     let time_of = |line: &str| line.split(',').next().unwrap().parse::<u64>().unwrap();
     let times = recorded.lines().skip(1).map(time_of);
     let long_ms = times.clone().max().unwrap() - times.min().unwrap() + 1;
     let line = "--partitions 2 --warmup 300ms --quiet --replay-speed 2 --replay";
     let (json, text) = verified(line, &[path, "--duration", &format!("{}ms", 2 * long_ms)]);
-    // Twice as long at twice the speed; they begin anew when they are over.
+    // The replay loops, so twice the duration at twice the speed sends four times the records.
     let offered = json["throughput"]["offered_records"].as_u64().unwrap();
     assert!(offered.abs_diff(8000) < 500, "{offered} of {long_ms} ms: {text}");
     assert_eq!(json["throughput"]["record_bytes"], 100.0, "{text}");
 }
 
 #[test]
-fn loads_at_the_same_time_are_judged_one_by_one() {
+fn concurrent_loads_are_evaluated_separately() {
     let dir = temporary();
     let path = dir.path().join("mix");
     let common = "mix --partitions 2 --duration 2s --warmup 300ms --load";
@@ -229,6 +232,6 @@ fn loads_at_the_same_time_are_judged_one_by_one() {
     assert_eq!(second["throughput"]["sent_records"], 500, "{text}");
     let apart =
         first["started_unix_ms"].as_i64().unwrap() - second["started_unix_ms"].as_i64().unwrap();
-    assert!(apart.abs() < 300, "they begin together: {apart}");
+    assert!(apart.abs() < 300, "the loads start together: {apart}");
     assert!(path.join("report.html").exists());
 }

@@ -5,7 +5,7 @@ use crate::common::{self, temporary, words};
 use runtime::fs::TemporaryDir;
 
 #[test]
-fn commands_of_many_runs_leave_their_tables() {
+fn search_and_sweep_write_reports_and_invalid_experiments_are_rejected() {
     let _machine = MACHINE.read();
     let dir = temporary();
     let run = |line: &str, name: &str| {
@@ -35,8 +35,11 @@ fn commands_of_many_runs_leave_their_tables() {
     assert_eq!(code, Some(0), "{text}");
     assert_eq!(json("sweep/sweep.json")["points"].as_array().unwrap().len(), 4, "{text}");
     let page = std::fs::read_to_string(dir.path().join("sweep/report.html")).unwrap();
-    assert!(page.contains("<svg") && page.contains("acks=all"), "charts by option");
-    // What is wrong is told before the first run.
+    assert!(
+        page.contains("<svg") && page.contains("acks=all"),
+        "the charts have a line per option value"
+    );
+    // An invalid value is reported before the first run.
     let (code, text) = run("sweep --vary partitions=1,none --rate 300", "bad");
     assert!(code == Some(1) && text.contains("--partitions"), "{text}");
     let too_few = "search --from 100 --max 100 --assert e2e.p99<=5s --duration 200ms --warmup 0s";

@@ -1,4 +1,5 @@
-//! The program as its users run it: an embedded broker, exit codes, what it writes, what it notices.
+//! End-to-end tests of the loadgen executable: embedded brokers, exit codes, output files and the
+//! detection of faults.
 #![allow(clippy::disallowed_methods)]
 
 mod clients;
@@ -15,11 +16,11 @@ use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 use testkit::Command;
 
-/// Nobody listens there, and nobody is given it who asks for any port: one that was only just free
-/// may be another test's a moment later.
+/// An address without a listener. The kernel never assigns this port, whereas a port that was just
+/// free could be taken by another test.
 const CLOSED: &str = "127.0.0.1:1";
 
-/// Tests that take all of it, or that time closely, run alone.
+/// Tests that need all CPUs or exact timing take the write lock, so that they run alone.
 #[expect(clippy::disallowed_types, reason = "the tests share the machine")]
 static MACHINE: std::sync::RwLock<()> = std::sync::RwLock::new(());
 
@@ -53,7 +54,7 @@ fn one_command_runs_verifies_and_reports() {
         let output = loadgen(&args, &dir);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let json = result(&dir);
-        // A busy machine may make the run invalid; it must never lose or repeat a record.
+        // A busy machine may make the run invalid, but no record may be lost or duplicated.
         let code = output.status.code();
         assert!(matches!(code, Some(0 | 4)), "{code:?} {text}");
         assert_eq!(json["exit_code"], code.unwrap());
@@ -78,7 +79,7 @@ fn one_command_runs_verifies_and_reports() {
             assert!(bytes.len() > 40, "{file}");
         }
         assert!(text.contains("verified: 0 lost, 0 duplicated"), "{text}");
-        // The embedded broker tells where time went in it: in the measured time, and for each stage.
+        // The embedded broker reports the latency of each request stage during the measurement.
         let stages = json["broker_stages"].as_array().unwrap();
         let stage = |name: &str| stages.iter().find(|stage| stage["stage"] == name).unwrap();
         let requests = json["batches"]["requests"].as_u64().unwrap();
@@ -88,13 +89,16 @@ fn one_command_runs_verifies_and_reports() {
             assert!(latency["p50_ms"].as_f64().unwrap() < 10_000.0, "{name}: {text}");
         }
         let produced = stage("produce")["latency"]["count"].as_u64().unwrap();
-        assert!(produced <= requests, "without the warm-up's: {produced} of {requests}");
+        assert!(
+            produced <= requests,
+            "the stage excludes warm-up requests: {produced} of {requests}"
+        );
         assert!(text.contains("in the broker (ms)"), "{text}");
     }
 }
 
 #[test]
-fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
+fn unreadable_broker_metrics_add_a_note_and_keep_the_report() {
     let _machine = MACHINE.read();
     let dir = temporary();
     let mut args = words("--rate 1000 --duration 1s --warmup 200ms --quiet --broker-metrics");
@@ -108,7 +112,7 @@ fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
     let json = result(&dir);
     assert_eq!(json["broker_stages"], serde_json::json!([]), "{text}");
     assert_eq!(json["verification"]["complete"], true, "{text}");
-    // Or it is told not to.
+    // The report is also complete if the broker's metrics endpoint is disabled.
     let args =
         "--rate 1000 --duration 1s --warmup 200ms --quiet --broker-config weir.metrics.listen=";
     let output = loadgen(&words(args), &dir);
@@ -118,7 +122,7 @@ fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn groups_grow_and_shrink_and_see_everything_once() {
+fn scaling_groups_consume_every_record_exactly_once() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let args = "--rate 2000 --partitions 6 --groups 2 --consumers 3 --scale-consumers --duration 4s \
@@ -131,9 +135,10 @@ fn groups_grow_and_shrink_and_see_everything_once() {
         assert_eq!(json["verification"][kind], 0, "{kind}: {text}");
     }
     assert_eq!(json["verification"]["complete"], true, "{text}");
-    // Each group saw every record.
+    // Each group received every record.
     assert_eq!(json["latency"]["end_to_end"]["count"], 2 * 8000, "{text}");
-    // Two groups that went from one to three members and back again: everyone moved several times.
+    // Both groups scaled from one to three members and back, so each member had several
+    // assignments.
     let moved = json["verification"]["assignments"].as_u64().unwrap();
     assert!(moved >= 2 * (1 + 2 + 3), "{moved}: {text}");
     let pause = |which: &str| json["verification"]["pauses"][which].as_f64().unwrap();
@@ -141,7 +146,7 @@ fn groups_grow_and_shrink_and_see_everything_once() {
 }
 
 #[test]
-fn endings_have_their_exit_codes_and_one_clear_line() {
+fn failures_have_their_exit_codes_and_a_clear_message() {
     let _machine = MACHINE.read();
     let dir = temporary();
     for (args, code, said) in [
@@ -162,8 +167,9 @@ fn endings_have_their_exit_codes_and_one_clear_line() {
 #[test]
 fn a_stall_of_the_broker_shows_in_the_percentiles() {
     let _machine = MACHINE.read();
-    // The classic lie: a tool that waits for the broker times few records during a stall. Here a
-    // 900 ms stall in 4 s must show: more than a fifth of all records was planned in it.
+    // Coordinated omission: a tool that waits for the broker times few records during a stall. This
+    // 900 ms stall in a 4 s run must show, because more than a fifth of all records were scheduled
+    // during it.
     let dir = temporary();
     let broker = OwnBroker::start();
     let mut args = vec!["--bootstrap-server", &broker.address];
@@ -183,7 +189,7 @@ fn a_stall_of_the_broker_shows_in_the_percentiles() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
+fn killed_broker_shows_an_outage_and_loses_no_acknowledged_record() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--rate 2000 --partitions 3 --topics 2 --groups 2 --consumers 2 --late-groups 1 --late-after 1s \
@@ -193,7 +199,8 @@ fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let json = result(&dir);
     let fault = &json["faults"][0];
-    // Answers that were under way when it was killed are read a little later.
+    // Measure from the fault's start, because responses in flight at the kill are read slightly
+    // later.
     let without_broker =
         fault["outage_s"][1].as_f64().unwrap() - fault["began_s"].as_f64().unwrap();
     assert!((0.5..4.0).contains(&without_broker), "{text}");
@@ -201,7 +208,7 @@ fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
     assert_eq!(json["verification"]["lost"], 0, "{text}");
     assert_eq!(json["verification"]["damaged"], 0, "{text}");
     assert_eq!(json["verification"]["complete"], true, "{text}");
-    // Both groups saw everything: the late one from the start.
+    // Both groups received every record, because the late group started at the run's first offset.
     let sent = json["throughput"]["sent_records"].as_u64().unwrap();
     assert!((9_000..11_000).contains(&sent), "{text}");
     assert_eq!(json["latency"]["end_to_end"]["count"].as_u64(), Some(2 * sent), "{text}");
@@ -210,11 +217,12 @@ fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
+fn cluster_survives_network_partition_controller_kill_wipe_and_power_loss() {
     let _machine = MACHINE.write();
     let dir = temporary();
-    // The cut comes first. Behind links that can be cut nobody sees that the active controller's process has ended: if
-    // that one is wiped, it is back only after its session, and what follows falls behind the measured time.
+    // The network partition comes first. Through the proxy, the other nodes do not notice that the
+    // active controller's process has exited. If that node is wiped, it returns only after its
+    // session has expired, which would push later faults past the end of the measurement.
     let line = "--brokers 3 --rate 1000 --partitions 6 --duration 9s --warmup 500ms --enable-idempotence --acks all \
                 --fault partition@1s+500ms --fault kill-controller@2500ms+500ms --fault wipe@5s+500ms \
                 --fault power-cut@7500ms+300ms --quiet";
@@ -228,7 +236,7 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
     assert_eq!(verified["complete"], true, "{text}");
     assert_eq!(verified["read_again"], true, "{text}");
     assert_eq!(json["faults"].as_array().unwrap().len(), 4, "{text}");
-    // Who is cut off acknowledges nothing that the others have not.
+    // An isolated leader cannot acknowledge records that its followers do not have.
     assert!(json["faults"][0]["outage_s"].is_array(), "{text}");
     assert!(json["faults"].as_array().unwrap().iter().all(|one| one["error"].is_null()), "{text}");
     assert_eq!(json["throughput"]["acknowledged_records"], 9000, "{text}");
@@ -236,20 +244,20 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_partition_that_refuses_is_not_asked_without_a_rest() {
+fn retries_to_a_rejecting_partition_back_off() {
     let _machine = MACHINE.write();
     let (dir, began) = (temporary(), Instant::now());
     let line = "--brokers 3 --rate 1000 --partitions 1 --duration 4s --warmup 0s --max-in-flight 1 --request-timeout-ms 300 \
                 --topic-config min.insync.replicas=3 --fault kill-leader@1s+2s --quiet";
     let text = String::from_utf8_lossy(&loadgen(&words(line), &dir).stdout).into_owned();
     assert!(text.contains("retried: NOT_ENOUGH_REPLICAS"), "{text}");
-    // Once in 10 ms at most, however slow the machine is.
+    // There is at most one retry per 10 ms, however slow the machine is.
     let retries = result(&dir)["batches"]["retries"].as_u64().unwrap();
     assert!(u128::from(retries) <= began.elapsed().as_millis() / 10, "{text}");
 }
 
 #[test]
-fn what_is_lost_after_it_was_consumed_is_counted() {
+fn records_lost_after_consumption_are_counted() {
     let _machine = MACHINE.read();
     let (dir, other, broker) = (temporary(), temporary(), OwnBroker::start());
     let (address, due, done) =
@@ -264,7 +272,7 @@ fn what_is_lost_after_it_was_consumed_is_counted() {
         while !due.exists() && !run.is_finished() {
             std::thread::sleep(Duration::from_millis(20));
         }
-        // Another broker, which has nothing but the topic's name.
+        // Replace the broker with an empty one that has only a topic of the same name.
         drop(broker);
         let _empty = OwnBroker::start_at(&address);
         loadgen(
@@ -281,19 +289,19 @@ fn what_is_lost_after_it_was_consumed_is_counted() {
     assert_eq!((&first["kind"], &first["sequence"]), (&"lost".into(), &0.into()), "{text}");
     assert_eq!(
         verified["lost"], first["records"],
-        "all before the fault, and nothing else: {text}"
+        "exactly the records before the fault are lost: {text}"
     );
 }
 
 #[test]
-fn to_read_again_without_consumers_is_refused() {
+fn reread_without_consumers_is_rejected() {
     let output = loadgen(&words("--read-again --consumers 0 --dry-run"), &temporary());
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(1) && said.contains("needs consumers"), "{said}");
 }
 
 #[test]
-fn a_node_that_cannot_start_is_told_and_not_waited_for() {
+fn node_that_cannot_start_is_reported_without_a_hang() {
     let _machine = MACHINE.read();
     let (dir, data) = (temporary(), temporary());
     std::fs::write(data.path().join("3"), "no directory").unwrap();
@@ -307,7 +315,7 @@ fn a_node_that_cannot_start_is_told_and_not_waited_for() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_stall_of_known_length_is_told_as_it_was() {
+fn stall_of_known_length_is_measured_accurately() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let output = common::program()
@@ -319,21 +327,21 @@ fn a_stall_of_known_length_is_told_as_it_was() {
     assert_eq!(output.status.code(), Some(0), "{text}");
     let read = std::fs::read_to_string(dir.path().join("self/stall/result.json")).unwrap();
     let json: serde_json::Value = serde_json::from_str(&read).unwrap();
-    // At every layer: the queue of the client, the request, the acknowledgement.
+    // The stall shows in the client queue time, the service time and the produce latency.
     for layer in ["client_queue", "service", "produce"] {
         let max = json["latency"][layer]["max_ms"].as_f64().unwrap();
         assert!((850.0..1300.0).contains(&max), "{layer}: {max}");
     }
     let late = json["latency"]["generator_lateness"]["p99_ms"].as_f64().unwrap();
-    assert!(late < 100.0, "the generator went on: {late}");
+    assert!(late < 100.0, "the generator kept its schedule: {late}");
     assert_eq!(json["latency"]["produce"]["count"], 20_000, "{text}");
 }
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_generator_that_is_too_slow_says_so_and_blames_nobody_else() {
+fn slow_generator_is_reported_as_the_bottleneck() {
     let _machine = MACHINE.write();
-    // gzip of so much text by one thread cannot keep the schedule.
+    // One thread cannot compress this much text with gzip on schedule.
     let dir = temporary();
     let line = "--rate 600k --partitions 4 --producers 1 --consumers 0 --duration 1s --warmup 200ms \
                 --compression-type gzip --payload text --batch-size 262144 --quiet";
@@ -344,15 +352,16 @@ fn a_generator_that_is_too_slow_says_so_and_blames_nobody_else() {
     assert_eq!(json["bottleneck"], "generator", "{text}");
     assert_eq!(json["outcome"], "invalid", "{text}");
     assert!(text.contains("INVALID: the generator was the bottleneck"), "{text}");
-    // What was planned is accounted for, sent or not.
+    // Every scheduled record is counted, whether it was sent or not.
     let (sent, unsent) = (&json["throughput"]["sent_records"], &json["unsent_records"]);
     assert_eq!(sent.as_u64().unwrap() + unsent.as_u64().unwrap(), 600_000, "{text}");
     assert_eq!(json["latency"]["produce"]["count"], 600_000, "{text}");
     assert_eq!(json["latency"]["produce"]["open"], *unsent, "{text}");
 }
 
-/// As `loadgen`, without `--quiet`: what is to happen in the middle of a run happens once the program has measured for a
-/// second: it tells of that the second time. A fixed wait would fall before the start on a machine that is busy.
+/// Like `loadgen`, but calls `then` with the process ID at the second progress line of the
+/// measurement, so `args` must not contain `--quiet`. On a busy machine, a fixed delay could end
+/// before the measurement starts.
 fn loadgen_and(args: &[&str], output: &TemporaryDir, then: impl FnOnce(u32)) -> Output {
     let mut child = common::program()
         .args(args)
@@ -375,7 +384,7 @@ fn loadgen_and(args: &[&str], output: &TemporaryDir, then: impl FnOnce(u32)) -> 
         from = told.len();
     }
     let output = child.wait_with_output().unwrap();
-    assert!(then.is_none(), "it never measured: {told}");
+    assert!(then.is_none(), "the measurement never started: {told}");
     Output { stderr: told.into_bytes(), ..output }
 }
 
@@ -386,7 +395,7 @@ fn agent() -> (std::process::Child, String) {
 }
 
 #[test]
-fn a_run_from_several_machines_adds_up() {
+fn results_of_several_agents_add_up() {
     let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), OwnBroker::start());
     let agents: Vec<_> = (0..2).map(|_| agent()).collect();
@@ -409,25 +418,26 @@ fn a_run_from_several_machines_adds_up() {
     assert_eq!(json["verification"]["lost"], 0, "{text}");
     assert_eq!(json["verification"]["complete"], true, "{text}");
     assert_eq!(json["agents"].as_array().unwrap().len(), 2);
-    // An agent that is not there is named.
+    // The error names an unreachable agent.
     let gone = ["--bootstrap-server", &broker.address, "--agents", "127.0.0.1:1", "--quiet"];
     let output = loadgen(&gone, &dir);
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    // The cluster is not to blame.
+    // Exit code 8 attributes the failure to loadgen rather than to the cluster.
     assert!(output.status.code() == Some(8) && text.contains("agent 127.0.0.1:1"), "{text}");
 }
 
 #[test]
-fn an_agent_that_dies_leaves_a_report_and_a_stranger_does_it_no_harm() {
+fn killed_agent_still_yields_a_report_and_agents_survive_malformed_input() {
     let _machine = MACHINE.read();
     use std::io::Write;
     let (dir, broker) = (temporary(), OwnBroker::start());
     let (dies, stays) = (agent(), agent());
-    // What is no message of ours: a length of 3.5 GB, and a short one that cannot be read.
+    // Send two malformed messages: one with a huge length prefix and a short one that cannot be
+    // decoded.
     for bytes in [&[0xd0_u8; 64][..], b"\0\0\0\x04GET "] {
         std::net::TcpStream::connect(&stays.1).unwrap().write_all(bytes).unwrap();
     }
-    // A server that is gone is passed over for the next one.
+    // An unreachable bootstrap server is skipped.
     let servers = format!("127.0.0.1:1,{}", broker.address);
     let addresses = format!("{},{}", dies.1, stays.1);
     let mut dies = dies.0;
@@ -442,18 +452,18 @@ fn an_agent_that_dies_leaves_a_report_and_a_stranger_does_it_no_harm() {
     let _ = stays.wait();
     let text = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
-    // A dead load machine says nothing about the cluster.
+    // The loss of an agent says nothing about the cluster.
     assert_eq!(output.status.code(), Some(8), "{text}");
     let json = result(&dir);
     assert_eq!(json["verification"]["complete"], false, "{text}");
     let invalid = json["invalid"].to_string();
     assert!(invalid.contains("the results exclude its records"), "{text}");
-    // The other one's share is there.
+    // The result contains the surviving agent's records.
     assert_eq!(json["throughput"]["sent_records"], 2000, "{text}");
 }
 
 #[test]
-fn a_broker_that_vanishes_leaves_a_report_and_no_hang() {
+fn killed_broker_ends_the_run_with_a_report() {
     let _machine = MACHINE.read();
     let (dir, mut broker) = (temporary(), OwnBroker::start());
     let address = broker.address.clone();
@@ -476,7 +486,7 @@ fn a_broker_that_vanishes_leaves_a_report_and_no_hang() {
 }
 
 #[test]
-fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() {
+fn ctrl_c_ends_the_run_with_a_report_that_can_be_regenerated() {
     let _machine = MACHINE.read();
     let dir = temporary();
     let path = dir.path().join("result");
@@ -485,7 +495,8 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let progress = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(130), "{text}");
-    // Not a terminal: whole lines, without control characters.
+    // Standard error is not a terminal, so progress is printed as whole lines without control
+    // characters.
     assert!(progress.contains("/s target") && !progress.contains('\x1b'), "{progress}");
     assert!(text.contains("verdict: interrupted"), "{text}");
     let before = std::fs::read_to_string(path.join("report.html")).unwrap();
@@ -493,15 +504,16 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
     let again = common::program().arg("report").arg(&path).output();
     assert!(again.unwrap().status.success());
     assert_eq!(std::fs::read_to_string(path.join("report.html")).unwrap(), before);
-    assert!(!before.contains("http"), "the page needs nothing from elsewhere");
+    assert!(!before.contains("http"), "the page loads no external resources");
     let omb = std::fs::read_to_string(path.join("omb.json")).unwrap();
     let omb: serde_json::Value = serde_json::from_str(&omb).unwrap();
     let result = result(&dir);
     assert!(omb["aggregatedEndToEndLatency50pct"].as_f64().unwrap() > 0.0, "{text}");
-    // It is told from a thousand records on, and about so many were read by the time of the signal.
+    // The p99 may be null: it needs a thousand records, and about that many were consumed before
+    // the signal.
     let end_to_end = &result["latency"]["end_to_end"];
     assert_eq!(omb["aggregatedEndToEndLatency99pct"], end_to_end["p99_ms"], "{text}");
-    // The schema names every field of the result, and nothing is left out of it.
+    // The schema describes every field of the result.
     let schema = common::program().arg("schema").output().unwrap();
     let schema: serde_json::Value = serde_json::from_slice(&schema.stdout).unwrap();
     for name in result.as_object().unwrap().keys() {
@@ -510,7 +522,7 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
 }
 
 #[test]
-fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_its_code() {
+fn mismatched_topic_is_rejected_and_missed_objective_has_its_exit_code() {
     let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), OwnBroker::start());
     let run = |line: &str| {
@@ -524,7 +536,7 @@ fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_
     let make = "--partitions 2 --topic-config retention.ms=5000 --keep-topic --rate 500 --duration 1s \
                 --warmup 100ms --assert produce.p50<=0ms --assert lost==0";
     let (code, text) = run(make);
-    // A machine that stumbles makes the run invalid, which weighs more.
+    // A busy machine may make the run invalid, and that exit code takes precedence.
     assert!(matches!(code, 2 | 4), "{code} {text}");
     let json = result(&dir);
     assert_eq!(json["objectives"][0]["outcome"], "FAIL", "{text}");
@@ -540,7 +552,7 @@ fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
+fn harmless_fault_causes_no_outage_and_no_outage_outlasts_the_load() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--rate 2000 --partitions 3 --duration 4s --warmup 500ms --fault exec@1s=true --fault pause@2s+400ms --quiet";
@@ -551,7 +563,7 @@ fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
         let found = &json["faults"][fault]["outage_s"];
         Some((found[0].as_f64()?, found[1].as_f64()?))
     };
-    // A disk may stall by itself, but not from the end of the load on.
+    // The disk may stall by itself, but the end of the load must not count as an outage.
     assert!(outage(0).is_none_or(|(_, to)| to < 3.0), "{text}");
     let (from, to) = outage(1).unwrap();
     assert!(from >= 1.9 && to - from >= 0.3 && to <= 4.01, "{text}");
@@ -559,7 +571,7 @@ fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn an_outage_is_not_made_of_a_slow_load_and_one_without_an_end_keeps_no_bound() {
+fn low_rate_is_no_outage_and_open_outage_makes_an_upper_bound_inconclusive() {
     let _machine = MACHINE.write();
     let broker = OwnBroker::start();
     let run = |line: &str, command: &str| {
@@ -577,7 +589,7 @@ fn an_outage_is_not_made_of_a_slow_load_and_one_without_an_end_keeps_no_bound() 
         outage_ms(&json) <= json["latency"]["produce"]["max_ms"].as_f64().unwrap() * 1.01,
         "{text}"
     );
-    // Each batch is given up at once, to the end.
+    // Without retries, each batch fails immediately until the run ends.
     let line = "--rate 300 --delivery-timeout-ms 0 --drain-timeout 1s --assert outage.max<=60s";
     let (json, text) = run(line, &format!("kill -9 {}", broker.child.id()));
     assert!(
@@ -591,7 +603,7 @@ fn an_outage_is_not_made_of_a_slow_load_and_one_without_an_end_keeps_no_bound() 
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn an_outage_of_some_partitions_shows_while_others_go_on() {
+fn outage_of_some_partitions_is_reported_while_others_continue() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--brokers 3 --replication-factor 1 --rate 500 --partitions 6 --duration 4s --warmup 500ms \
@@ -605,7 +617,7 @@ fn an_outage_of_some_partitions_shows_while_others_go_on() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_run_whose_fault_was_not_made_does_not_count() {
+fn run_whose_fault_injection_failed_is_invalid() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let line =
@@ -617,7 +629,7 @@ fn a_run_whose_fault_was_not_made_does_not_count() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn an_overloaded_run_has_goodput_and_the_latency_of_what_arrived() {
+fn overloaded_run_reports_goodput_and_latency_of_delivered_records() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--rate 5M --partitions 2 --duration 2s --warmup 1s --buffer-memory 4000000 --quiet";

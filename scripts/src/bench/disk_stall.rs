@@ -13,10 +13,10 @@ const ONE_PARTITION: &str =
     "--rate 2k --partitions 1 --acks all --consumers 0 --keep-topic --warmup 2s --duration 15s";
 const STALL: Duration = Duration::from_millis(500);
 const BETWEEN: Duration = Duration::from_millis(4_500);
-/// What is written and kept in one run, and room for the journals.
+/// The size of the disk image, which holds the data of one run and the journals.
 const DISK_BYTES: u64 = 6 << 30;
 
-/// Settings of the broker, and acks.
+/// The broker arguments and the acks value of each run.
 const ROWS: [(&[&str], &str); 3] =
     [(&[], "1"), (&["--weir.tail.shared", "none"], "1"), (&[], "all")];
 
@@ -31,7 +31,7 @@ pub(crate) fn run() -> Done {
         let told = while_stalling(|disk| measured(disk, settings, acks))?;
         println!("  {told}  acks={acks} {}", settings.join(" "));
     }
-    while_stalling(beside_another)?;
+    while_stalling(measure_two_directories)?;
     killed(&Disk::mounted()?)
 }
 
@@ -45,8 +45,9 @@ fn while_stalling<T>(body: impl FnOnce(&Disk) -> Result<T, String>) -> Result<T,
     })
 }
 
-/// One shard with two directories, of which one stalls, and a partition in each.
-fn beside_another(disk: &Disk) -> Done {
+/// Measures one shard with two log directories, each with one partition, while one directory
+/// stalls.
+fn measure_two_directories(disk: &Disk) -> Done {
     let (weir, dirs) = (program("weir"), [disk.dir.join("data"), top().join("target/bench/data")]);
     let both = format!("--log.dirs={},{}", dirs[0].display(), dirs[1].display());
     let args = [&WEIR_ARGS[..], &["--weir.shards=1", &both]].concat();
@@ -72,7 +73,7 @@ fn beside_another(disk: &Disk) -> Done {
         };
         let (other, stalled) = std::thread::scope(|scope| {
             let stalled = scope.spawn(|| p99_ms(&topics[0]));
-            (p99_ms(&topics[1]), stalled.join().expect("it does not panic"))
+            (p99_ms(&topics[1]), stalled.join().expect("the load thread does not panic"))
         });
         println!("two directories of one shard, each with {ONE_PARTITION}");
         println!(
@@ -83,7 +84,8 @@ fn beside_another(disk: &Disk) -> Done {
     })
 }
 
-/// kill -9 while the disk stands still and acks=1 is answered from memory.
+/// Kills the broker during a stall, while acks=1 is acknowledged from the tail cache, and checks
+/// that no record is lost.
 fn killed(disk: &Disk) -> Done {
     let (output, dir) = (top().join("target/bench/killed"), disk.dir.display());
     let stall = format!(
@@ -131,7 +133,7 @@ fn measured(disk: &Disk, settings: &[&str], acks: &str) -> Result<String, String
     Ok(told)
 }
 
-/// A file system of its own, in a file.
+/// A loop-mounted ext4 image that can be frozen. It is unmounted and deleted on drop.
 struct Disk {
     dir: std::path::PathBuf,
 }
@@ -145,7 +147,8 @@ impl Disk {
         file.and_then(|()| std::fs::create_dir_all(&dir)).map_err(|error| error.to_string())?;
         let made = works("mkfs.ext4", &["-q", &text(&image)])
             && works("mount", &["-o", "loop", &text(&image), &text(&dir)]);
-        // Else each byte is copied once more, into the page cache, and the device is slower than the load.
+        // Without direct I/O, the loop device copies each byte into the page cache again and cannot
+        // keep up with the load.
         works("sh", &["-c", "losetup --direct-io=on $(findmnt -no SOURCE \"$0\")", &text(&dir)]);
         if made { Ok(Self { dir }) } else { Err("no loop device can be mounted: be root".into()) }
     }

@@ -5,24 +5,25 @@ use crate::bench::measure::{loadgen_result, median, number, with_server, with_we
 use crate::support::steps::{Done, program};
 use testkit::Command;
 
-/// A reader from memory.
+/// One measured configuration of a consumer that reads cached data.
 struct Row {
-    /// What is asked for at a time: a batch of 130 KB of each.
+    /// The number of partitions per fetch. Each returns one batch of 130 KB.
     partitions: &'static str,
-    /// 0: as often as it is answered. Else the server sleeps between answers.
-    answers_per_s: &'static str,
-    /// Processor time is counted in ticks: the less there is to do, the longer it is looked at.
+    /// The target responses per second, between which the server sleeps. 0 means as fast as
+    /// possible.
+    responses_per_s: &'static str,
+    /// The duration of the run. CPU time is counted in ticks, so a lighter load needs a longer run.
     seconds: &'static str,
-    /// The broker's. A single partition is read on its own shard, or through another one, as its name has it: so
-    /// one shard there.
+    /// The broker's arguments. Single-partition rows use one shard, because otherwise the topic
+    /// name would decide whether the fetch crosses shards.
     settings: &'static [&'static str],
 }
 
 const ONE_SHARD: &[&str] = &["--weir.shards", "1"];
 const ROWS: [Row; 3] = [
-    Row { partitions: "12", answers_per_s: "0", seconds: "4", settings: &[] },
-    Row { partitions: "1", answers_per_s: "0", seconds: "4", settings: ONE_SHARD },
-    Row { partitions: "1", answers_per_s: "800", seconds: "12", settings: ONE_SHARD },
+    Row { partitions: "12", responses_per_s: "0", seconds: "4", settings: &[] },
+    Row { partitions: "1", responses_per_s: "0", seconds: "4", settings: ONE_SHARD },
+    Row { partitions: "1", responses_per_s: "800", seconds: "12", settings: ONE_SHARD },
 ];
 const LIVE: &str = "--rate 100k --partitions 12 --producers 1 --acks 1 --batch-size 131072 --linger-ms 20 \
     --warmup 1s --duration 6s";
@@ -30,7 +31,7 @@ const LIVE: &str = "--rate 100k --partitions 12 --producers 1 --acks 1 --batch-s
 pub(crate) fn run(rounds: usize) -> Done {
     let rounds = rounds.max(1);
     for row in &ROWS {
-        let Row { partitions, answers_per_s, .. } = row;
+        let Row { partitions, responses_per_s: answers_per_s, .. } = row;
         let pace = match *answers_per_s {
             "0" => "as fast as answered".to_owned(),
             pace => format!("{pace} answers/s"),
@@ -69,9 +70,10 @@ pub(crate) fn run(rounds: usize) -> Done {
     Ok(())
 }
 
-/// CPU seconds per GB of the bare loop, for answers as large and as many as two followers of `copies` get.
+/// Returns the bare server's CPU seconds per GB, at the response size and rate that two followers
+/// get in the `copies` benchmark.
 pub(crate) fn bare_sends_to_followers() -> Result<f64, String> {
-    bare(&Row { partitions: "5", answers_per_s: "200", seconds: "12", settings: &[] })
+    bare(&Row { partitions: "5", responses_per_s: "200", seconds: "12", settings: &[] })
 }
 
 fn bare(row: &Row) -> Result<f64, String> {
@@ -96,7 +98,7 @@ fn weir(row: &Row) -> Result<f64, String> {
 fn read(address: &str, pid: u32, row: &Row, more: &[&str]) -> Result<f64, String> {
     let output = Command::new(program("tail"))
         .args(["read", "--bootstrap-server", address, "--partitions", row.partitions])
-        .args(["--answers-per-s", row.answers_per_s, "--seconds", row.seconds])
+        .args(["--answers-per-s", row.responses_per_s, "--seconds", row.seconds])
         .args(["--server-pid", &pid.to_string()])
         .args(more)
         .output()

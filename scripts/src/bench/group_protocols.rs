@@ -5,7 +5,8 @@ use crate::bench::measure::{loadgen_result, median, number, with_weir};
 use crate::support::steps::Done;
 
 const STEADY: &str = "--rate 100k --acks 1 --partitions 12 --warmup 3s --duration 5s";
-/// With the small one nearly all is the cost of a request, and of an acknowledgement's sync.
+/// The record sizes. With the small size, the cost is almost entirely per request and per fsync of
+/// an acknowledgement.
 const RECORD_BYTES: [usize; 2] = [100, 1024];
 const SCALED: &str = "--rate 10k --record-size 100 --acks 1 --partitions 12 --consumers 4 --scale-consumers \
                       --warmup 2s --duration 16s";
@@ -16,7 +17,7 @@ const BROKER: [&str; 3] = [
 ];
 const PROTOCOLS: [&str; 3] = ["classic", "consumer", "share"];
 
-/// One value of a run on a fresh broker.
+/// Runs the load on a fresh broker and returns the result value at the JSON pointer.
 fn measured(load: &str, pointer: &str) -> Result<f64, String> {
     let mut value = 0.0;
     with_weir(&BROKER, |address, pid, home| {

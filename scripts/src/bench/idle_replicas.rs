@@ -1,7 +1,7 @@
 //! Measures the cost of 10,000 idle replicas per node, alone and beside a few busy partitions.
 
 use crate::bench::measure::number;
-use crate::bench::weir_cluster::Three;
+use crate::bench::weir_cluster::ThreeNodeCluster;
 use crate::support::steps::Done;
 use std::thread::sleep;
 use std::time::Duration;
@@ -9,13 +9,14 @@ use std::time::Duration;
 const LOAD: &str = "--rate 200 --partitions 3 --replication-factor 3 --acks all --consumers 0 --warmup 2s --duration 10s \
                     --topic busy --keep-topic";
 const PARTITIONS: &str = "10000";
-/// Two roll calls of each follower fall into it.
+/// The idle measurement period. It covers two of each follower's periodic fetches of all
+/// partitions.
 const WATCHED: Duration = Duration::from_secs(15);
 
 pub(crate) fn run() -> Done {
-    let three = Three::start()?;
+    let three = ThreeNodeCluster::start()?;
     let cpu = || three.cpu_s().map(|each| each.iter().sum::<f64>());
-    let tell = |idle: &str| {
+    let measure = |idle: &str| {
         let before = cpu()?;
         sleep(WATCHED);
         let rested = cpu()?;
@@ -31,9 +32,9 @@ pub(crate) fn run() -> Done {
         Ok::<_, String>(())
     };
     println!("{LOAD}");
-    tell("0")?;
+    measure("0")?;
     three.weir(&format!("topic create idle --partitions {PARTITIONS}"))?;
     sleep(WATCHED);
     three.weir("cluster restart-check 0 --wait")?;
-    tell(PARTITIONS)
+    measure(PARTITIONS)
 }

@@ -5,21 +5,21 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use testkit::Command;
 
-/// What `weir` is started with.
+/// The arguments with which benchmarks start `weir`.
 pub(crate) const WEIR_ARGS: [&str; 3] = ["serve", "--listen", "127.0.0.1:0"];
 
-/// Runs loadgen with these arguments against a broker; what its result.json holds.
+/// Runs loadgen against a broker and returns the content of its result.json.
 pub(crate) fn loadgen_result(
     args: &str,
     address: &str,
     broker_pid: u32,
     output: &std::path::Path,
 ) -> Result<String, String> {
-    loadgen_left(args, address, broker_pid, output, "result.json")
+    loadgen_output(args, address, broker_pid, output, "result.json")
 }
 
-/// The same, of any of its verbs: what it leaves in this file.
-pub(crate) fn loadgen_left(
+/// Runs any loadgen command against a broker and returns the content of the output file `file`.
+pub(crate) fn loadgen_output(
     args: &str,
     address: &str,
     broker_pid: u32,
@@ -38,7 +38,7 @@ pub(crate) fn loadgen_left(
     result.map_err(|_| format!("loadgen left no result: {status}"))
 }
 
-/// Runs `body` with the address, process and directory of a fresh broker.
+/// Starts a fresh broker and runs `body` with its address, process ID and directory.
 pub(crate) fn with_weir(
     args: &[&str],
     body: impl FnOnce(&str, u32, &std::path::Path) -> Done,
@@ -46,7 +46,7 @@ pub(crate) fn with_weir(
     with_program(&steps::program("weir"), "bench", args, body)
 }
 
-/// As `with_weir`, of any program that says where it listens.
+/// Like `with_weir`, for any program that prints `listening on ADDRESS` first.
 pub(crate) fn with_server(
     program: &std::path::Path,
     home: &str,
@@ -87,7 +87,7 @@ pub(crate) fn number(result: &str, pointer: &str) -> Result<f64, String> {
     value.ok_or_else(|| format!("the result has no {pointer}"))
 }
 
-/// As `with_weir`, of a broker built in another way, with its directory of that name.
+/// Like `with_weir`, for another build of the broker, with `target/<home>` as its directory.
 pub(crate) fn with_program(
     weir: &std::path::Path,
     home: &str,
@@ -99,7 +99,7 @@ pub(crate) fn with_program(
     with_server(weir, home, &[&WEIR_ARGS[..], args, &data].concat(), body)
 }
 
-/// CPU seconds of a process so far, from /proc/PID/stat.
+/// Returns the CPU seconds that a process has used so far, from /proc/PID/stat.
 pub(crate) fn cpu_s(pid: u32) -> Result<f64, String> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).map_err(|e| e.to_string())?;
     let behind_name = text.rsplit_once(") ").map(|(_, rest)| rest).unwrap_or_default();
@@ -107,7 +107,7 @@ pub(crate) fn cpu_s(pid: u32) -> Result<f64, String> {
     let (Some(user), Some(system)) = (ticks.next(), ticks.next()) else {
         return Err(format!("/proc/{pid}/stat: no times"));
     };
-    // USER_HZ has been 100 on every Linux for decades.
+    // The times are in USER_HZ ticks, of which Linux has 100 per second.
     Ok((user + system) / 100.0)
 }
 

@@ -11,11 +11,12 @@ use testkit::Command;
 
 const PARTITIONS: [&str; 4] = ["12", "100", "1000", "10000"];
 const IDLE_PARTITIONS: u64 = 10_000;
-/// Below the limit of open files that most shells have.
+/// This is below the default open file limit of most shells.
 const IDLE_CONNECTIONS: u64 = 900;
-/// Of the one large request that each of them sends before it is idle again.
+/// The size of the one large request that each connection sends before it becomes idle again.
 const BUSY_BYTES: usize = 500_000;
-/// The first record of each partition makes its files: the warm-up is long enough for all of them.
+/// The first record of each partition creates its files, so the warm-up is long enough to reach
+/// every partition.
 const LOAD: &str = "--rate 50k --record-size 100 --producers 200 --consumers 0 --acks 1 --warmup 15s --duration 6s";
 
 pub(crate) fn run(rounds: usize) -> Done {
@@ -78,7 +79,8 @@ fn idle_connections() -> Done {
         let mut open = Vec::new();
         for _ in 0..IDLE_CONNECTIONS {
             let mut stream = TcpStream::connect(address).map_err(|error| error.to_string())?;
-            // ApiVersions v0, correlation 1, no client id: each has been served once.
+            // Serve one request per connection: ApiVersions v0 with correlation ID 1 and no client
+            // ID.
             let frame = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
             let mut length = [0; 4];
             let asked = stream.write_all(&frame).and_then(|()| stream.read_exact(&mut length));
@@ -90,7 +92,7 @@ fn idle_connections() -> Done {
         std::thread::sleep(Duration::from_millis(300));
         let grown = resident(pid)?.saturating_sub(before);
         println!("{IDLE_CONNECTIONS} idle connections: {} bytes each", grown / IDLE_CONNECTIONS);
-        // ApiVersions v0 again, with so much behind it that nobody reads.
+        // Send ApiVersions v0 again, padded with bytes that the broker ignores.
         let length = (10 + BUSY_BYTES as u32).to_be_bytes();
         let mut frame = [&length[..], &[0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]].concat();
         frame.resize(frame.len() + BUSY_BYTES, 0);
@@ -109,7 +111,7 @@ fn idle_connections() -> Done {
     })
 }
 
-/// Resident bytes of a process.
+/// Returns the resident memory of a process in bytes.
 pub(crate) fn resident(pid: u32) -> Result<u64, String> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).map_err(|e| e.to_string())?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));

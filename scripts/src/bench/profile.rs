@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Stdio;
 use testkit::Command;
 
-/// A load of loadgen, and settings of the broker.
+/// A named loadgen workload and its broker arguments.
 struct Scenario {
     name: &'static str,
     load: &'static str,
@@ -48,7 +48,8 @@ const SCENARIOS: [Scenario; 5] = [
 pub(crate) const NAMES: [&str; SCENARIOS.len()] =
     [SCENARIOS[0].name, SCENARIOS[1].name, SCENARIOS[2].name, SCENARIOS[3].name, SCENARIOS[4].name];
 
-/// Samples a second: not a divisor of anything that happens every millisecond.
+/// The sampling rate, chosen so that it does not stay in phase with work that recurs every
+/// millisecond.
 const SAMPLES_HZ: &str = "1997";
 const SHOWN: usize = 30;
 
@@ -58,7 +59,8 @@ pub(crate) fn run(name: &str, seconds: u64) -> Done {
     }
     let scenario = SCENARIOS.iter().find(|scenario| scenario.name == name);
     let scenario = scenario.ok_or_else(|| format!("no scenario {name}"))?;
-    // Frame pointers, so that stacks are cheap to take; the generator is the usual one.
+    // Build the broker with frame pointers, which make stack traces cheap. loadgen uses the normal
+    // release build.
     let target = top().join("target/profile");
     steps::run("cargo", &["build", "--release", "--quiet", "-p", "loadgen"])?;
     let build = Command::new("cargo")

@@ -9,13 +9,13 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use testkit::Command;
 
-/// Records of a cost run: enough that starting up does not count.
+/// The number of records in a CPU cost run, enough to make startup cost negligible.
 const RECORDS: u64 = 5_000_000;
-/// At this rate a batch is closed by linger, so both tools' clocks time the same thing.
+/// At this rate, the linger time closes every batch, so both tools measure the same interval.
 const RATE: u64 = 2_000;
 const LATENCY_SECONDS: u64 = 8;
 
-/// Runs both comparisons; what came out, in words.
+/// Runs the CPU cost and latency comparisons, and returns the report.
 pub(crate) fn run(rounds: usize) -> Result<String, String> {
     steps::build_released()?;
     let source = suite_sources::librdkafka()?;
@@ -30,14 +30,14 @@ pub(crate) fn run(rounds: usize) -> Result<String, String> {
     Ok(said)
 }
 
-/// Shows a line and keeps it.
+/// Prints a line and appends it to the report.
 fn say(said: &mut String, line: &str) {
     println!("{line}");
     *said += line;
     said.push('\n');
 }
 
-/// CPU seconds of a command and its standard output.
+/// Runs a shell command and returns its CPU seconds and its stdout.
 fn timed(command: &str) -> Result<(f64, String), String> {
     let output = Command::new("sh")
         .args(["-c", &format!("{command}; times")])
@@ -182,7 +182,7 @@ fn theirs_at(tool: &Path, address: &str, file: &Path) -> Result<[f64; 2], String
         .map_err(|error| error.to_string())?;
     let text = std::fs::read_to_string(file).unwrap_or_default();
     let mut micros: Vec<f64> = text.lines().filter_map(|line| line.trim().parse().ok()).collect();
-    // Its first second is its warm-up.
+    // Discard the first second as warm-up.
     let warm = micros.len().min(RATE as usize);
     let mut micros: Vec<f64> = micros.drain(warm..).collect();
     if micros.is_empty() {
@@ -193,7 +193,7 @@ fn theirs_at(tool: &Path, address: &str, file: &Path) -> Result<[f64; 2], String
     Ok([at(0.5), at(0.9)])
 }
 
-/// A server that only answers, part of loadgen.
+/// loadgen's embedded sink, a server that acknowledges requests and stores nothing.
 struct Sink {
     child: Child,
     address: String,

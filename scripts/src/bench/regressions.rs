@@ -13,29 +13,31 @@ use testkit::Command;
 const BASELINE: &str = "benches/baseline.toml";
 const UPDATE: &str = "cargo xtask bench --update";
 const SLOW_DOWNS: &str = "benches/slow_downs.toml";
-/// Rounds in which the guard must find nothing.
+/// The number of runs on unchanged code in which the check must report no regression.
 const CLEAN_ROUNDS: usize = 10;
-/// How often a step runs under callgrind.
+/// The number of times that a step runs under callgrind.
 const ROUNDS: u64 = 100;
 
-/// What was counted: by kind and name.
+/// Measured counts by name.
 type Counts = BTreeMap<String, f64>;
 
 struct Measured {
-    /// What instruction counts depend on besides the code.
+    /// The toolchain and CPU features, on which instruction counts also depend.
     machine: String,
-    /// Instructions of each hot step, once.
+    /// The instructions of one run of each hot step.
     instructions: Counts,
-    /// What the broker did per 1,000 records of each scripted load.
+    /// The broker's operation counts per 1,000 records of each scripted load.
     broker: Counts,
 }
 
-/// How far a count may be above the one committed: a share of it, and so much more.
+/// Returns how far a count may exceed the baseline, as a fraction of the baseline plus an absolute
+/// amount.
 fn tolerance(name: &str) -> (f64, f64) {
     let what = name.rsplit(": ").next().unwrap_or(name);
     match what {
         "allocations" => (0.02, 0.5),
-        // Completions that come together are reaped together: that is chance.
+        // These counts depend on timing, because completions that arrive together are reaped
+        // together.
         "enters" | "wake-ups" => (0.5, 0.5),
         "submissions" | "hops" | "writes" | "syncs" | "KB written" => (0.06, 0.5),
         // The kernel may evict a few pages, and the program's own code is read from disk too.
@@ -44,16 +46,16 @@ fn tolerance(name: &str) -> (f64, f64) {
     }
 }
 
-/// Compares what the broker does (operations, writes, allocations) with what is committed. These counts know neither
-/// compiler flags nor machine, so a check takes what the tests have compiled.
+/// Compares the broker's counts of operations, writes and allocations with the baseline. They
+/// depend on neither compiler flags nor the machine, so this reuses the test build.
 pub(crate) fn check_counts() -> Done {
     println!("==> bench --check, without instructions");
     steps::build_programs(&["benches"])?;
     let now = broker_counts(&top().join("target/debug/counts"))?;
-    judged(compare("broker, per 1,000 records", &committed()?.broker, &now))
+    fail_if_worse(compare("broker, per 1,000 records", &committed()?.broker, &now))
 }
 
-/// Compares with what is committed.
+/// Compares the broker's counts and the instruction counts with the baseline.
 pub(crate) fn check() -> Done {
     println!("==> bench --check");
     let measured = measure(&build(&top(), &top().join("target"))?)?;
@@ -69,10 +71,10 @@ pub(crate) fn check() -> Done {
             committed.machine, measured.machine
         );
     }
-    judged(worse)
+    fail_if_worse(worse)
 }
 
-fn judged(worse: Vec<String>) -> Done {
+fn fail_if_worse(worse: Vec<String>) -> Done {
     if worse.is_empty() {
         return Ok(());
     }
@@ -89,7 +91,7 @@ fn committed() -> Result<Measured, String> {
     read(&text)
 }
 
-/// Writes the baseline anew, and shows before and after.
+/// Rewrites the baseline, and prints the old and new counts.
 pub(crate) fn update() -> Done {
     let measured = measure(&build(&top(), &top().join("target"))?)?;
     if let Ok(text) = std::fs::read_to_string(top().join(BASELINE)) {
@@ -131,7 +133,7 @@ fn read(text: &str) -> Result<Measured, String> {
     })
 }
 
-/// Shows both; what got worse, in words.
+/// Prints the baseline and measured counts, and returns a description of each regression.
 fn compare(title: &str, committed: &Counts, measured: &Counts) -> Vec<String> {
     println!("    {title}: committed, now");
     for (name, now) in measured {
@@ -149,13 +151,13 @@ fn compare(title: &str, committed: &Counts, measured: &Counts) -> Vec<String> {
     worse(committed, measured)
 }
 
-/// By how much a count may differ from the one committed.
+/// Returns the amount by which a count may differ from its baseline.
 fn allowed(name: &str, committed: f64) -> f64 {
     let (share, more) = tolerance(name);
     share * committed + more
 }
 
-/// What got worse, in words that begin with its name.
+/// Returns a description of each regression, starting with the name of the count.
 fn worse(committed: &Counts, measured: &Counts) -> Vec<String> {
     let complaint = |(name, now): (&String, &f64)| match committed.get(name) {
         None => Some(format!("{name} is not in the baseline")),
@@ -171,7 +173,7 @@ fn worse(committed: &Counts, measured: &Counts) -> Vec<String> {
     worse
 }
 
-/// Builds `steps`, and `counts` beside it; where `steps` is.
+/// Builds the programs `steps` and `counts`, and returns the path of `steps`.
 fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     let mut cargo = Command::new("cargo");
     // With loadgen, cargo chooses the features of the installed programs and reuses their engine.
@@ -187,7 +189,7 @@ fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
         "steps",
     ]);
     cargo.args(["--bin", "counts", "--target-dir"]).arg(target);
-    said(cargo.current_dir(tree))?;
+    capture(cargo.current_dir(tree))?;
     Ok(target.join("release/steps"))
 }
 
@@ -196,12 +198,12 @@ pub(crate) fn install_valgrind() -> Done {
     debian::ensure(&[("valgrind --version", "valgrind")])
 }
 
-/// Counts with a program that `build` made.
+/// Takes all measurements with the programs from `build`.
 fn measure(program: &Path) -> Result<Measured, String> {
     install_valgrind()?;
     let broker = broker_counts(&program.with_file_name("counts"))?;
     let mut instructions = Counts::new();
-    for name in said(Command::new(program).arg("list"))?.0.lines() {
+    for name in capture(Command::new(program).arg("list"))?.0.lines() {
         instructions.insert(name.to_owned(), instructions_of(program, name)?);
     }
     if instructions.is_empty() {
@@ -210,10 +212,10 @@ fn measure(program: &Path) -> Result<Measured, String> {
     Ok(Measured { machine: machine()?, instructions, broker })
 }
 
-/// What the broker does for each scripted load, by the program `counts`.
+/// Runs the program `counts` and returns the broker's counts for each scripted load.
 fn broker_counts(program: &Path) -> Result<Counts, String> {
     let mut broker = Counts::new();
-    let output = said(&mut Command::new(program))?.0;
+    let output = capture(&mut Command::new(program))?.0;
     let is_on_epoll = output.contains("I/O back end: epoll");
     if is_on_epoll {
         println!("    skipped: counts of system calls and wake-ups: their baseline is io_uring's");
@@ -229,13 +231,13 @@ fn broker_counts(program: &Path) -> Result<Counts, String> {
     if broker.is_empty() { Err("nothing was counted".into()) } else { Ok(broker) }
 }
 
-/// Slow-downs whose text the code holds no more, or more than once.
+/// Reports the deliberate slowdowns whose source text does not occur exactly once.
 pub(crate) fn stale() -> Result<Vec<String>, String> {
     source_edits::stale(SLOW_DOWNS, "slow_down")
 }
 
-/// Tries the guard: it finds nothing in what is unchanged, again and again, and notices each deliberate
-/// slow-down, in a copy of the checkout.
+/// Validates the regression check. It must report nothing in repeated runs on unchanged code, and
+/// must detect each deliberate slowdown in a copy of the checkout.
 pub(crate) fn prove() -> Done {
     let mut before = committed()?;
     let copy = copy_checkout("slow-downs")?;
@@ -267,7 +269,8 @@ pub(crate) fn prove() -> Done {
         println!("    unchanged, round {round:>2}: {}", shown(&found));
         false_alarms += usize::from(!found.is_empty());
     }
-    // All at once: each makes another count worse, and only its own is looked at.
+    // All slowdowns are applied together. Each affects a different count, and is checked only
+    // against that count.
     let found = worse_of_all(&before, &measure(&slowed)?);
     let mut missed = 0;
     for (name, count) in &slow_downs {
@@ -292,8 +295,8 @@ fn shown(found: &[String]) -> String {
     if found.is_empty() { "nothing".to_owned() } else { found.join("; ") }
 }
 
-/// What a command wrote: standard output and errors.
-fn said(command: &mut Command) -> Result<(String, String), String> {
+/// Runs a command that must succeed and returns its stdout and stderr.
+fn capture(command: &mut Command) -> Result<(String, String), String> {
     let output = command
         .stdin(Stdio::null())
         .output()
@@ -304,19 +307,20 @@ fn said(command: &mut Command) -> Result<(String, String), String> {
 }
 
 fn instructions_of(program: &Path, name: &str) -> Result<f64, String> {
-    // Collected from one call of `counted` with one round, and one with all of them.
+    // The total covers two calls of `counted`: one with a single round and one with `ROUNDS`
+    // rounds.
     let mut valgrind = Command::new("valgrind");
     valgrind
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null", "--toggle-collect=*counted*"])
         .arg(program)
         .args(["step", name, &ROUNDS.to_string()]);
-    let (_, errors) = said(&mut valgrind)?;
+    let (_, errors) = capture(&mut valgrind)?;
     let counted = errors.lines().find_map(|line| line.split_once("Collected : ")?.1.parse().ok());
     let counted: u64 = counted.ok_or_else(|| format!("callgrind counted nothing: {errors}"))?;
     Ok(counted as f64 / (ROUNDS + 1) as f64)
 }
 
-/// The compiler, the counter, and those features of the processor that choose between code paths.
+/// Describes the compiler, valgrind, libc, and the CPU features that select code paths.
 fn machine() -> Result<String, String> {
     let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let flags = cpuinfo.lines().find(|line| line.starts_with("flags")).unwrap_or_default();
@@ -324,7 +328,7 @@ fn machine() -> Result<String, String> {
     let known = ["avx2", "bmi2", "erms", "fsrm", "pclmulqdq", "vpclmulqdq"];
     let has: Vec<&str> = known.into_iter().filter(|flag| flags.contains(flag)).collect();
     let version = |program: &str, flag: &str| -> Result<String, String> {
-        let text = said(Command::new(program).arg(flag).current_dir(top()))?.0;
+        let text = capture(Command::new(program).arg(flag).current_dir(top()))?.0;
         Ok(text.lines().next().unwrap_or_default().trim().to_owned())
     };
     let libc = version("ldd", "--version").unwrap_or_default();
@@ -337,8 +341,9 @@ fn machine() -> Result<String, String> {
     ))
 }
 
-/// Hot steps of this checkout beside those of another commit, timed by criterion, interleaved in one run,
-/// with the same program beside itself: advice, since times on shared machines lie.
+/// Times the hot steps of this checkout against those of another commit with criterion, in
+/// interleaved rounds. The base also runs against itself to show the noise. The result is only
+/// advisory, because timings on shared machines are unreliable.
 pub(crate) fn compare_with(commit: &str, rounds: usize) -> Done {
     let head = bench_program(&top(), &top().join("target"))?;
     let tree = top().join("target/bench-base");
@@ -374,12 +379,12 @@ pub(crate) fn compare_with(commit: &str, rounds: usize) -> Done {
     Ok(())
 }
 
-/// Builds the bench of the hot steps; where it is.
+/// Builds the `hot_steps` benchmark and returns the path of its executable.
 fn bench_program(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     let build = ["bench", "--no-run", "--quiet", "-p", "benches", "--bench", "hot_steps"];
     let mut command = Command::new("cargo");
     command.args(build).args(["--message-format", "json", "--target-dir"]).arg(target);
-    let (told, _) = said(command.current_dir(tree))?;
+    let (told, _) = capture(command.current_dir(tree))?;
     let artifact = |line: &str| {
         let artifact: serde_json::Value = serde_json::from_str(line).ok()?;
         let is_bench = artifact["target"]["name"] == "hot_steps";
@@ -388,12 +393,12 @@ fn bench_program(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     told.lines().find_map(artifact).ok_or_else(|| "the bench hot_steps does not build".to_owned())
 }
 
-/// Nanoseconds of each step, as criterion finds them in a short run.
+/// Returns the median nanoseconds of each step in a short criterion run.
 fn times_of(program: &Path) -> Result<BTreeMap<String, f64>, String> {
     let home = top().join("target/bench-times");
     let _ = std::fs::remove_dir_all(&home);
     let short = ["--sample-size", "10", "--warm-up-time", "0.1", "--measurement-time", "0.3"];
-    said(
+    capture(
         Command::new(program)
             .args(["--bench", "--noplot", "--nresamples", "1001"])
             .args(short)
@@ -417,7 +422,7 @@ fn times_of(program: &Path) -> Result<BTreeMap<String, f64>, String> {
     if times.is_empty() { Err("criterion left no times".to_owned()) } else { Ok(times) }
 }
 
-/// Ratios to the base of its like and of ours, and what they say.
+/// Formats a step's time ratios (base to base, and this checkout to base) with a verdict.
 fn verdict(name: &str, ratios: [Vec<f64>; 2]) -> String {
     let spread = |ratios: &[f64]| {
         let mut sorted = ratios.to_vec();
@@ -425,7 +430,8 @@ fn verdict(name: &str, ratios: [Vec<f64>; 2]) -> String {
         (sorted[sorted.len() / 10], sorted[sorted.len() - 1 - sorted.len() / 10])
     };
     let ([like, ours], spreads) = (ratios.clone().map(median), ratios.map(|r| spread(&r)));
-    // Slower only if nearly all rounds say so, and by more than the program differs from itself.
+    // Report a change only if nearly all rounds agree and it exceeds the noise of the base against
+    // itself.
     let own = (spreads[0].1 - 1.0).abs().max((1.0 - spreads[0].0).abs());
     let said = if spreads[1].0 > 1.0 && ours > 1.0 + (2.0 * own).max(0.03) {
         "SLOWER"
@@ -449,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn slower_is_said_only_of_what_differs_more_than_the_same_program_does() {
+    fn verdict_reports_only_differences_above_noise() {
         let same = vec![0.99, 1.0, 1.01];
         assert!(verdict("x", [same.clone(), vec![1.10, 1.11, 1.12]]).ends_with("SLOWER"));
         assert!(verdict("x", [same.clone(), vec![0.88, 0.89, 0.90]]).ends_with("faster"));
@@ -459,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn more_work_is_named_and_chance_is_not() {
+    fn compare_reports_only_counts_beyond_tolerance() {
         let committed =
             counts(&[("validate", 1000.0), ("load: syncs", 10.0), ("load: enters", 40.0)]);
         let chance = counts(&[("validate", 1029.0), ("load: syncs", 10.4), ("load: enters", 46.0)]);

@@ -2,7 +2,7 @@
 //! failover.
 
 use crate::bench::measure::{median, number};
-use crate::bench::weir_cluster::Three;
+use crate::bench::weir_cluster::ThreeNodeCluster;
 use crate::support::server_process::empty_home;
 use crate::support::steps::{Done, program};
 use serde_json::{Value, json};
@@ -14,12 +14,13 @@ const BULK: &str = "--rate 60k --partitions 1 --producers 1 --consumers 0 --acks
                     --warmup 0s --duration 20s --keep-topic";
 const TAIL: &str =
     "--rate 2k --partitions 1 --acks all --warmup 1s --duration 3s --keep-topic --topic tail";
-/// Of each round, and how far apart.
+/// The number of kills per round, and the seconds between them.
 const KILLS: usize = 40;
 const BETWEEN_KILLS_S: usize = 4;
 
-/// Has the one partition of a topic on these brokers, of which the first leads; returns once it is there.
-fn place(three: &Three, topic: &str, replicas: &[i32]) -> Done {
+/// Reassigns the topic's single partition to these brokers, waits for completion, and makes the
+/// first broker the leader.
+fn place(three: &ThreeNodeCluster, topic: &str, replicas: &[i32]) -> Done {
     let plan = json!({"version": 1, "partitions": [{"topic": topic, "partition": 0, "replicas": replicas}]});
     std::fs::write(three.home.join("plan.json"), plan.to_string())
         .map_err(|error| error.to_string())?;
@@ -28,11 +29,13 @@ fn place(three: &Three, topic: &str, replicas: &[i32]) -> Done {
     three.weir("cluster elect-leaders").map(drop)
 }
 
-/// Beside a broker alone: the leader, that broker with two bare sends of each byte, a follower. Then MB/s of a follower that has
-/// nothing, and p99 beside it over that before.
+/// Runs one round and returns five values. The first three are CPU costs relative to an
+/// unreplicated partition: the leader, the lower bound of that broker plus two bare sends of each
+/// byte, and a follower. The last two are the catch-up rate of an empty follower in MB/s, and the
+/// ratio of p99 latency during the catch-up to that before it.
 fn round() -> Result<[f64; 5], String> {
     let send_s_per_gb = crate::bench::fetch_cost::bare_sends_to_followers()?;
-    let three = Three::start()?;
+    let three = ThreeNodeCluster::start()?;
     for (topic, replicas) in [("one", &[0][..]), ("three", &[0, 1, 2]), ("tail", &[0])] {
         three.weir(&format!("topic create {topic} --partitions 1"))?;
         place(&three, topic, replicas)?;
@@ -55,7 +58,7 @@ fn round() -> Result<[f64; 5], String> {
     let p99_ms = |name: &str| number(&three.load(name, TAIL)?, "/latency/end_to_end/p99_ms");
     let began = Instant::now();
     let quiet = p99_ms("quiet")?;
-    // The copy begins with the measured time.
+    // Start the reassignment when loadgen's measured period starts.
     let until_measured = began.elapsed().saturating_sub(std::time::Duration::from_secs(3));
     std::thread::scope(|scope| {
         let beside = scope.spawn(|| p99_ms("beside"));
@@ -63,7 +66,7 @@ fn round() -> Result<[f64; 5], String> {
         let began = Instant::now();
         place(&three, "one", &[0, 1])?;
         let mb_per_s = bytes / 1e6 / began.elapsed().as_secs_f64();
-        let beside = beside.join().expect("it does not panic")?;
+        let beside = beside.join().expect("the load thread does not panic")?;
         Ok([leader / alone, floor, (second + third) / 2.0 / alone, mb_per_s, beside / quiet])
     })
 }
@@ -115,7 +118,8 @@ pub(crate) fn measure_failover(rounds: usize, kills: usize) -> Result<String, St
         for fault in
             result["faults"].as_array().into_iter().flatten().filter(|one| one["error"].is_null())
         {
-            // loadgen tells none that is too short to be told from the time between two answers.
+            // loadgen reports no outage if it is too short to distinguish from the gap between two
+            // responses.
             let [from, to] = [0, 1].map(|at| fault["outage_s"][at].as_f64().unwrap_or(0.0));
             outages_s.push(to - from);
         }

@@ -2,7 +2,7 @@
 
 use crate::bench::deployment::{Deployment, Software};
 use crate::bench::measure::{proc_field, with_weir};
-use crate::bench::weir_cluster::Three;
+use crate::bench::weir_cluster::ThreeNodeCluster;
 use crate::support::steps::{self, Done, program};
 use std::time::{Duration, Instant};
 
@@ -43,15 +43,16 @@ pub(crate) fn limits() -> Done {
 
 /// Three nodes create, fail over, restart and delete 100,000 partitions with three replicas each.
 pub(crate) fn cluster() -> Done {
-    let mut three = Three::start()?;
-    let step = |three: &mut Three, name: &str, act: &dyn Fn(&mut Three) -> Done| {
-        let began = Instant::now();
-        act(three)?;
-        let resident = proc_field(three.nodes[0].0.id(), "status", "VmRSS:")? / 1000.0;
-        println!("{name}: {:.1} s; node 0 has {resident:.0} MB", began.elapsed().as_secs_f64());
-        Ok::<_, String>(())
-    };
-    let each = |three: &Three, verb: &str, flags: &str| {
+    let mut three = ThreeNodeCluster::start()?;
+    let step =
+        |three: &mut ThreeNodeCluster, name: &str, act: &dyn Fn(&mut ThreeNodeCluster) -> Done| {
+            let began = Instant::now();
+            act(three)?;
+            let resident = proc_field(three.nodes[0].0.id(), "status", "VmRSS:")? / 1000.0;
+            println!("{name}: {:.1} s; node 0 has {resident:.0} MB", began.elapsed().as_secs_f64());
+            Ok::<_, String>(())
+        };
+    let each = |three: &ThreeNodeCluster, verb: &str, flags: &str| {
         (0..TOPICS).try_for_each(|number| {
             three.weir(&format!("topic {verb} wide-{number} --timeout 10m{flags}")).map(drop)
         })
@@ -86,7 +87,11 @@ pub(crate) fn cluster() -> Done {
     }
 }
 
-fn until(three: &Three, what: &str, is_done: impl Fn(&Three) -> Result<bool, String>) -> Done {
+fn until(
+    three: &ThreeNodeCluster,
+    what: &str,
+    is_done: impl Fn(&ThreeNodeCluster) -> Result<bool, String>,
+) -> Done {
     let began = Instant::now();
     while is_done(three) != Ok(true) {
         if began.elapsed() > TIMEOUT {
@@ -98,7 +103,7 @@ fn until(three: &Three, what: &str, is_done: impl Fn(&Three) -> Result<bool, Str
 }
 
 /// A column of `weir cluster brokers`, by broker id.
-fn column(three: &Three, index: usize) -> Result<Vec<usize>, String> {
+fn column(three: &ThreeNodeCluster, index: usize) -> Result<Vec<usize>, String> {
     let table = three.weir("cluster brokers")?;
     let cell = |row: &str| row.split_whitespace().nth(index)?.parse().ok();
     Some(Vec::from_iter(table.lines().filter_map(cell)))
@@ -106,7 +111,7 @@ fn column(three: &Three, index: usize) -> Result<Vec<usize>, String> {
         .ok_or(table.clone())
 }
 
-fn until_replicated(three: &Three) -> Done {
+fn until_replicated(three: &ThreeNodeCluster) -> Done {
     until(three, "complete ISRs", |three| {
         Ok(column(three, REPLICAS)? == [PARTITIONS; 3] && column(three, OUT_OF_SYNC)? == [0; 3])
     })

@@ -30,7 +30,7 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use testkit::Command;
 
-/// One side of a comparison: how to start its server.
+/// One side of a comparison, and the command that starts its server.
 struct Side {
     name: &'static str,
     program: &'static str,
@@ -47,7 +47,7 @@ const FLOOR: Side = Side { name: "floor", program: "floor", args: &[] };
 
 const RATE: [&str; 2] = ["--rate", "300k"];
 
-/// 1 KiB records in batches of at least 64 KiB, no consumers.
+/// The load is 1 KiB records in batches of at least 64 KiB, without consumers.
 const LOAD: &[&str] = &[
     "--partitions",
     "12",
@@ -145,7 +145,8 @@ fn read_paths(rounds: usize) -> Done {
     steps::run(&program.to_string_lossy(), &[&dir.to_string_lossy(), &format!("--rounds={rounds}")])
 }
 
-/// All are held against the floor of acks=1. With cores as brokers no batch hops, as none does in the bare server.
+/// Every row is compared with the bare server at acks=1. With shards advertised as brokers, no
+/// batch crosses shards, as in the bare server.
 const FLOOR_ROWS: [(&Side, &str); 5] =
     [(&FLOOR, "1"), (&WEIR, "1"), (&WEIR, "all"), (&AS_BROKERS, "1"), (&AS_BROKERS, "all")];
 
@@ -153,7 +154,7 @@ fn floor(rounds: usize) -> Done {
     let mut costs: [Vec<f64>; FLOOR_ROWS.len()] = Default::default();
     println!("broker CPU seconds per GB; {} {} --acks 1 or all", RATE.join(" "), LOAD.join(" "));
     for round in 0..rounds.max(1) {
-        // Alternate who goes first: drift of the machine then hits all alike.
+        // Alternate the order, so that drift of the machine affects all rows equally.
         let mut order: Vec<usize> = (0..FLOOR_ROWS.len()).collect();
         if round % 2 == 1 {
             order.reverse();
@@ -172,7 +173,8 @@ fn floor(rounds: usize) -> Done {
     Ok(())
 }
 
-/// What groups cost: heartbeats, a large rebalance, and what commits do to producers.
+/// Measures the cost of groups: heartbeats, a large rebalance, and the effect of offset commits on
+/// produce latency.
 fn groups(rounds: usize) -> Done {
     let release = steps::program("");
     for (mode, delay, args) in [
@@ -236,8 +238,8 @@ fn groups(rounds: usize) -> Done {
     Ok(())
 }
 
-/// What compaction does to producers: the same two loads, the topic of one of them compacted without
-/// a pause or not at all.
+/// Measures the effect of compaction on produce latency. Two loads run together, and the second
+/// load's topic is either compacted continuously or not at all.
 fn compaction(rounds: usize) -> Done {
     let loadgen = steps::program("loadgen");
     let beside = "--topic kept --keep-topic --rate 10000 --partitions 2 --consumers 0 --producers 1 --key uniform:100000 \
@@ -282,7 +284,7 @@ fn compaction(rounds: usize) -> Done {
     Ok(())
 }
 
-/// Compacted segments carry their end and generation in their names.
+/// Counts the compacted segments, whose file names include an end offset and a generation.
 fn compacted_segments(partitions: &std::path::Path) -> usize {
     let dirs = std::fs::read_dir(partitions).into_iter().flatten().flatten();
     let names = dirs.flat_map(|dir| std::fs::read_dir(dir.path()).into_iter().flatten().flatten());

@@ -6,8 +6,8 @@ use crate::support::steps::{Done, program, top};
 use std::process::Stdio;
 use testkit::Command;
 
-/// As fast as it goes, nobody sleeps and CPU per record is what bounds a core; at a fixed rate threads sleep
-/// and are woken, which costs more and bounds nothing.
+/// At the maximum rate, no thread sleeps, and CPU per record limits a core's throughput. At a fixed
+/// rate, sleeps and wake-ups add CPU cost that does not limit throughput.
 const LOADS: [(&str, &str); 4] = [
     (
         "small records, as fast as it goes",
@@ -60,7 +60,7 @@ pub(crate) fn run(rounds: usize) -> Done {
     Ok(())
 }
 
-/// Runs loadgen with an embedded broker of so many shards; its result.json.
+/// Runs loadgen with an embedded broker that has `shards` shards, and returns its result.json.
 fn measured(load: &str, shards: usize) -> Result<String, String> {
     let output = top().join("target/bench");
     let _ = std::fs::remove_dir_all(&output);
@@ -77,7 +77,8 @@ fn measured(load: &str, shards: usize) -> Result<String, String> {
     result.map_err(|_| format!("loadgen left no result: {status}"))
 }
 
-/// Messages to other shards for each produce or fetch that was answered, and their time in the queue.
+/// Returns the cross-shard messages per Produce or Fetch request, and their median queue time in
+/// milliseconds.
 fn hops_of(result: &str) -> Result<(f64, f64), String> {
     let json: serde_json::Value = serde_json::from_str(result).map_err(|e| e.to_string())?;
     let stages = json["broker_stages"].as_array().ok_or("the result has no broker_stages")?;

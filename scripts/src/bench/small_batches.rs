@@ -7,10 +7,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use testkit::free_address;
 
-/// Batches of about 15 records.
+/// This load produces batches of about 15 records.
 const LOAD: &str =
     "--rate 100k --partitions 12 --warmup 1s --duration 6s --topic bench --keep-topic";
-/// What is counted for each batch. Interrupts and the disk's requests are the whole machine's, the last two Weir's alone.
+/// The events that are counted per batch. Interrupts and disk requests (doorbells) are
+/// machine-wide, and only Weir reports the last two.
 const COUNTED: [&str; 5] = ["wake-ups", "interrupts", "doorbells", "enters", "hops"];
 
 const AS_BROKERS: &[&str] = &["--weir.shards.as.brokers", "true"];
@@ -20,7 +21,8 @@ const UNREAD: &str = "--consumers 0";
 const READ: &str = "--consumers 1 --group-protocol consumer";
 const BARE: &str = "bare server";
 
-/// Name, settings, load. Each is held against the bare server above it, which serves a reader only on one thread.
+/// The name, server arguments and load of each row. A row is compared with the nearest bare server
+/// row above it. The bare server can serve a consumer only in single-threaded mode.
 const ROWS: [(&str, &[&str], &str); 7] = [
     (BARE, &[], UNREAD),
     ("weir", &[], UNREAD),
@@ -99,7 +101,7 @@ fn run_with(acks: &str, rounds: usize) -> Done {
     Ok(())
 }
 
-/// All of `COUNTED` so far.
+/// Returns the current value of each counter in `COUNTED`.
 fn counts_of(pid: u32, metrics: &str) -> Result<[f64; COUNTED.len()], String> {
     let read = |path| std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"));
     let (stat, mut told) = (read("/proc/stat")?, String::new());
@@ -111,7 +113,8 @@ fn counts_of(pid: u32, metrics: &str) -> Result<[f64; COUNTED.len()], String> {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
     };
-    // Writes and flushes of the busiest device (the kernel's iostats.rst): the others are its parts, or idle.
+    // Count the writes and flushes of the busiest device (see the kernel's iostats.rst). The other
+    // devices are its partitions, or are idle.
     let requests = |line: &str| -> f64 {
         let fields: Vec<&str> = line.split_whitespace().collect();
         [7, 18].iter().filter_map(|at| fields.get(*at)?.parse::<f64>().ok()).sum()
@@ -122,7 +125,7 @@ fn counts_of(pid: u32, metrics: &str) -> Result<[f64; COUNTED.len()], String> {
     Ok([sleeps_of(pid)?, value(&stat, "intr "), doorbells, enters, hops])
 }
 
-/// How often the threads of a process have slept.
+/// Returns the total voluntary context switches of a process's threads.
 fn sleeps_of(pid: u32) -> Result<f64, String> {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_err(|e| e.to_string())?;
     let mut sleeps = 0.0;

@@ -8,17 +8,19 @@ use std::process::Stdio;
 use testkit::Command;
 use testkit::free_address;
 
-/// What is built.
+/// The tansu version to install.
 pub(crate) const VERSION: &str = "0.6.0";
-/// Nothing outlives the process.
+/// The in-memory storage engine, which loses all data when the process exits.
 pub(crate) const MEMORY: &str = "memory://tansu/";
-/// A commit is in the page cache (`journal_mode = WAL`, `synchronous = normal`).
+/// The SQLite storage engine. A commit reaches only the page cache (`journal_mode = WAL`,
+/// `synchronous = normal`).
 pub(crate) const SQLITE: &str = "sqlite://tansu.db";
 
-/// The program, built once; that takes a quarter of an hour on two cores.
+/// Returns the path of the tansu binary. The first call builds it, which takes 15 minutes on two
+/// cores.
 ///
 /// # Errors
-/// Nothing to fetch from, or it does not build; the text says which.
+/// The download or the build fails, as the message explains.
 pub(crate) fn program() -> Result<PathBuf, String> {
     let root = top().join("target/compat/tansu").join(VERSION);
     let program = root.join("bin/tansu");
@@ -31,7 +33,8 @@ pub(crate) fn program() -> Result<PathBuf, String> {
     Ok(program)
 }
 
-/// A fresh tansu that keeps its records in `storage`, with the topics that the drivers write to.
+/// Starts a fresh tansu with this storage engine, creates the topic that librdkafka's tool uses,
+/// and runs `body`.
 pub(crate) fn with_broker(
     program: &Path,
     storage: &str,
@@ -44,10 +47,11 @@ pub(crate) fn with_broker(
         .args(["broker", "--silent", "--storage-engine", storage])
         .args(["--listener-url", &format!("tcp://{listen}")])
         .args(["--advertised-listener-url", &format!("tcp://{listen}")])
-        // SQLite's file is made where it runs.
+        // tansu creates the SQLite file in its working directory.
         .current_dir(&home);
     with_started("tansu", &listen, &home, &mut server, |address, pid, home| {
-        // A topic that is made by being written to has a number of partitions of tansu's own.
+        // Create the topic explicitly, because an auto-created topic would get tansu's default
+        // partition count.
         let made = Command::new(steps::program("weir"))
             .args(["topic", "create", "neutral", "--partitions", PARTITIONS])
             .args(["--bootstrap-server", address])

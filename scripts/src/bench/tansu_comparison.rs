@@ -11,11 +11,12 @@ use std::process::Stdio;
 use std::time::Instant;
 use testkit::Command;
 
-/// One comparison. Both sides get the same load.
+/// One comparison, in which both brokers get the same load.
 struct Load {
     name: &'static str,
     loadgen: &'static str,
-    /// Settings that make a side promise what the other one does.
+    /// Weir's arguments, chosen to match the durability of tansu's storage engine in `other` as
+    /// closely as possible.
     weir: &'static [&'static str],
     other: &'static str,
 }
@@ -23,7 +24,8 @@ struct Load {
 /// An acknowledgement survives kill -9 of the broker, not a power cut.
 const PAGE_CACHE: &[&str] = &["--weir.durability", "os"];
 
-/// In SQLite with a write-ahead log that is not synced at a commit: page cache, too. Rates that it keeps.
+/// The loads, at rates that tansu sustains. Its SQLite write-ahead log is not fsynced on commit, so
+/// it also has page cache durability.
 const BESIDE_TANSU: &[Load] = &[
     Load {
         name: "page cache (tansu in SQLite): 1,000 records/s of 1 KiB, linger 5 ms, one reader",
@@ -54,7 +56,7 @@ const SHOWN: [(&str, &str); 6] = [
     ("end-to-end p99 ms", "/latency/end_to_end/p99_ms"),
     ("resident MB at most", "/resources/broker/resident_peak_bytes"),
 ];
-/// What the neutral driver sends: 1 KiB each, as fast as it goes.
+/// The number of 1 KiB records that librdkafka's tool sends at its maximum rate.
 const NEUTRAL_RECORDS: u64 = 1_500_000;
 
 /// Weir and tansu.
@@ -63,7 +65,8 @@ struct Sides {
 }
 
 impl Sides {
-    /// Runs `body` with the address and process of a fresh broker: Weir (0) or the other one (1).
+    /// Starts a fresh broker, Weir for side 0 or tansu for side 1, and runs `body` with its
+    /// address, process ID and directory.
     fn on(
         &self,
         side: usize,
@@ -132,7 +135,7 @@ pub(crate) fn run(rounds: usize) -> Done {
     let found = interleaved(rounds, |side| {
         let mut values = Vec::new();
         sides.on(side, PAGE_CACHE, tansu::MEMORY, |address, pid, _| {
-            // The first run makes the topic and warms both sides up.
+            // The first run creates the topic if necessary and warms up the broker.
             neutral_at(&tool, address, pid)?;
             values = neutral_at(&tool, address, pid)?;
             Ok(())

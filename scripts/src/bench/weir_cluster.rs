@@ -7,17 +7,17 @@ use std::path::PathBuf;
 use testkit::Command;
 use testkit::free_address;
 
-/// Their ids are 0 to 2.
-pub(crate) struct Three {
+/// A cluster of three combined nodes with IDs 0 to 2.
+pub(crate) struct ThreeNodeCluster {
     pub(crate) nodes: Vec<Server>,
-    /// Where clients reach them, with commas.
+    /// The comma-separated bootstrap servers.
     pub(crate) servers: String,
     pub(crate) home: PathBuf,
     controllers: Vec<String>,
 }
 
-impl Three {
-    /// Returns once all of them serve.
+impl ThreeNodeCluster {
+    /// Starts the cluster and waits until all three brokers are unfenced.
     pub(crate) fn start() -> Result<Self, String> {
         Self::start_with(&[])
     }
@@ -80,7 +80,7 @@ impl Three {
         Err(format!("three brokers do not come together; see {}", self.home.display()))
     }
 
-    /// What a command of `weir` prints.
+    /// Runs a `weir` admin command against the cluster and returns its stdout.
     pub(crate) fn weir(&self, words: &str) -> Result<String, String> {
         let mut weir = Command::new(program("weir"));
         weir.args(words.split(' ')).args(["-b", &self.servers]).current_dir(&self.home);
@@ -91,7 +91,7 @@ impl Three {
         }
     }
 
-    /// The result of a run of loadgen.
+    /// Runs loadgen against the cluster and returns its result.json.
     pub(crate) fn load(&self, name: &str, load: &str) -> Result<String, String> {
         crate::bench::measure::loadgen_result(
             load,
@@ -101,7 +101,7 @@ impl Three {
         )
     }
 
-    /// CPU seconds of each so far.
+    /// Returns the CPU seconds that each node has used so far.
     pub(crate) fn cpu_s(&self) -> Result<Vec<f64>, String> {
         self.nodes.iter().map(|node| cpu_s(node.0.id())).collect()
     }

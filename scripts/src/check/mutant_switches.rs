@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Set to the name of an edit, it switches that on.
+/// The environment variable that names the mutant to enable.
 pub(crate) const SWITCH: &str = "WEIR_MUTANT";
 
-/// An edit: its name, a text that a file holds once, and what comes in its place.
+/// An edit: its name, a text that occurs once in the file, and the replacement.
 pub(crate) type Switch<'a> = (&'a str, &'a str, &'a str);
 
-/// The body of the outermost function around a text, in code as rustfmt leaves it. `None`: there is none, or it cannot have
-/// two bodies.
+/// Finds the body of the outermost function that contains `text`, in code formatted by rustfmt.
+/// Returns `None` if there is no such function, or if it cannot have alternative bodies because it
+/// is `const` or returns `impl Trait`.
 pub(crate) fn body_around(code: &str, text: &str) -> Option<Range<usize>> {
     let at = code.find(text)?;
     let mut line_at = 0;
@@ -37,11 +38,12 @@ pub(crate) fn body_around(code: &str, text: &str) -> Option<Range<usize>> {
     None
 }
 
-/// The code with these edits behind their switches; `body_around` has found a place for each.
+/// Returns the code with each edit behind its runtime switch. `body_around` must find a function
+/// for every edit.
 pub(crate) fn with_switches(code: &str, switches: &[Switch<'_>]) -> String {
     let mut bodies: BTreeMap<(usize, usize), String> = BTreeMap::new();
     for (name, from, to) in switches {
-        let body = body_around(code, from).expect("it has a place");
+        let body = body_around(code, from).expect("the edit is inside a function");
         let is_on = format!(
             "{{ static ON: std::sync::OnceLock<bool> = std::sync::OnceLock::new(); \
              *ON.get_or_init(|| std::env::var({SWITCH:?}).is_ok_and(|name| name == {name:?})) }}"
@@ -66,7 +68,7 @@ mod tests {
                         fn all() -> impl Sized {\n        five()\n    }\n\n    const fn fixed() {\n        six()\n    }\n}\n";
 
     #[test]
-    fn only_what_is_within_a_plain_function_gets_a_switch() {
+    fn only_text_inside_plain_function_can_be_switched() {
         let body = body_around(CODE, "1 + 2").unwrap();
         assert!(CODE[body.clone()].trim().starts_with("fn inner"));
         assert_eq!(body_around(CODE, "four"), Some(body));
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn each_edit_has_a_body_of_its_own_before_the_true_one() {
+    fn each_edit_gets_own_body_before_original() {
         let code = with_switches(CODE, &[("a", "1 +", "7 +"), ("b", "+ 2", "+ 8")]);
         let places =
             ["\"a\"", "7 + 2", "\"b\"", "1 + 8", "1 + 2"].map(|text| code.find(text).unwrap());

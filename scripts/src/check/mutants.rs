@@ -10,8 +10,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 use testkit::Command;
 
-/// The rigs, of which each is a test of `package_of` it.
-pub(crate) const RIGS: [&str; 9] = [
+/// The simulations. Each is a test in the package that `package_of` returns.
+pub(crate) const SIMULATIONS: [&str; 9] = [
     "storage",
     "node",
     "groups",
@@ -22,27 +22,28 @@ pub(crate) const RIGS: [&str; 9] = [
     "quorum",
     "tiered",
 ];
-/// Those that run whole brokers.
-const OF_BROKERS: [&str; 4] = ["cluster", "replicated", "quorum", "tiered"];
+/// The simulations that run whole brokers.
+const BROKER_SIMULATIONS: [&str; 4] = ["cluster", "replicated", "quorum", "tiered"];
 
-/// Whole brokers are a crate of their own: the rigs of rooms need not wait for a broker to be compiled.
-pub(crate) fn package_of(rig: &str) -> &'static str {
-    if OF_BROKERS.contains(&rig) { "sim_cluster" } else { "sim" }
+/// Returns the package of a simulation. Whole-broker simulations have a separate crate, so that the
+/// others do not wait for the broker to compile.
+pub(crate) fn package_of(simulation: &str) -> &'static str {
+    if BROKER_SIMULATIONS.contains(&simulation) { "sim_cluster" } else { "sim" }
 }
 
 struct Mutant {
     edit: Edit,
-    /// The one that caught it.
+    /// The seed that last caught this mutant.
     seed: Option<i64>,
-    /// The rig of `sim` that is to notice: storage unless said.
-    rig: String,
-    /// The tests that catch it, where the rig cannot come to it.
+    /// The simulation that must catch the mutant. The default is `storage`.
+    simulation: String,
+    /// The package and test arguments that catch the mutant, if no simulation reaches its code.
     by: Option<String>,
 }
 
 /// The name of the test that runs the seeds of a simulation.
-pub(crate) fn main_test(rig: &str) -> String {
-    format!("{rig}::{rig}_guarantees_hold")
+pub(crate) fn main_test(simulation: &str) -> String {
+    format!("{simulation}::{simulation}_guarantees_hold")
 }
 
 const LIST: &str = "engine/testing/sim/mutants.toml";
@@ -50,11 +51,11 @@ const LIST: &str = "engine/testing/sim/mutants.toml";
 /// A budget allows one mutant per this much time: the average of a rebuild and a run.
 const TIME_PER_MUTANT: Duration = Duration::from_secs(20);
 
-/// Where mutants are compiled: a copy of the checkout, and what cargo makes of it.
-struct Workshop {
+/// The place where mutants are compiled: a copy of the checkout and its cargo target directory.
+struct MutantBuild {
     copy: PathBuf,
     target: PathBuf,
-    /// The mutant that is switched on, if one is.
+    /// The name of the enabled mutant, or empty for none.
     switched: String,
 }
 
@@ -63,7 +64,7 @@ struct Workshop {
 /// mutant into the list. With a `budget` and no `only`, a random sample of all mutants runs.
 pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>) -> Done {
     let is_meant = |mutant: &Mutant| {
-        only.split('|').any(|only| mutant.rig == only || mutant.edit.name.contains(only))
+        only.split('|').any(|only| mutant.simulation == only || mutant.edit.name.contains(only))
     };
     let mut chosen: Vec<Mutant> = read()?.into_iter().filter(is_meant).collect();
     if chosen.is_empty() {
@@ -78,11 +79,11 @@ pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>)
     run_chosen(chosen, runs, update, budget.map(|budget| Instant::now() + budget))
 }
 
-/// A run of these takes as long as several of another.
-fn seeds_of(rig: &str, runs: u64) -> u64 {
-    match rig {
+/// Scales down the number of seeds for simulations whose runs are slower.
+fn seeds_of(simulation: &str, runs: u64) -> u64 {
+    match simulation {
         "compaction" => runs.div_ceil(10),
-        rig if OF_BROKERS.contains(&rig) => runs.div_ceil(4),
+        rig if BROKER_SIMULATIONS.contains(&rig) => runs.div_ceil(4),
         _ => runs,
     }
 }
@@ -90,14 +91,16 @@ fn seeds_of(rig: &str, runs: u64) -> u64 {
 fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Instant>) -> Done {
     let text =
         std::fs::read_to_string(top().join(LIST)).map_err(|error| format!("{LIST}: {error}"))?;
-    // Cargo tells crates of two checkouts apart by their directories alone: in one target a mutant would be taken for ours.
+    // Use a separate target directory. In a shared one, cargo could mistake a mutant's artifacts
+    // for those of the real checkout.
     let target = top().join("target/mutants/target");
-    let mut place = Workshop { copy: copy_checkout("mutants")?, target, switched: String::new() };
+    let mut place =
+        MutantBuild { copy: copy_checkout("mutants")?, target, switched: String::new() };
     let (switched, alone): (Vec<_>, Vec<_>) =
         chosen.iter().partition(|mutant| mutant.edit.can_be_switched());
     source_edits::apply_switched(switched.iter().map(|mutant| &mutant.edit), &place.copy)?;
-    let is_asked = |rig: &str| chosen.iter().any(|m| m.by.is_none() && m.rig == rig);
-    for rig in RIGS.into_iter().filter(|rig| is_asked(rig)) {
+    let is_asked = |rig: &str| chosen.iter().any(|m| m.by.is_none() && m.simulation == rig);
+    for rig in SIMULATIONS.into_iter().filter(|rig| is_asked(rig)) {
         if place.test(rig, seeds_of(rig, runs.min(50)), None)?.is_some() {
             return Err(format!("the rig {rig} fails without any mutant"));
         }
@@ -114,12 +117,12 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Ins
         } else {
             mutant.edit.apply(&copy_checkout("mutants")?)?;
         }
-        // The seed that caught it before first: most changes leave it so.
+        // Try the recorded seed first, because it usually still catches the mutant.
         let by_tests = match &mutant.by {
             Some(package) => place.fails(package).map_err(|error| format!("{name}: {error}"))?,
             None => false,
         };
-        let rig = &mutant.rig;
+        let rig = &mutant.simulation;
         let known = mutant.seed.filter(|_| mutant.by.is_none());
         let caught = match known.map_or(Ok(None), |seed| place.test(rig, 1, Some(seed))) {
             Ok(None) if mutant.by.is_none() => place.test(rig, seeds_of(rig, runs), None),
@@ -146,7 +149,7 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Ins
     if missed.is_empty() { Ok(()) } else { Err(format!("missed: {}", missed.join("; "))) }
 }
 
-/// Mutants whose text the code holds no more, or more than once.
+/// Reports the mutants whose source text does not occur exactly once.
 pub(crate) fn stale() -> Result<Vec<String>, String> {
     source_edits::stale(LIST, "mutant")
 }
@@ -154,7 +157,7 @@ pub(crate) fn stale() -> Result<Vec<String>, String> {
 fn read() -> Result<Vec<Mutant>, String> {
     let mutant = |edit: Edit| Mutant {
         seed: edit.number("seed"),
-        rig: edit.text("rig").unwrap_or("storage").to_owned(),
+        simulation: edit.text("rig").unwrap_or("storage").to_owned(),
         by: edit.text("by").map(str::to_owned),
         edit,
     };
@@ -181,7 +184,7 @@ fn with_seed(text: &str, name: &str, seed: i64) -> String {
     out
 }
 
-impl Workshop {
+impl MutantBuild {
     fn cargo(&self, args: &[&str]) -> Command {
         let mut cargo = Command::new("cargo");
         cargo.args(["test", "--quiet", "-p"]).args(args).current_dir(&self.copy);
@@ -192,11 +195,12 @@ impl Workshop {
         cargo
     }
 
-    /// Whether a package's tests fail; `package` may go on with which of them, as `--test name`.
+    /// Whether a package's tests fail. `package` may be followed by a test selection, such as
+    /// `--test name`.
     fn fails(&self, package: &str) -> Result<bool, String> {
         let args: Vec<&str> = package.split_whitespace().collect();
         let output = self.cargo(&args).output().map_err(|error| format!("cargo: {error}"))?;
-        // Not that it does not build. A test that aborts fails too.
+        // A build error does not count as a test failure, but a test that aborts does.
         let said = String::from_utf8_lossy(&output.stderr);
         match output.status.success() || said.contains("test failed, to rerun") {
             true => Ok(!output.status.success()),
@@ -204,9 +208,10 @@ impl Workshop {
         }
     }
 
-    /// The first seed that fails, if one does.
-    fn test(&self, rig: &str, runs: u64, seed: Option<i64>) -> Result<Option<i64>, String> {
-        let (target, main) = ([package_of(rig), "--test", "integration"], main_test(rig));
+    /// Runs a simulation and returns the first failing seed, if any.
+    fn test(&self, simulation: &str, runs: u64, seed: Option<i64>) -> Result<Option<i64>, String> {
+        let (target, main) =
+            ([package_of(simulation), "--test", "integration"], main_test(simulation));
         let build = self.cargo(&[&target[..], &["--no-run"]].concat()).output();
         let build = build.map_err(|error| format!("cargo: {error}"))?;
         if !build.status.success() {

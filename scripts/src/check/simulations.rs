@@ -3,7 +3,7 @@
 use crate::check::mutants;
 use crate::support::steps::{self, Done};
 
-/// A simulated rig: one seed again, or so many.
+/// Runs a simulation, either with one given seed or with `runs` seeds.
 pub(crate) fn sim(rig: &str, seed: Option<u64>, runs: u64) -> Done {
     let budget = match seed {
         Some(seed) => format!("WEIR_SEED={seed}"),
@@ -24,15 +24,17 @@ pub(crate) fn sim(rig: &str, seed: Option<u64>, runs: u64) -> Done {
     steps::run("env", &args.concat())
 }
 
-/// The attacks: bounds of memory, of time beside a smaller attack, and of the longest turn.
+/// Runs the process-level tests that limit memory, CPU time relative to a smaller request, and the
+/// longest event loop turn.
 pub(crate) fn attack() -> Done {
     let cargo = ["test", "--release", "--quiet", "-p", "weir", "--test", "process", "--"];
     let modules = ["attacks::", "slices::", "overload::", "bad_input::"];
     steps::run("cargo", &[&cargo[..], &modules, &["--nocapture", "--test-threads=1"]].concat())
 }
 
-/// A long run of one of the broker's rigs.
-pub(crate) fn rig(test: &str, name: &str, budget: u64, seed: u64) -> Done {
+/// Runs the process-level tests that match `test`, with the environment variable `name` set to
+/// `budget`.
+pub(crate) fn long_process_test(test: &str, name: &str, budget: u64, seed: u64) -> Done {
     let (budget, seed) = (format!("{name}={budget}"), format!("WEIR_SEED={seed}"));
     let cargo = ["cargo", "test", "--release", "--quiet", "-p", "weir", "--test", "process"];
     let args = [&[budget.as_str(), &seed], &cargo[..], &["--", test, "--nocapture"]];

@@ -12,21 +12,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use testkit::Command;
 
-/// Each record is written once, read by two groups, and deleted soon.
+/// A load whose records are read by two groups and soon deleted by retention.
 const STREAM: &str = "--topic stream --rate 4k --partitions 12 --producers 4 --consumers 3 --groups 2 \
     --topic-config retention.bytes=8388608 --topic-config segment.bytes=4194304";
 const COMPACTED: &str = "--topic compacted --rate 1k --partitions 4 --producers 1 --consumers 0 \
     --key uniform:20000 --topic-config cleanup.policy=compact --topic-config segment.bytes=4194304 \
     --topic-config min.cleanable.dirty.ratio=0.2";
-/// Made by its first request, written to for a while, and deleted while that goes on.
+/// A load whose topic is created by its first request and deleted while the load is still writing.
 const CHURNED: &str = "--rate 2k --partitions 8 --producers 2 --consumers 0";
 const CHURNED_FOR: Duration = Duration::from_secs(4);
 const BROKER: [&str; 4] =
     ["--log.retention.check.interval.ms", "5000", "--log.cleaner.backoff.ms", "5000"];
 const SAMPLED: Duration = Duration::from_secs(5);
-/// A fresh broker takes memory up as caches and tables fill; from here on it must have what it needs.
+/// The fraction of the run that is warm-up, in which the broker's caches and tables may still grow.
 const SETTLED_SHARE: f64 = 0.25;
-/// Of memory and of open files; and a floor, for what a short run rounds up to.
+/// The allowed growth factor of memory and open files. `GROWTH_FLOOR` is the absolute growth that
+/// is always allowed, which matters in short runs.
 const GROWTH_MAX: f64 = 1.05;
 const GROWTH_FLOOR: [f64; 2] = [2e6, 4.0];
 
@@ -36,7 +37,7 @@ struct Sample {
     open_files: f64,
 }
 
-/// Runs it; what it said, the verdict as the last line.
+/// Runs the soak test and returns its report, whose last line is the verdict.
 pub(crate) fn run(minutes: u64) -> Result<String, String> {
     steps::run("cargo", &["build", "--release", "--quiet", "-p", "weir", "-p", "loadgen"])?;
     let length = Duration::from_secs(60 * minutes);
@@ -71,7 +72,8 @@ pub(crate) fn run(minutes: u64) -> Result<String, String> {
             return Err("no topic could be deleted".to_owned());
         }
         for load in &mut loads {
-            // It ends by itself, having read what it wrote: its verdict is in its status.
+            // loadgen exits after it has consumed its records, and its exit status reports the
+            // verification result.
             let ended = load.wait().map_err(|error| error.to_string())?;
             if !ended.success() {
                 return Err(format!("loadgen: {ended}"));
@@ -79,7 +81,7 @@ pub(crate) fn run(minutes: u64) -> Result<String, String> {
         }
         Ok(())
     })?;
-    let said = told(&samples, minutes, visits, topics);
+    let said = format_report(&samples, minutes, visits, topics);
     print!("{said}");
     match growths(&samples).iter().all(|growth| growth.is_flat) {
         true => Ok(said),
@@ -103,7 +105,7 @@ fn load_of(
         .map_err(|error| format!("loadgen: {error}"))
 }
 
-/// A topic that comes and goes under load.
+/// Creates a topic, and deletes it while it is under load.
 fn churn(weir: &std::path::Path, address: &str, number: u64, home: &std::path::Path) -> Done {
     let topic = format!("churn-{number}");
     let load = format!("--topic {topic} {CHURNED}");
@@ -113,7 +115,7 @@ fn churn(weir: &std::path::Path, address: &str, number: u64, home: &std::path::P
         .args(["topic", "--bootstrap-server", address, "delete", &topic])
         .stdout(Stdio::null())
         .status();
-    // Its records go where they may: what it says of the run is not asked.
+    // Ignore loadgen's result, because the deletion loses its records.
     let _ = load.wait();
     match deleted {
         Ok(status) if status.success() => Ok(()),
@@ -121,11 +123,12 @@ fn churn(weir: &std::path::Path, address: &str, number: u64, home: &std::path::P
     }
 }
 
-/// Someone who asks, someone who goes in the middle of a request, someone who talks nonsense.
+/// Opens a short connection that, in rotation, sends a valid request, an incomplete request, or
+/// garbage.
 fn visit(address: &str, number: u64) {
     let Ok(mut stream) = TcpStream::connect(address) else { return };
     let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
-    // ApiVersions v0, correlation 1, no client id.
+    // This is ApiVersions v0 with correlation ID 1 and no client ID.
     let frame = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
     match number % 3 {
         0 => {
@@ -159,7 +162,7 @@ struct Growth {
     is_flat: bool,
 }
 
-/// The second quarter's median beside the last quarter's.
+/// Compares the median of the second quarter of the samples with that of the last quarter.
 fn growths(samples: &[Sample]) -> [Growth; 2] {
     let quarter = |from: f64| {
         let begin = (samples.len() as f64 * from) as usize;
@@ -177,7 +180,7 @@ fn growths(samples: &[Sample]) -> [Growth; 2] {
     ]
 }
 
-fn told(samples: &[Sample], minutes: u64, visits: u64, topics: u64) -> String {
+fn format_report(samples: &[Sample], minutes: u64, visits: u64, topics: u64) -> String {
     let mut out = format!(
         "weir serve {}\nloadgen {STREAM}\nloadgen {COMPACTED}\n{topics} topics made, written to and deleted\n{visits} visitors: a third ask, a third go \
          in the middle of a request, a third talk nonsense\n\n  minute  resident MB  open files\n",
@@ -222,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leak_is_told_from_filling_up_and_from_noise() {
+    fn leak_is_distinguished_from_warm_up_and_noise() {
         let is_flat = |of: &dyn Fn(f64) -> f64| growths(&samples(of))[0].is_flat;
         assert!(is_flat(&|at| 1e8 + 2e6 * (at % 3.0)));
         assert!(is_flat(&|at| 1e8 * (at / 50.0).min(1.0)));

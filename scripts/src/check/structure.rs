@@ -7,13 +7,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use syn::visit::{self, Visit};
 
-/// How many files of a crate may import each other in circles: lower it with each that is opened.
+/// The number of files per crate that may be in import cycles. Lower it whenever a cycle is broken.
 const CIRCLES: &[(&str, usize)] = &[];
-/// Lines of a function, its signature included.
+/// The maximum length of a function in lines, including its signature.
 pub(crate) const FUNCTION_LINES_MAX: usize = 70;
-/// Crates with an assertion for every second function at least.
+/// The crates that must have at least one assertion per two functions.
 const ASSERTED: &[&str] = &["engine/storage", "engine/partition"];
-/// By how many lines all longer ones of a crate together may exceed that.
+/// The total number of lines by which a crate's functions may exceed `FUNCTION_LINES_MAX`.
 const LONG_FUNCTIONS: &[(&str, usize)] =
     &[("engine/runtime", 0), ("loadgen", 91), ("benches", 18), ("scripts", 2)];
 
@@ -44,16 +44,16 @@ const KNOW_THE_SHARD: &[&str] = &[
     "shares::share_fetch",
 ];
 
-/// A module's path from the root of its crate: none for the root itself.
+/// A module's path from the crate root. The path of the root is empty.
 type Module = Vec<String>;
 
-/// One file of a crate, as it was parsed.
+/// A parsed source file of a crate.
 struct Source {
     module: Module,
     syntax: syn::File,
 }
 
-/// Every complaint about the files in `src` of these crates.
+/// Checks the files in the `src` directories of these crates and returns all violations.
 pub(crate) fn complaints<'a>(crates: impl Iterator<Item = &'a str>) -> Result<Vec<String>, String> {
     let mut complaints = Vec::new();
     for name in crates {
@@ -65,7 +65,7 @@ pub(crate) fn complaints<'a>(crates: impl Iterator<Item = &'a str>) -> Result<Ve
         if let Some((_, order)) = LAYERS.iter().find(|(package, _)| *package == name) {
             complaints.extend(upward_imports(name, order, &imports));
         }
-        let circles = circles(&imports);
+        let circles = import_cycles(&imports);
         let in_circles: usize = circles.iter().map(BTreeSet::len).sum();
         let what = || {
             let shown = circles.iter().map(|circle| {
@@ -134,7 +134,8 @@ fn handlers_that_know_the_shard(
     })
 }
 
-/// A complaint if there are more than may be, or fewer: what was reached is kept.
+/// Reports a violation if `found` is above the allowance, or below it, so that the allowance is
+/// lowered after each improvement.
 fn ratchet(
     name: &str,
     found: usize,
@@ -152,7 +153,7 @@ fn ratchet(
     }
 }
 
-/// The files below a crate's `src`, by their path in it.
+/// Parses the files under a crate's `src`, keyed by their relative path.
 fn read(src: &Path) -> Result<BTreeMap<PathBuf, Source>, String> {
     let mut found = BTreeMap::new();
     for path in rust_files(src) {
@@ -185,17 +186,17 @@ pub(crate) fn is_test(attributes: &[syn::Attribute]) -> bool {
     })
 }
 
-/// The paths that a file names, outside of its tests.
+/// Collects the paths that a file refers to, excluding its tests.
 #[derive(Default)]
 struct Paths {
     found: BTreeSet<Vec<String>>,
-    /// Modules within the file that are being looked into.
+    /// The current nesting depth of inline modules.
     depth: usize,
 }
 
 impl Paths {
     fn note(&mut self, mut path: Vec<String>) {
-        // Out of a module within the file, to the file.
+        // Drop each `super` that only leads from an inline module to the file's module.
         for _ in 0..self.depth {
             if path.first().is_some_and(|first| first == "super") {
                 path.remove(0);
@@ -218,7 +219,7 @@ impl Paths {
         }
     }
 
-    /// What stands in a macro's arguments is not parsed: `crate::a::b` is found in its tokens.
+    /// Macro arguments are not parsed, so this scans their tokens for paths such as `crate::a::b`.
     fn tokens(&mut self, tokens: proc_macro2::TokenStream) {
         let mut path: Vec<String> = Vec::new();
         for token in tokens {
@@ -255,7 +256,7 @@ impl<'ast> Visit<'ast> for Paths {
 
     fn visit_path(&mut self, path: &'ast syn::Path) {
         let names: Vec<String> = path.segments.iter().map(|part| part.ident.to_string()).collect();
-        // `pub(crate)` names nothing.
+        // `pub(crate)` is not an import.
         if names.len() > 1 || !["crate", "self", "super"].contains(&names[0].as_str()) {
             self.note(names);
         }
@@ -268,11 +269,11 @@ impl<'ast> Visit<'ast> for Paths {
     }
 }
 
-/// Which modules each module imports.
+/// Returns the modules that each module imports.
 fn imports(sources: &BTreeMap<PathBuf, Source>) -> BTreeMap<Module, BTreeSet<Module>> {
     let modules: BTreeSet<&Module> = sources.values().map(|source| &source.module).collect();
-    // What a module only hands on is imported from where it is.
-    let mut handed_on: BTreeMap<(Module, String), Module> = BTreeMap::new();
+    // A re-exported item counts as an import of the module that defines it.
+    let mut reexports: BTreeMap<(Module, String), Module> = BTreeMap::new();
     for source in sources.values() {
         for item in &source.syntax.items {
             let syn::Item::Use(item) = item else { continue };
@@ -284,7 +285,7 @@ fn imports(sources: &BTreeMap<PathBuf, Source>) -> BTreeMap<Module, BTreeSet<Mod
             for path in paths.found {
                 if let Some(of) = resolve(&source.module, &path, &modules) {
                     let name = path.last().expect("not empty").clone();
-                    handed_on.insert((source.module.clone(), name), of);
+                    reexports.insert((source.module.clone(), name), of);
                 }
             }
         }
@@ -293,7 +294,7 @@ fn imports(sources: &BTreeMap<PathBuf, Source>) -> BTreeMap<Module, BTreeSet<Mod
     for source in sources.values() {
         let mut paths = Paths::default();
         paths.visit_file(&source.syntax);
-        // A module that is imported as a whole is named by its last word afterwards.
+        // An imported module is later referred to by its last path segment.
         let known: BTreeMap<String, Vec<String>> = (paths.found.iter())
             .filter(|path| path.first().is_some_and(|first| first == "crate" || first == "super"))
             .map(|path| (path.last().expect("not empty").clone(), path.clone()))
@@ -306,7 +307,7 @@ fn imports(sources: &BTreeMap<PathBuf, Source>) -> BTreeMap<Module, BTreeSet<Mod
             };
             let Some(mut of) = resolve(&source.module, &path, &modules) else { continue };
             let name = absolute(&source.module, &path).get(of.len()).cloned().unwrap_or_default();
-            if let Some(from) = handed_on.get(&(of.clone(), name)) {
+            if let Some(from) = reexports.get(&(of.clone(), name)) {
                 of.clone_from(from);
             }
             if of != source.module {
@@ -317,7 +318,7 @@ fn imports(sources: &BTreeMap<PathBuf, Source>) -> BTreeMap<Module, BTreeSet<Mod
     imports
 }
 
-/// A path from the root of the crate.
+/// Converts a path to one that starts at the crate root.
 fn absolute(module: &Module, path: &[String]) -> Vec<String> {
     match path.first().map(String::as_str) {
         Some("crate") => path[1..].to_vec(),
@@ -330,18 +331,18 @@ fn absolute(module: &Module, path: &[String]) -> Vec<String> {
     }
 }
 
-/// The module of this crate that a path leads into, if it does.
+/// Returns the module of this crate that a path refers to, if any.
 fn resolve(module: &Module, path: &[String], modules: &BTreeSet<&Module>) -> Option<Module> {
     let absolute = absolute(module, path);
     let is_plain = !["crate", "self", "super"].contains(&path.first()?.as_str());
     let longest = (0..=absolute.len()).rev().map(|length| absolute[..length].to_vec());
     let found = longest.into_iter().find(|candidate| modules.contains(candidate))?;
-    // A plain path leads into this crate only by the name of a child.
+    // An unqualified path is in this crate only if it starts with a child module.
     (!is_plain || found.len() > module.len()).then_some(found)
 }
 
-/// The sets of modules that import each other, directly or not.
-fn circles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<Module>> {
+/// Returns the import cycles, as sets of modules that import each other directly or indirectly.
+fn import_cycles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<Module>> {
     let reached = |from: &Module| {
         let mut reached: BTreeSet<&Module> = BTreeSet::new();
         let mut next: Vec<&Module> = imports.get(from).into_iter().flatten().collect();
@@ -367,13 +368,14 @@ fn circles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<Module>
     circles.into_iter().collect()
 }
 
-/// Functions that are too long, names and lines, and how many assertions there are.
+/// Statistics of a file's functions: the name and length of each overlong one, and the counts
+/// below.
 #[derive(Default)]
 struct Functions {
     long: Vec<(String, usize)>,
-    /// All of them, outside of tests.
+    /// The number of functions outside tests.
     count: usize,
-    /// What checks in release, outside of tests.
+    /// The number of assertions outside tests that are active in release builds.
     assertions: usize,
 }
 
@@ -415,7 +417,7 @@ impl<'ast> Visit<'ast> for Functions {
     }
 }
 
-/// Whether a function's doc says why it is long: `Long: one match of all APIs.`
+/// Whether a function's doc comment justifies its length, as in `Long: one match of all APIs.`
 fn gives_a_reason(docs: &[syn::Attribute]) -> bool {
     docs.iter().filter(|attribute| attribute.path().is_ident("doc")).any(|doc| match &doc.meta {
         syn::Meta::NameValue(line) => match &line.value {
@@ -434,7 +436,7 @@ fn functions_of(syntax: &syn::File) -> Functions {
     functions
 }
 
-/// A complaint if a crate checks itself less than it is to.
+/// Reports a violation if a crate in `ASSERTED` has too few assertions.
 fn too_few_assertions(name: &str, functions: &[Functions]) -> Option<String> {
     let count: usize = functions.iter().map(|file| file.count).sum();
     let assertions: usize = functions.iter().map(|file| file.assertions).sum();
@@ -465,12 +467,13 @@ mod tests {
     }
 
     #[test]
-    fn planted_circles_are_found() {
+    fn planted_import_cycles_are_found() {
         let root = ("lib.rs", "mod a; mod b; mod c; pub use c::Handed;");
         let none =
             of(&[root, ("a.rs", "use crate::b::B;"), ("b.rs", "use std::fs;"), ("c.rs", "")]);
-        assert!(circles(&none).is_empty());
-        // By an import, by a path in a body, in a macro, through what the root hands on, from a child to its parent.
+        assert!(import_cycles(&none).is_empty());
+        // Cycles arise through a `use`, a path in a body, a macro, a re-export of the root, or a
+        // child's import of its parent.
         for back in [
             "use crate::{a::{self, A}};",
             "fn f() { crate::a::g() }",
@@ -479,18 +482,18 @@ mod tests {
             "use crate::a; fn f() { a::g() }",
         ] {
             let two = of(&[root, ("a.rs", "use crate::b::B;"), ("b.rs", back), ("c.rs", "")]);
-            assert_eq!(names(circles(&two)), [["a", "b"]], "{back}");
+            assert_eq!(names(import_cycles(&two)), [["a", "b"]], "{back}");
         }
         let handed =
             of(&[root, ("a.rs", "use crate::Handed;"), ("b.rs", ""), ("c.rs", "use crate::a::A;")]);
-        assert_eq!(names(circles(&handed)), [["a", "c"]]);
+        assert_eq!(names(import_cycles(&handed)), [["a", "c"]]);
         let child =
             of(&[("lib.rs", "mod a;"), ("a.rs", "mod b; use b::B;"), ("a/b.rs", "use super::A;")]);
-        assert_eq!(names(circles(&child)), [["a", "a::b"]]);
-        // What tests import is no part of the house.
+        assert_eq!(names(import_cycles(&child)), [["a", "a::b"]]);
+        // Imports in tests do not count.
         let tests = "#[cfg(test)] mod tests { use crate::a::A; }";
         let tested = of(&[root, ("a.rs", "use crate::b::B;"), ("b.rs", tests), ("c.rs", "")]);
-        assert!(circles(&tested).is_empty());
+        assert!(import_cycles(&tested).is_empty());
     }
 
     #[test]
@@ -501,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn handlers_are_given_rooms() {
+    fn only_listed_handlers_may_import_shard() {
         let shard = "pub struct Shard;";
         let knows = "use crate::shard::shard::Shard;";
         let of = |path| of(&[("shard/shard.rs", shard), (path, knows)]);
@@ -511,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn long_functions_are_found_and_what_was_reached_is_kept() {
+    fn function_length_assertion_count_and_ratchet_are_enforced() {
         let lines = |count: usize| format!("fn f() {{{}}}", "\n".repeat(count));
         let of = |text: &str| functions_of(&syn::parse_file(text).unwrap());
         let long = |count| of(&lines(count)).long.len();

@@ -42,7 +42,7 @@ const TIDY_TEST: &str = "check::tidy::tests::the_checkout_is_tidy";
 /// Exhaustive unit tests, which the quick check omits.
 const SLOW_UNIT_TESTS: [&str; 2] = [
     "directories::a_move_that_is_stopped_at_any_step_loses_nothing",
-    "record_walk::tests::what_clients_write_is_what_its_header_says",
+    "record_walk::tests::valid_records_match_their_batch_header",
 ];
 /// Modules that compare latencies or memory, and therefore run without other work beside them.
 const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "slices"];
@@ -266,6 +266,6 @@ mod tests {
 
     #[test]
     fn every_simulation_gets_additional_seeds() {
-        assert!(mutants::RIGS.iter().all(|rig| SEEDS.iter().any(|(name, _)| name == rig)));
+        assert!(mutants::SIMULATIONS.iter().all(|rig| SEEDS.iter().any(|(name, _)| name == rig)));
     }
 }

@@ -131,7 +131,7 @@ const DEVELOPMENT_CRATES: [&str; 3] = ["engine/testing/", "benches", "scripts"];
 /// The crates for which Cargo.toml enables debug assertions.
 const DEBUG_ASSERTIONS: [&str; 3] = ["engine/controller/", "engine/runtime/", "engine/weir/"];
 
-/// Files that are longer for a reason; others may not grow past `LINES_MAX`.
+/// The maximum length of a file in lines. `LONGER` lists the exceptions.
 const LINES_MAX: usize = 1000;
 const LONGER: &[(&str, usize)] = &[];
 
@@ -168,7 +168,7 @@ pub(crate) fn run() -> Done {
 
 fn forbidden_edges(package: &str, manifest: &str, allowed: &[&str]) -> Vec<String> {
     let packages = MAY_USE.iter().map(|(path, _)| path.rsplit('/').next().expect("not empty"));
-    // Tests may use what measures them.
+    // Dev-dependencies are not restricted.
     let built = manifest.split("[dev-dependencies]").next().unwrap_or_default();
     let is_used = |name: &str| built.lines().any(|line| line.starts_with(&format!("{name}.")));
     packages

@@ -14,7 +14,8 @@ struct Client {
     name: &'static str,
     program: String,
     script: &'static str,
-    /// Programs as people write them with it: groups, commits, lag, transactions, compacted topics.
+    /// Scripts that use the client as applications do: groups, commits, lag, transactions and
+    /// compacted topics.
     programs: &'static [&'static str],
 }
 
@@ -88,7 +89,8 @@ fn installed(skipped: &mut Vec<String>) -> Vec<Client> {
     clients
 }
 
-/// Produce and consume; restart; kill -9: after each everything is still there, once.
+/// Produces and consumes, then checks after a clean restart and after kill -9 that every record is
+/// present exactly once.
 fn rounds(data: &Path, clients: &[Client], has_kcat: bool) -> Done {
     let broker = Broker::start(data)?;
     for client in clients {
@@ -133,14 +135,14 @@ fn rounds(data: &Path, clients: &[Client], has_kcat: bool) -> Done {
 impl Client {
     fn run(&self, mode: &str, address: &str) -> Done {
         let output = self.command(self.script, mode, address).output();
-        self.judge(self.script, mode, output)
+        self.check_output(self.script, mode, output)
     }
 
     fn command(&self, script: &str, mode: &str, address: &str) -> Command {
         let scripts = top().join("engine/testing/system/compat");
         let modules: PathBuf = top().join("target/compat/node/node_modules");
         let prefix: String = self.name.chars().filter(char::is_ascii_alphanumeric).collect();
-        // A client that waits for ever is a failure, not a hang.
+        // The timeout turns a client that hangs into a failure.
         let mut command = Command::new("timeout");
         command
             .args(["-k", "5", "180", &self.program])
@@ -156,7 +158,7 @@ impl Client {
         command
     }
 
-    fn judge(
+    fn check_output(
         &self,
         script: &str,
         mode: &str,
@@ -172,7 +174,8 @@ impl Client {
     }
 }
 
-/// Everyone's programs at once: they mostly wait for each other's sessions to end.
+/// Runs all clients' programs concurrently, because they spend most of their time waiting for
+/// session timeouts.
 fn programs(clients: &[Client], mode: &str, address: &str) -> Done {
     let each = clients.iter().flat_map(|client| client.programs.iter().map(move |p| (client, *p)));
     let started: Vec<_> = each
@@ -180,7 +183,7 @@ fn programs(clients: &[Client], mode: &str, address: &str) -> Done {
         .collect();
     let mut done = Ok(());
     for (client, script, child) in started {
-        let judged = client.judge(script, mode, child.and_then(Child::wait_with_output));
+        let judged = client.check_output(script, mode, child.and_then(Child::wait_with_output));
         if done.is_ok() {
             done = judged;
         }
@@ -207,7 +210,8 @@ fn kcat_consume(address: &str, topic: &str, records: usize) -> Done {
     kcat_reads(address, topic, "0", "%o %k:%s\n", &expected)
 }
 
-/// What kafkajs wrote, without compression and with gzip: keys, null keys, values, headers.
+/// Checks with kcat the keys, null keys, values and headers that kafkajs wrote, both uncompressed
+/// and with gzip.
 fn kcat_reads_kafkajs(address: &str) -> Done {
     let line = |codec: usize, n: usize| {
         let key = if n % 2 == 1 { format!("key-{n}") } else { "NULL".to_owned() };
@@ -234,7 +238,7 @@ fn kcat_reads(address: &str, topic: &str, partition: &str, format: &str, expecte
     Err(format!("kcat: {topic}: expected {wanted:?}, read {got:?} ({})", output.status))
 }
 
-/// A running `weir serve`; dropping it is kill -9.
+/// A running `weir serve` process. Dropping it sends SIGKILL.
 pub(crate) struct Broker {
     child: Child,
     pub(crate) address: String,
@@ -248,7 +252,7 @@ impl Broker {
         Self::start_as(&top().join("target/debug/weir"), data, &args)
     }
 
-    /// The optimised program with these flags; on a free port unless they say where.
+    /// Starts the release build with these flags, on a free port unless they set a listener.
     pub(crate) fn start_release(data: &Path, args: &[&str]) -> Result<Self, String> {
         let says_where = args.iter().any(|arg| arg.starts_with("--listen"));
         let listen: &[&str] = if says_where { &[] } else { &["--listen", "127.0.0.1:0"] };

@@ -1,7 +1,7 @@
 //! Runs two Kafka Connect workers that copy a growing file and a PostgreSQL table (Debezium) exactly
 //! once, while a worker or the broker is killed. The committed records must equal the source.
 
-use crate::compat::java_suites::{Jvm, Killed, each, empty};
+use crate::compat::java_suites::{Jvm, RestartableBroker, each, empty};
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top, works};
 use serde_json::{Value, json};
@@ -16,22 +16,23 @@ use std::time::{Duration, Instant};
 use testkit::Command;
 use testkit::free_address;
 
-/// For Java 17 and Connect 4.
+/// A Debezium version that supports Java 17 and Connect 4.
 const DEBEZIUM: &str = "3.6.1.Final";
 const WORKERS: [&str; 2] = ["first", "second"];
-/// What is written goes on for so many rounds, with trouble in some of them.
+/// The number of rounds of writes. Faults are injected in some of them.
 const ROUNDS: usize = 30;
 const ROUND: Duration = Duration::from_millis(1500);
-const LINES_A_ROUND: usize = 400;
-const ROWS_A_ROUND: usize = 40;
-/// Rows that are there before Debezium comes.
+const LINES_PER_ROUND: usize = 400;
+const ROWS_PER_ROUND: usize = 40;
+/// The number of rows in the table before Debezium starts.
 const ROWS_BEFORE: usize = 500;
-/// The topic that Debezium writes them to.
+/// The topic to which Debezium writes the table's changes.
 const CHANGES: &str = "shop.public.orders";
-/// Who has not caught up by then hangs.
-const CATCHES_UP: Duration = Duration::from_secs(150);
+/// A connector that has not caught up within this time is considered stuck.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// A PostgreSQL server with an empty database and logical decoding, gone when dropped.
+/// A PostgreSQL server with an empty database and logical decoding. It is stopped and deleted on
+/// drop.
 struct Postgres {
     bin: PathBuf,
     dir: PathBuf,
@@ -47,19 +48,20 @@ impl Postgres {
         let port = address.rsplit_once(':').expect("host:port").1.to_owned();
         let postgres = Self { bin, dir, port };
         if Self::is_root() {
-            // It refuses to be run by root.
+            // PostgreSQL refuses to run as root.
             let dir = postgres.dir.display().to_string();
             steps::run("chown", &["postgres", &dir])?;
         }
         let data = postgres.dir.join("data").display().to_string();
-        postgres.own("initdb", &["-D", &data, "-A", "trust", "-U", "postgres"])?;
+        postgres.run_program("initdb", &["-D", &data, "-A", "trust", "-U", "postgres"])?;
         let options = format!(
             "-p {} -c listen_addresses=127.0.0.1 -c wal_level=logical -c fsync=off -c unix_socket_directories={}",
             postgres.port,
             postgres.dir.display()
         );
         let log = postgres.dir.join("log").display().to_string();
-        postgres.own("pg_ctl", &["-D", &data, "-w", "-l", &log, "-o", &options, "start"])?;
+        postgres
+            .run_program("pg_ctl", &["-D", &data, "-w", "-l", &log, "-o", &options, "start"])?;
         Ok(postgres)
     }
 
@@ -68,7 +70,8 @@ impl Postgres {
         asked.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
     }
 
-    /// Where its programs are: Debian keeps them out of the path.
+    /// Finds the directory of the PostgreSQL server programs, which Debian does not put on the
+    /// PATH.
     fn programs() -> Result<PathBuf, String> {
         let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let mut found: Vec<PathBuf> = versions.map(|entry| entry.path().join("bin")).collect();
@@ -80,8 +83,8 @@ impl Postgres {
         found.into_iter().find(is_there).ok_or_else(|| missing.to_owned())
     }
 
-    /// One of its programs, as a user that it accepts.
-    fn own(&self, program: &str, args: &[&str]) -> Done {
+    /// Runs a PostgreSQL program, as the user `postgres` if this process is root.
+    fn run_program(&self, program: &str, args: &[&str]) -> Done {
         let program = self.bin.join(program).display().to_string();
         let status = if Self::is_root() {
             let args = [&["-u", "postgres", "--", &program], args].concat();
@@ -118,12 +121,13 @@ impl Postgres {
 impl Drop for Postgres {
     fn drop(&mut self) {
         let data = self.dir.join("data").display().to_string();
-        let _ = self.own("pg_ctl", &["-D", &data, "-m", "immediate", "stop"]);
+        let _ = self.run_program("pg_ctl", &["-D", &data, "-m", "immediate", "stop"]);
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// The classes of a worker, and the directory of its plug-ins.
+/// Downloads Connect and its plug-ins, and returns the worker's class path and the plug-in
+/// directory.
 pub(crate) fn fetched() -> Result<(String, PathBuf), String> {
     let home = top().join("target/compat/kafka-connect");
     let kafka = |artifact| ("org.apache.kafka", artifact, kafka::VERSION, "");
@@ -151,8 +155,9 @@ pub(crate) fn fetched() -> Result<(String, PathBuf), String> {
     Ok((format!("{}/*", libs.display()), plugins))
 }
 
-/// Asks a worker's REST interface; its status and answer, if it answers.
-fn ask(address: &str, method: &str, path: &str, body: &Value) -> Option<(u16, Value)> {
+/// Sends a request to a worker's REST API. Returns the HTTP status and the body, or `None` if the
+/// request fails.
+fn rest_call(address: &str, method: &str, path: &str, body: &Value) -> Option<(u16, Value)> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(90))).ok()?;
@@ -168,14 +173,14 @@ fn ask(address: &str, method: &str, path: &str, body: &Value) -> Option<(u16, Va
     Some((status, serde_json::from_str(body).unwrap_or(Value::Null)))
 }
 
-/// Asks until the answer is a good one.
-fn until_done(address: &str, method: &str, path: &str, body: &Value) -> Result<Value, String> {
-    let until = Instant::now() + CATCHES_UP;
+/// Retries a REST request until it returns a 2xx status.
+fn retry_rest_call(address: &str, method: &str, path: &str, body: &Value) -> Result<Value, String> {
+    let until = Instant::now() + CATCH_UP_TIMEOUT;
     let mut last = None;
     while Instant::now() < until {
-        match ask(address, method, path, body) {
+        match rest_call(address, method, path, body) {
             Some((200..=299, answer)) => return Ok(answer),
-            // It does not serve yet, or the group is being balanced.
+            // The worker is still starting, or the group is rebalancing.
             other => last = other,
         }
         sleep(Duration::from_millis(500));
@@ -183,7 +188,7 @@ fn until_done(address: &str, method: &str, path: &str, body: &Value) -> Result<V
     Err(format!("Connect: {method} {path}: {last:?}"))
 }
 
-/// One Connect cluster, what is given to it, and what is expected of it.
+/// A Connect cluster, and the source data that it must replicate.
 struct Run<'a> {
     work: &'a Path,
     classes: String,
@@ -191,7 +196,7 @@ struct Run<'a> {
     bootstrap: String,
     workers: BTreeMap<&'static str, (String, Jvm)>,
     lines: Vec<String>,
-    /// Of each row, its amounts in order.
+    /// The successive amounts of each row, by row ID.
     amounts: BTreeMap<u64, Vec<u64>>,
 }
 
@@ -222,33 +227,35 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Any worker's address.
+    /// The REST address of any worker.
     fn rest(&self) -> &str {
-        &self.workers.values().next().expect("one is always there").0
+        &self.workers.values().next().expect("at least one worker runs").0
     }
 
     fn connector(&self, name: &str, class: &str, settings: &Value) -> Done {
         let mut config = json!({ "connector.class": class, "tasks.max": "1" });
         let Value::Object(all) = &mut config else { unreachable!("made above") };
         all.extend(settings.as_object().expect("a table").clone());
-        until_done(self.rest(), "PUT", &format!("/connectors/{name}/config"), &config).map(drop)
+        retry_rest_call(self.rest(), "PUT", &format!("/connectors/{name}/config"), &config)
+            .map(drop)
     }
 
-    /// The worker that runs a connector's task.
+    /// Returns the name of the worker that runs a connector's task.
     fn worker_of(&self, connector: &str) -> Result<&'static str, String> {
         let path = format!("/connectors/{connector}/status");
-        let status = until_done(self.rest(), "GET", &path, &Value::Null)?;
+        let status = retry_rest_call(self.rest(), "GET", &path, &Value::Null)?;
         let id = status["tasks"][0]["worker_id"].as_str().unwrap_or_default();
         let found = self.workers.iter().find(|(_, (address, _))| address == id);
         found.map(|(name, _)| *name).ok_or_else(|| format!("no worker runs {connector}: {status}"))
     }
 
-    /// Another round of lines and of changes, each in a transaction of the database's own.
+    /// Appends one round of lines to the file, and inserts and updates rows in one database
+    /// transaction.
     fn write(&mut self, round: usize, postgres: &Postgres) -> Done {
         let file = self.work.join("lines.txt");
         let failed = |error: std::io::Error| format!("{}: {error}", file.display());
         let mut text = String::new();
-        for _ in 0..LINES_A_ROUND {
+        for _ in 0..LINES_PER_ROUND {
             let line = format!("line {}", self.lines.len());
             text += &line;
             text.push('\n');
@@ -259,7 +266,7 @@ impl<'a> Run<'a> {
         let from = self.amounts.len() as u64 + 1;
         let amount = round as u64;
         let changed = from / 2;
-        let to = from + ROWS_A_ROUND as u64 - 1;
+        let to = from + ROWS_PER_ROUND as u64 - 1;
         postgres.execute(&format!(
             "begin; insert into orders select id, {amount} from generate_series({from}, {to}) id; \
              update orders set amount = {amount} where id between {changed} and {}; commit",
@@ -272,7 +279,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// What committed readers find in a topic from its beginning, within `wait` of silence.
+    /// Reads a topic from the beginning with read_committed, until no record arrives for `wait`.
     fn committed(&self, topic: &str, wait: Duration) -> Result<Vec<String>, String> {
         let main = "org.apache.kafka.tools.consumer.ConsoleConsumer";
         let output = Command::new("java")
@@ -286,9 +293,10 @@ impl<'a> Run<'a> {
         Ok(text.lines().map(str::to_owned).collect())
     }
 
-    /// What is found of a topic once so many records are there, and for a while after.
+    /// Rereads a topic until it has at least `expected` records or the timeout expires, and returns
+    /// the records.
     fn settled(&self, topic: &str, expected: usize) -> Result<Vec<String>, String> {
-        let until = Instant::now() + CATCHES_UP;
+        let until = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
             let found = self.committed(topic, Duration::from_secs(6))?;
             if found.len() >= expected || Instant::now() >= until {
@@ -297,14 +305,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether every line is there once and in order.
+    /// Whether the topic has every line exactly once and in order.
     fn lines_are_right(&self) -> Result<bool, String> {
         let found = self.settled("lines", self.lines.len())?;
         println!("    {} of {} lines", found.len(), self.lines.len());
         Ok(found == self.lines)
     }
 
-    /// Whether each change is there once, those of a row in order.
+    /// Whether the topic has every change exactly once, in order for each row.
     fn changes_are_right(&self) -> Result<bool, String> {
         let expected: usize = self.amounts.values().map(Vec::len).sum();
         let found = self.settled(CHANGES, expected)?;
@@ -319,10 +327,10 @@ impl<'a> Run<'a> {
         Ok(amounts == self.amounts)
     }
 
-    /// Whether the sink has written every line at least once, which is what it promises.
+    /// Whether the sink has written every line. It guarantees only at-least-once delivery.
     fn sink_is_right(&self) -> Result<bool, String> {
         let file = self.work.join("sunk.txt");
-        let until = Instant::now() + CATCHES_UP;
+        let until = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
             let text = std::fs::read_to_string(&file).unwrap_or_default();
             let sunk: std::collections::BTreeSet<&str> = text.lines().collect();
@@ -338,7 +346,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Copies a file and a table while something is killed.
+/// Runs the scenarios that replicate a file and a table while a worker or the broker is killed.
 pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<String, bool>, String> {
     let names = ["while a worker is killed", "while the broker is killed"];
     each(&names, only, |name| {
@@ -350,7 +358,8 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
         postgres.execute(&format!(
             "insert into orders select id, 0 from generate_series(1, {ROWS_BEFORE}) id"
         ))?;
-        let mut broker = Killed::start(data, &["--group.initial.rebalance.delay.ms", "0"])?;
+        let mut broker =
+            RestartableBroker::start(data, &["--group.initial.rebalance.delay.ms", "0"])?;
         let mut run = Run {
             work: &work,
             classes,
@@ -384,7 +393,8 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
             "key.converter": text, "value.converter": text
         });
         run.connector("sink", "org.apache.kafka.connect.file.FileStreamSinkConnector", &sink)?;
-        // What changes before Debezium has read the table it finds changed.
+        // Wait for Debezium's initial snapshot, because it would not report earlier changes
+        // separately.
         if run.settled(CHANGES, ROWS_BEFORE)?.len() != ROWS_BEFORE {
             return Err("Debezium has not read the table as it was".to_owned());
         }
@@ -394,7 +404,7 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
             if name.contains("broker") && [6, 12, 18].contains(&round) {
                 broker.kill(1, Duration::from_secs(2))?;
             }
-            // First whoever reads the file, then whoever reads the table.
+            // First kill the worker that reads the file, and later the worker that reads the table.
             let of = if round == 6 { "lines" } else { "orders" };
             if name.contains("worker") && [6, 18].contains(&round) {
                 let worker = run.worker_of(of)?;

@@ -5,8 +5,8 @@
 use crate::support::kafka;
 use crate::support::steps::{self, Done};
 
-/// What makes the answers of a run those of every run: nothing is deleted by the clock, no feature is on that needs
-/// several brokers.
+/// Kafka settings that make responses reproducible: nothing expires during a run, and no feature
+/// needs several brokers.
 const SETTINGS: &str = "auto.create.topics.enable=false\nlog.initial.task.delay.ms=100000000\nnum.partitions=1\n\
      share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n\
      group.consumer.max.session.timeout.ms=3600000\ngroup.consumer.session.timeout.ms=1800000\n\
@@ -16,8 +16,9 @@ const SETTINGS: &str = "auto.create.topics.enable=false\nlog.initial.task.delay.
      group.share.assignment.interval.ms=0\ngroup.streams.assignment.interval.ms=0\n";
 const FEATURES: [&str; 2] = ["--feature", "eligible.leader.replicas.version=0"];
 
-/// Beside them, where rights are looked at. The user is that of engine/testing/system/process/differential/rights.rs.
-const RIGHTS: &str = "\
+/// Additional Kafka settings for a run with ACLs. The user matches
+/// engine/testing/system/process/differential/rights.rs.
+const ACL_SETTINGS: &str = "\
 listeners=PLAINTEXT://$LISTEN,CONTROLLER://$CONTROLLER,SOME://$SOME
 advertised.listeners=PLAINTEXT://$LISTEN,SOME://$SOME
 listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SOME:SASL_PLAINTEXT
@@ -28,14 +29,14 @@ authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS
 ";
 
-/// Asks so many requests of a seed; with `only`, differences of other APIs are not told. `rights`: as a user who may not do
-/// everything.
-pub(crate) fn run(seed: u64, runs: u64, only: &str, rights: bool) -> Done {
+/// Sends `runs` requests generated from `seed`. If `only` names an API, differences in other APIs
+/// are ignored. With `acls`, the requests come from a user who is subject to ACLs.
+pub(crate) fn run(seed: u64, runs: u64, only: &str, acls: bool) -> Done {
     println!("==> differential, seed {seed}, {runs} requests");
     let libs = kafka::libs_of(kafka::NEWEST)?;
     let some = testkit::free_address();
-    let settings = match rights {
-        true => format!("{SETTINGS}{}", RIGHTS.replace("$SOME", &some)),
+    let settings = match acls {
+        true => format!("{SETTINGS}{}", ACL_SETTINGS.replace("$SOME", &some)),
         false => SETTINGS.to_owned(),
     };
     kafka::with_broker_of(&libs, &settings, &FEATURES, |address, _, _| {
@@ -45,7 +46,7 @@ pub(crate) fn run(seed: u64, runs: u64, only: &str, rights: bool) -> Done {
             format!("WEIR_RUNS={runs}"),
             format!("WEIR_ONLY={only}"),
         ];
-        if rights {
+        if acls {
             variables.push(format!("WEIR_KAFKA_SOME={some}"));
         }
         // With the packages of the gate, cargo reuses its build.

@@ -4,7 +4,7 @@
 use crate::support::steps::{self, Done, top};
 use crate::tools::python;
 
-/// Kills for so many seconds, then looks at what came of it.
+/// Kills processes for `seconds` seconds, then checks the recorded history.
 pub(crate) fn run(seconds: u64, seed: u64) -> Done {
     println!("==> exactly once, kills for {seconds} s, seed {seed}");
     let python = match python::CLIENTS.interpreter() {

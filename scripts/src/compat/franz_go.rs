@@ -27,7 +27,7 @@ pub(crate) fn build_witness(package: &str) -> Result<String, String> {
     Ok(home.join("witness").display().to_string())
 }
 
-/// Tests that passed and failed, by name; a skipped one is neither.
+/// Runs the suite and returns whether each test passed, by name. Skipped tests are omitted.
 pub(crate) fn run(
     package: &str,
     home: &Path,
@@ -49,7 +49,7 @@ pub(crate) fn run(
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok::<_, String>((said, String::from_utf8_lossy(&output.stderr).into_owned()))
     };
-    // Its topics have three replicas where it is not told otherwise.
+    // The suite creates topics with replication factor 3 by default.
     let args = ["--weir.clamp.replication.factor=true", "--group.initial.rebalance.delay.ms=0"];
     let broker = Broker::start_release(data, &args)?;
     let pattern = if only.is_empty() { "." } else { only };
@@ -76,7 +76,8 @@ pub(crate) fn run(
     for line in said.lines() {
         let Ok(event) = serde_json::from_str::<serde_json::Value>(line) else { continue };
         let Some(name) = event["Test"].as_str() else { continue };
-        // Parts of tests only where they are of groups: hundreds of others do not ask the broker.
+        // Count only the subtests of group tests. Hundreds of other subtests never contact the
+        // broker.
         if name.contains('/') && !GROUPS.iter().any(|group| name.starts_with(group)) {
             continue;
         }

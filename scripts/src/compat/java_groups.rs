@@ -7,7 +7,8 @@ use crate::support::kafka;
 use crate::support::steps::{self, Done, top};
 
 const SHARE_GROUPS: &str = "consumer.group.ShareGroupCommand";
-/// In order: class, arguments, and what it must say. Spaces in a row count as one.
+/// The class, the arguments and the expected output of each case, in execution order. Consecutive
+/// whitespace in the output counts as one space.
 const CASES: [(&str, &str, &str); 13] = [
     ("VerifiableProducer", "--topic t --max-messages 500", "\"acked\":500"),
     (
@@ -60,7 +61,7 @@ pub(crate) fn run() -> Done {
             let arguments: Vec<&str> = arguments.chain(["--bootstrap-server", address]).collect();
             let main = format!("org.apache.kafka.tools.{class}");
             let mut tool = Jvm::start(home, class, &classes, &main, &arguments)?;
-            let (ended_well, said) = (tool.ends_well(), tool.said());
+            let (ended_well, said) = (tool.wait_for_success(), tool.output());
             if !ended_well
                 || !said.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
             {

@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use testkit::Command;
 
-/// Of Kafka's own, beside its broker: artifact and classifier.
+/// The Kafka jars that are needed besides the broker's, as artifact and classifier.
 const JARS: [(&str, &str); 5] = [
     ("kafka-streams", ""),
     ("kafka-streams", "test"),
@@ -20,14 +20,14 @@ const JARS: [(&str, &str); 5] = [
     ("kafka-server-common", "test"),
     ("kafka_2.13", "test"),
 ];
-/// Of others: group, artifact, version.
+/// The third-party jars, as group, artifact and version.
 const OTHERS: [(&str, &str, &str); 3] = [
     ("org.junit.jupiter", "junit-jupiter", "5.13.1"),
     ("org.hamcrest", "hamcrest", "3.0"),
     ("org.slf4j", "slf4j-simple", "1.7.36"),
 ];
 const PARTITIONS: &str = "5";
-/// What the smoke test reads and writes.
+/// The topics that the Streams smoke test reads and writes.
 const TOPICS: [&str; 15] = [
     "data",
     "echo",
@@ -45,17 +45,18 @@ const TOPICS: [&str; 15] = [
     "fk",
     "repartition",
 ];
-/// A judge that takes longer hangs.
-const LONGEST: Duration = Duration::from_secs(420);
+/// A Java program that runs longer than this is considered stuck.
+const JVM_TIMEOUT: Duration = Duration::from_secs(420);
 
-/// A program of Java that is killed when dropped.
+/// A Java process that is killed on drop.
 pub(crate) struct Jvm {
     child: Child,
     log: PathBuf,
 }
 
 impl Jvm {
-    /// Of these classes; what it says goes to a file of its name in `work`.
+    /// Starts the class `main` on the class path `classes`. Its output goes to `<name>.log` in
+    /// `work`.
     pub(crate) fn start(
         work: &Path,
         name: &str,
@@ -80,13 +81,13 @@ impl Jvm {
         Ok(Self { child, log })
     }
 
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn output(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Whether it ends well, in time.
-    pub(crate) fn ends_well(&mut self) -> bool {
-        let until = Instant::now() + LONGEST;
+    /// Waits for the process and returns whether it exited successfully within the timeout.
+    pub(crate) fn wait_for_success(&mut self) -> bool {
+        let until = Instant::now() + JVM_TIMEOUT;
         while Instant::now() < until {
             if let Ok(Some(status)) = self.child.try_wait() {
                 return status.success();
@@ -96,11 +97,11 @@ impl Jvm {
         false
     }
 
-    /// Asks it to end, and waits until it has.
+    /// Sends SIGTERM, waits for the process to exit, and returns its output.
     fn stop(mut self) -> String {
         let _ = works("kill", &["-TERM", &self.child.id().to_string()]);
-        self.ends_well();
-        self.said()
+        self.wait_for_success();
+        self.output()
     }
 }
 
@@ -111,7 +112,7 @@ impl Drop for Jvm {
     }
 }
 
-/// The class path, its jars fetched once.
+/// Returns the class path of the test programs. The first call downloads the jars.
 pub(crate) fn classes(version: &str) -> Result<String, String> {
     let libs = kafka::libs_of(version)?;
     let home = top().join("target/compat/kafka-tests").join(version);
@@ -119,7 +120,7 @@ pub(crate) fn classes(version: &str) -> Result<String, String> {
         JARS.map(|(artifact, classifier)| ("org.apache.kafka", artifact, version, classifier));
     let mut own = own.to_vec();
     if version == kafka::NEWEST {
-        // There what tests share has jars of its own.
+        // In this version, shared test code is in separate test-fixtures jars.
         let shared = ["kafka-streams", "kafka-clients"];
         own.extend(shared.map(|artifact| ("org.apache.kafka", artifact, version, "test-fixtures")));
     }
@@ -128,15 +129,15 @@ pub(crate) fn classes(version: &str) -> Result<String, String> {
     Ok(format!("{}/*:{}/*", libs.display(), tests.display()))
 }
 
-/// A broker that can be killed and started again where it was.
-pub(crate) struct Killed<'a> {
+/// A broker that can be killed and restarted with the same address and directory.
+pub(crate) struct RestartableBroker<'a> {
     broker: Option<Broker>,
     data: &'a Path,
     args: &'a [&'a str],
     pub(crate) address: String,
 }
 
-impl<'a> Killed<'a> {
+impl<'a> RestartableBroker<'a> {
     pub(crate) fn start(data: &'a Path, args: &'a [&'a str]) -> Result<Self, String> {
         let _ = std::fs::remove_dir_all(data);
         let broker = Broker::start_release(data, args)?;
@@ -144,7 +145,7 @@ impl<'a> Killed<'a> {
         Ok(Self { broker: Some(broker), data, args, address })
     }
 
-    /// kill -9 and a start on the same directory, so many times.
+    /// Kills the broker with SIGKILL and restarts it, `times` times.
     pub(crate) fn kill(&mut self, times: u32, between: Duration) -> Done {
         for _ in 0..times {
             self.broker = None;
@@ -166,7 +167,7 @@ pub(crate) fn empty(dir: &Path) -> Done {
     std::fs::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))
 }
 
-/// Runs each of these, tells how long it took, and whether it passed.
+/// Runs each case whose name contains `only`, and prints its duration and result.
 pub(crate) fn each(
     names: &[&str],
     only: &str,
@@ -183,7 +184,8 @@ pub(crate) fn each(
     Ok(results)
 }
 
-/// The file of a client's properties; each has a place of its own for its state.
+/// Writes the properties file of a Streams client, with a separate state directory, and returns its
+/// path.
 fn streams_properties(
     work: &Path,
     who: &str,
@@ -203,7 +205,7 @@ fn streams_properties(
     Ok(file.display().to_string())
 }
 
-/// What its broker is started with, so that it hears soon of who is gone.
+/// The broker's arguments for the smoke test. Short timeouts let it detect a killed client quickly.
 const SMOKE_BROKER: [&str; 8] = [
     "--group.initial.rebalance.delay.ms",
     "0",
@@ -215,7 +217,8 @@ const SMOKE_BROKER: [&str; 8] = [
     "10000",
 ];
 
-/// 20,000 records through every operator of Kafka Streams, exactly once, by two clients of three threads.
+/// Runs the Streams smoke test, which sends 20,000 records through every operator with exactly-once
+/// semantics, using two clients of three threads each.
 pub(crate) fn streams_smoke(
     home: &Path,
     data: &Path,
@@ -231,7 +234,7 @@ pub(crate) fn streams_smoke(
         let protocol = if name.contains("streams group") { "streams" } else { "classic" };
         let work = home.join(name.replace([' ', ','], "-"));
         empty(&work)?;
-        let mut broker = Killed::start(data, &SMOKE_BROKER)?;
+        let mut broker = RestartableBroker::start(data, &SMOKE_BROKER)?;
         let weir = steps::program("weir").display().to_string();
         for topic in TOPICS {
             let create =
@@ -257,12 +260,12 @@ pub(crate) fn streams_smoke(
         } else {
             broker.kill(5, Duration::from_secs(14))?;
         }
-        let ended_well = driver.ends_well();
-        let said = driver.said();
+        let ended_well = driver.wait_for_success();
+        let said = driver.output();
         let clients = first.stop() + &second.stop();
         broker.stop()?;
         let has = |line: &str| said.lines().any(|said| said == line);
-        // It ends well also when its results are wrong.
+        // The driver exits successfully even if its results are wrong, so check its output too.
         Ok(ended_well
             && has("SUCCESS")
             && has("ALL-RECORDS-DELIVERED")
@@ -270,8 +273,8 @@ pub(crate) fn streams_smoke(
     })
 }
 
-/// Writes keys again and again and some tombstones, waits for the cleaner, and compares what is left with what was
-/// written, key by key.
+/// Runs Kafka's log compaction tester. It writes repeated keys and some tombstones, waits for the
+/// cleaner, and compares the remaining records with the written ones by key.
 pub(crate) fn log_compaction(
     home: &Path,
     data: &Path,
@@ -282,7 +285,7 @@ pub(crate) fn log_compaction(
         let work = home.join(name.replace([' ', ','], "-"));
         empty(&work)?;
         let args = ["--log.cleaner.backoff.ms", "200", "--log.segment.bytes", "200000"];
-        let mut broker = Killed::start(data, &args)?;
+        let mut broker = RestartableBroker::start(data, &args)?;
         let (codec, messages, topics) = match name {
             "uncompressed" => ("none", "100000", "1"),
             "zstd, three topics" => ("zstd", "100000", "3"),
@@ -305,10 +308,11 @@ pub(crate) fn log_compaction(
             sleep(Duration::from_secs(4));
             broker.kill(4, Duration::from_secs(4))?;
         }
-        let ended_well = tester.ends_well();
-        let said = tester.said();
+        let ended_well = tester.wait_for_success();
+        let said = tester.output();
         broker.stop()?;
-        // A broker that compacts nothing would pass as well.
+        // The tester would also pass on a broker that compacts nothing, so check the size
+        // reduction.
         let reduction = said.split_once("% reduction)").and_then(|(before, _)| {
             before.rsplit_once('(').and_then(|(_, percent)| percent.parse::<f64>().ok())
         });

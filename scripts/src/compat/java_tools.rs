@@ -15,18 +15,19 @@ use testkit::Command;
 use testkit::free_address;
 
 const CASES: &str = "engine/testing/system/compat/java_tools.tsv";
-/// A command that takes longer hangs.
+/// A command that runs longer than this is considered stuck.
 const SECONDS_MAX: &str = "40";
-/// A consumer that goes on beside what comes after it, and its kill -9.
-const BEGINS_BESIDE: &str = "bg";
-const ENDS_BESIDE: &str = "stop-bg";
+/// The names of the case that starts a background consumer, and of the case that kills it with
+/// SIGKILL.
+const START_BACKGROUND: &str = "bg";
+const STOP_BACKGROUND: &str = "stop-bg";
 
 /// These cases need a metadata quorum, so their results come from a single-node KRaft cluster.
 const ON_KRAFT: [&str; 4] = ["features", "quorum", "cluster-unregister", "reassign-throttle"];
 /// This case creates the topic that `reassign-throttle` uses.
 const KRAFT_SETUP: &str = "second-create";
 
-/// Files that commands are given.
+/// The names and contents of the input files that the commands use.
 const FILES: [(&str, &str); 6] = [
     ("delete.json", r#"{"version":1,"partitions":[{"topic":"d1","partition":0,"offset":-1}]}"#),
     (
@@ -48,9 +49,10 @@ const FILES: [(&str, &str); 6] = [
     ),
 ];
 
-/// What differs from run to run, or is said in other words: pattern and what stands for it.
-const ALIKE: [(&str, &str); 20] = [
-    // Of an error its class counts; texts are each broker's own.
+/// Patterns and replacements that normalize output that varies between runs or is worded
+/// differently by each broker.
+const NORMALIZATIONS: [(&str, &str); 20] = [
+    // Only the class of an error is compared, because each broker has its own messages.
     (r"(Exception|Error): .*", "$1"),
     (r"(?i)(error|failed)[^.]*(due to|because|reason|:).*", "$1"),
     (r"127\.0\.0\.1[: ][0-9]+", "BROKER"),
@@ -68,7 +70,7 @@ const ALIKE: [(&str, &str); 20] = [
     (r"^([0-9]+ records sent).*", "$1"),
     (r"^TIME, TIME, .*", "PERF"),
     (r"(?i)epoch: [0-9]+", "Epoch: N"),
-    // What only one of the two has: settings of our own, and one that old tools set.
+    // Drop the settings that only one broker has: Weir's own, and one that older tools set.
     (r"^.*(weir\.|message\.format\.version).*$", ""),
     (r"[ \t]+", " "),
     (r" +$", ""),
@@ -99,8 +101,8 @@ fn unescaped(text: &str) -> String {
     text.replace("\\n", "\n").replace("\\t", "\t")
 }
 
-/// What was printed, as lines that are compared.
-fn alike(text: &str, patterns: &[(Regex, &str)]) -> BTreeSet<String> {
+/// Normalizes a command's output into the set of lines that is compared.
+fn normalized_lines(text: &str, patterns: &[(Regex, &str)]) -> BTreeSet<String> {
     let is_said = |line: &&str| !line.trim_start().starts_with("at ") && !line.contains("SLF4J");
     let one = |line: &str| {
         patterns.iter().fold(line.to_owned(), |line, (pattern, stands)| {
@@ -125,29 +127,30 @@ fn command(libs: &Path, address: &str, files: &Path, args: &[String]) -> Vec<Str
     all
 }
 
-/// Puts every case to one broker: what each printed, by name.
-fn ask_all(
+/// Runs every selected case against one broker, and returns the normalized output of each by name.
+fn run_cases(
     cases: &[Case],
     libs: &Path,
     address: &str,
     files: &Path,
     only: &str,
 ) -> Result<BTreeMap<String, BTreeSet<String>>, String> {
-    let patterns: Vec<(Regex, &str)> =
-        ALIKE.map(|(pattern, stands)| (Regex::new(pattern).expect("tried"), stands)).into();
+    let patterns: Vec<(Regex, &str)> = NORMALIZATIONS
+        .map(|(pattern, stands)| (Regex::new(pattern).expect("tried"), stands))
+        .into();
     let failed = |error: std::io::Error| format!("java: {error}");
     let mut beside: Option<Child> = None;
     let mut found = BTreeMap::new();
     for case in cases.iter().filter(|case| only.split('|').any(|part| case.name.contains(part))) {
         let args = command(libs, address, files, &case.args);
-        if case.name == BEGINS_BESIDE {
+        if case.name == START_BACKGROUND {
             let mut java = Command::new("java");
             java.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
             beside = Some(java.spawn().map_err(failed)?);
             sleep(Duration::from_secs(8));
             continue;
         }
-        if case.name == ENDS_BESIDE
+        if case.name == STOP_BACKGROUND
             && let Some(mut child) = beside.take()
         {
             let _ = child.kill();
@@ -167,7 +170,7 @@ fn ask_all(
         let said = String::from_utf8_lossy(&output.stdout).into_owned()
             + "\n"
             + &String::from_utf8_lossy(&output.stderr);
-        let mut lines = alike(&said, &patterns);
+        let mut lines = normalized_lines(&said, &patterns);
         lines.insert(format!("exit code {}", output.status.code().unwrap_or(-1)));
         found.insert(case.name.clone(), lines);
     }
@@ -188,7 +191,8 @@ fn start_kraft_node(data: &Path) -> Result<Broker, String> {
     )
 }
 
-/// Whether Weir's answer to each command is Kafka's. What differs and is not among `known` is told.
+/// Returns, for each case, whether Weir's output equals Kafka's. It prints the differences that are
+/// not in `known`.
 pub(crate) fn run(
     home: &Path,
     data: &Path,
@@ -204,19 +208,20 @@ pub(crate) fn run(
         std::fs::write(&file, text).map_err(|error| format!("{}: {error}", file.display()))?;
     }
     let mut wanted = BTreeMap::new();
-    // As in the differential test: with several brokers in mind it would pin a setting.
+    // As in the differential test, disable eligible leader replicas, which would set a cluster-wide
+    // config.
     let format = ["--feature", "eligible.leader.replicas.version=0"];
     let settings = "num.partitions=1\n";
     kafka::with_broker_of(&libs, settings, &format, |address, _, _| {
-        wanted = ask_all(&cases, &libs, address, &files, only)?;
+        wanted = run_cases(&cases, &libs, address, &files, only)?;
         Ok(())
     })?;
     let broker = Broker::start_release(data, &["--group.initial.rebalance.delay.ms", "0"])?;
-    let mut found = ask_all(&cases, &libs, &broker.address, &files, only)?;
+    let mut found = run_cases(&cases, &libs, &broker.address, &files, only)?;
     broker.stop()?;
     let node = start_kraft_node(&data.join("kraft"))?;
     cases.retain(|case| case.name == KRAFT_SETUP || ON_KRAFT.contains(&case.name.as_str()));
-    let on_kraft = ask_all(&cases, &libs, &node.address, &files, only)?;
+    let on_kraft = run_cases(&cases, &libs, &node.address, &files, only)?;
     found.extend(on_kraft.into_iter().filter(|(name, _)| name != KRAFT_SETUP));
     node.stop()?;
     let mut results = BTreeMap::new();
@@ -237,10 +242,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_alike_is_the_same_and_what_is_not_is_not() {
+    fn normalization_hides_only_irrelevant_differences() {
         let patterns: Vec<(Regex, &str)> =
-            ALIKE.map(|(pattern, stands)| (Regex::new(pattern).unwrap(), stands)).into();
-        let same = |a: &str, b: &str| alike(a, &patterns) == alike(b, &patterns);
+            NORMALIZATIONS.map(|(pattern, stands)| (Regex::new(pattern).unwrap(), stands)).into();
+        let same =
+            |a: &str, b: &str| normalized_lines(a, &patterns) == normalized_lines(b, &patterns);
         assert!(same("x.TopicExistsException: one text\n\tat a.b", "x.TopicExistsException: two"));
         assert!(!same("x.TopicExistsException: a", "x.InvalidTopicException: a"));
         assert!(same("TopicId: AAAAAAAAAAAAAAAAAAAAAQ", "TopicId: BAAAAAAAAAAAAAAAAAAAAQ"));
@@ -249,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn every_case_has_a_name_of_its_own() {
+    fn case_names_are_unique() {
         let cases = cases().unwrap();
         let names: BTreeSet<&String> = cases.iter().map(|case| &case.name).collect();
         assert!(cases.len() > 100 && names.len() == cases.len());

@@ -11,27 +11,30 @@ use crate::tools::python;
 use std::path::Path;
 use testkit::free_address;
 
-/// Brokers that a short run kills and starts again.
+/// The number of broker kills and restarts in a short run.
 pub(crate) const KILLS: u32 = 5;
 
-/// Set where the network is a run's own.
-const APART: &str = "WEIR_OWN_NETWORK";
-/// Rules that drop packets can stand before the one that delivers them.
+/// The environment variable that is set when the run has its own network namespace.
+const OWN_NETWORK_VARIABLE: &str = "WEIR_OWN_NETWORK";
+/// Lowers the priority of the local routing rule, so that rules that drop packets can precede it.
 const OWN_NETWORK: &str =
     "ip link set lo up && ip rule add pref 100 lookup local && ip rule del pref 0";
 
-/// What groups and transactions rest on is on all three brokers. A killed one is soon known to be gone.
+/// Kafka settings that replicate the internal topics to all three brokers and fence a killed broker
+/// quickly.
 const SETTINGS: &str = "offsets.topic.replication.factor=3\noffsets.topic.num.partitions=4\n\
     transaction.state.log.replication.factor=3\ntransaction.state.log.num.partitions=4\n\
     broker.rack=east\nreplica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector\n\
     broker.heartbeat.interval.ms=500\nbroker.session.timeout.ms=3000\n";
 
-/// The controller drops the start of its log every minute: who comes then needs a snapshot.
+/// Kafka settings with which the controller deletes the start of its log every minute, so that a
+/// broker that joins later needs a snapshot.
 const SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\nmetadata.log.segment.ms=5000\n\
     metadata.max.retention.ms=1000\n";
 
-/// Has the script judge a cluster: Kafka's address, the controllers', its directory and, if it runs, its process.
-fn judge(
+/// Runs mixed.py on a cluster, given the addresses of the Kafka broker and the controllers, and the
+/// broker's directory and process ID. The ID is 0 if the broker is not running yet.
+fn check_cluster(
     libs: &Path,
     address: &str,
     controllers: &str,
@@ -52,7 +55,7 @@ fn script(name: &str) -> Result<[String; 2], String> {
     Ok([python, script])
 }
 
-/// Runs a script with these arguments.
+/// Runs a Python script from `testing/system/compat` with these arguments.
 fn run_script(name: &str, arguments: &[&str]) -> Done {
     let [python, script] = script(name)?;
     steps::run(&python, &[&[&*script], arguments].concat())
@@ -63,7 +66,7 @@ fn program() -> Result<String, String> {
     Ok(top().join("target/debug/weir").display().to_string())
 }
 
-/// Controllers of both in one quorum.
+/// Runs Kafka and Weir controllers in one quorum.
 pub(crate) fn run_quorum() -> Done {
     println!("==> controllers of Apache Kafka {} and of Weir in one quorum", kafka::NEWEST);
     let libs = kafka::libs_of(kafka::NEWEST)?.display().to_string();
@@ -86,13 +89,13 @@ pub(crate) fn tiered_classes() -> Result<String, String> {
     Ok(format!("{}/*:{}/*", libs.display(), kafka::fetch(&home, &fixtures)?.display()))
 }
 
-/// One trouble after the other.
-pub(crate) fn run_chaos(troubles: u64, seed: u64, franz_go: &str) -> Done {
-    println!("==> {troubles} troubles of three nodes, seed {seed}");
+/// Injects a sequence of faults, one at a time, into a three-node cluster.
+pub(crate) fn run_chaos(faults: u64, seed: u64, franz_go: &str) -> Done {
+    println!("==> {faults} troubles of three nodes, seed {seed}");
     let [python, script] = script("chaos.py")?;
     let (home, weir) = (empty_home()?.display().to_string(), program()?);
-    let (troubles, seed) = (troubles.to_string(), seed.to_string());
-    // Its interfaces and mounts end with it.
+    let (troubles, seed) = (faults.to_string(), seed.to_string());
+    // With separate namespaces, the script's network interfaces and mounts disappear when it exits.
     let mut apart = vec!["--net", "--mount", &python, &script, &weir, &home, &troubles, &seed];
     let witness =
         steps::works("go", &["version"]).then(|| franz_go::build_witness(franz_go)).transpose()?;
@@ -103,7 +106,7 @@ pub(crate) fn run_chaos(troubles: u64, seed: u64, franz_go: &str) -> Done {
     steps::run("unshare", &apart)
 }
 
-/// Under controllers of Weir.
+/// Runs Kafka and Weir brokers under Weir controllers.
 pub(crate) fn run_under_weir() -> Done {
     println!("==> Apache Kafka {} and Weir under controllers of Weir", kafka::NEWEST);
     let libs = kafka::libs_of(kafka::NEWEST)?;
@@ -119,26 +122,29 @@ pub(crate) fn run_under_weir() -> Done {
     );
     let written = std::fs::write(home.join("server.properties"), properties);
     written.map_err(|error| error.to_string())?;
-    judge(&libs, &listen, &controllers, &home, 0, KILLS)
+    check_cluster(&libs, &listen, &controllers, &home, 0, KILLS)
 }
 
-/// The long run. Where it may, it has a network of its own, in which links are cut, too.
-pub(crate) fn run_apart(kills: u32) -> Done {
-    if std::env::var_os(APART).is_some()
+/// Runs the long test. If possible, it uses a separate network namespace, in which it also injects
+/// network partitions.
+pub(crate) fn run_in_network_namespace(kills: u32) -> Done {
+    if std::env::var_os(OWN_NETWORK_VARIABLE).is_some()
         || !steps::works("unshare", &["--net", "sh", "-c", OWN_NETWORK])
     {
         return run(kills);
     }
     let me = std::env::current_exe().map_err(|error| error.to_string())?.display().to_string();
-    let again = format!("{OWN_NETWORK} && {APART}=1 exec \"$0\" mixed --kills {kills}");
+    let again =
+        format!("{OWN_NETWORK} && {OWN_NETWORK_VARIABLE}=1 exec \"$0\" mixed --kills {kills}");
     steps::run("unshare", &["--net", "sh", "-c", &again, &me])
 }
 
-/// Under a controller of Apache Kafka, in its broker.
+/// Runs Weir brokers in a cluster whose controller is a combined Kafka node.
 pub(crate) fn run(kills: u32) -> Done {
     println!("==> a cluster of Apache Kafka {} and Weir", kafka::NEWEST);
     let libs = kafka::libs_of(kafka::NEWEST)?;
-    // The last one is for this program.
+    // The last property is not for Kafka. It lets this function read the controller's address from
+    // the file.
     let settings = format!("{SETTINGS}{SNAPSHOTS}weir.controller=$CONTROLLER\n");
     kafka::with_broker(&libs, &settings, |address, process, home| {
         let settings = std::fs::read_to_string(home.join("server.properties"));
@@ -146,6 +152,6 @@ pub(crate) fn run(kills: u32) -> Done {
         let mut lines = settings.lines();
         let controller = lines.find_map(|line| line.strip_prefix("weir.controller="));
         let controller = controller.ok_or("its controller is not noted")?;
-        judge(&libs, address, controller, home, process, kills)
+        check_cluster(&libs, address, controller, home, process, kills)
     })
 }

@@ -1,4 +1,5 @@
-//! `compat secure`: loadgen and `weir` as clients of Apache Kafka with TLS, SASL and ACLs, and of Weir with the same settings.
+//! `compat secure`: runs loadgen and `weir` as clients with TLS, SASL and ACLs, against Apache
+//! Kafka and against Weir with the same settings.
 
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top, works};
@@ -8,14 +9,14 @@ use std::time::Duration;
 use testkit::Command;
 use testkit::free_address;
 
-/// What loadgen is asked for beside a rate.
+/// The loadgen options of each workload, in addition to the rate.
 const PLAIN_LOAD: &str = "--enable-idempotence";
 const IN_TRANSACTIONS: &str =
     "--transaction-duration-ms 100 --abort-share 0.3 --isolation-level read_committed --seed 58";
 const RECONNECTING: &str =
     "--enable-idempotence --reconnect-every 500ms --headers 2 --payload json";
 const MODULES: &str = "org.apache.kafka.common.security";
-/// What both brokers are told.
+/// The settings that both brokers share.
 const SERVER: &str = "\
 ssl.keystore.type=PEM
 ssl.keystore.location=$HOME/server.pem
@@ -32,7 +33,8 @@ listener.name.sasl.connections.max.reauth.ms=2000
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS;User:alice;User:CN=alice
 ";
-/// Kafka takes tokens that nobody signed, for trials.
+/// The settings for Kafka only. It accepts unsigned OAUTHBEARER tokens, which are meant for
+/// testing.
 const OF_KAFKA: &str = "\
 listeners=PLAINTEXT://$LISTEN,CONTROLLER://$CONTROLLER,TLS://$TLS,SASL://$SASL,OPEN://$OPEN
 advertised.listeners=PLAINTEXT://$LISTEN,TLS://$TLS,SASL://$SASL,OPEN://$OPEN
@@ -56,7 +58,7 @@ pub(crate) fn run_on_weir_if_possible(skipped: &mut Vec<String>) -> Done {
     on_weir(&prepared()?)
 }
 
-/// Everything that a client of a secured cluster may be, and some that may not.
+/// Runs every valid client configuration, and several that must be rejected, against both brokers.
 pub(crate) fn run() -> Done {
     let home = prepared()?;
     on_weir(&home)?;
@@ -79,7 +81,7 @@ fn prepared() -> Result<PathBuf, String> {
     Ok(home)
 }
 
-/// Where a broker has its secured listeners.
+/// The addresses of a broker's secured listeners.
 struct Listeners {
     tls: String,
     sasl: String,
@@ -101,7 +103,7 @@ impl Listeners {
     }
 }
 
-/// Ends with its process.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -201,7 +203,8 @@ fn clients(home: &Path, at: &Listeners, takes_tokens: bool) -> Done {
     Ok(())
 }
 
-/// A load goes through, longer than a login lasts, and the administration as well.
+/// Checks that a load that outlasts the reauthentication interval succeeds, and that an admin
+/// command does too.
 fn served(home: &Path, name: &str, address: &str, properties: &str, load: &str) -> Done {
     let (_, text) = loadgen(home, name, address, properties, load)?;
     let path = home.join(format!("run-{name}/result.json"));
@@ -214,7 +217,7 @@ fn served(home: &Path, name: &str, address: &str, properties: &str, load: &str) 
     if !all || found["complete"] != true || found["lost"] != 0 || found["duplicated"] != 0 {
         return Err(format!("{name}: not every record went through once: {text}"));
     }
-    // Of aborted transactions nothing is read, and of others everything.
+    // The consumer must read every committed transaction and no aborted one.
     let ended = &result["transactions"];
     let some_of_each =
         [&ended["committed"], &ended["aborted"]].iter().all(|n| n.as_u64() > Some(0));
@@ -262,7 +265,7 @@ fn loadgen(
     Ok((output.status.code(), text.into_owned()))
 }
 
-/// An authority, and what it signed for the server and for a client.
+/// Creates a CA, and a server certificate and a client certificate that it signs.
 pub(crate) fn certificates(home: &Path) -> Done {
     let sign = |name: &str, names: &str| {
         format!(

@@ -12,7 +12,7 @@ pub(crate) fn run() -> Done {
     steps::build_programs(&["weir"])?;
     let weir = top().join("target/debug/weir").display().to_string();
     let script = top().join("engine/testing/system/compat/shadow.py").display().to_string();
-    // Compacted while it is copied.
+    // The short backoff makes Kafka compact topics while they are being mirrored.
     kafka::with_broker(&libs, "log.cleaner.backoff.ms=500\n", |address, _, home| {
         let data = home.join("shadow").display().to_string();
         steps::run(&python, &[&script, address, &weir, &data])

@@ -100,7 +100,7 @@ pub(crate) fn at(dir: &Path, program: &str, args: &[&str]) -> Done {
     Err(format!("{program} {} failed: {status}; see {}/build.log", args.join(" "), dir.display()))
 }
 
-/// The sources of a crate, as cargo fetched them.
+/// Downloads a crate with cargo and returns the directory of its sources.
 fn fetch_crate(home: &Path, package: &str, version: &str) -> Result<PathBuf, String> {
     let project = home.join("fetch");
     let manifest = format!(

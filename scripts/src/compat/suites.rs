@@ -24,9 +24,9 @@ use std::time::Instant;
 use testkit::Command;
 use testkit::free_address;
 
-/// librdkafka's tests once more, with consumers of the consumer protocol (KIP-848).
+/// The suite that runs librdkafka's tests again with the consumer group protocol (KIP-848).
 const LIBRDKAFKA_CONSUMER: &str = "librdkafka-consumer";
-/// Of these the ones that are left out, with the reason.
+/// The tests that this suite excludes, each with the reason.
 const NOT_FOR_CONSUMERS: [(&str, &str); 6] = [
     ("0045_resubscribe_with_regex", "expects that what a pattern matches is assigned later"),
     ("0045_subscribe_update_non_exist_and_partchange", REVOKES_ALL),
@@ -41,7 +41,7 @@ const RACY_ATTEMPTS: usize = 6;
 const REVOKES_ALL: &str = "expects that all partitions are revoked when one topic changes";
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
-/// The suites, by name.
+/// The names of all suites.
 pub(crate) const SUITES: [&str; 19] = [
     "librdkafka",
     LIBRDKAFKA_CONSUMER,
@@ -64,15 +64,15 @@ pub(crate) const SUITES: [&str; 19] = [
     "quorum",
 ];
 
-/// What is expected of a suite.
+/// The expected results of a suite, from suites.toml.
 struct Expected {
-    /// The package and its version.
+    /// The package that contains the suite.
     package: String,
     version: String,
     passing: Vec<String>,
-    /// Not passed, with the reason.
+    /// The tests that are not expected to pass, each with the reason.
     left_out: BTreeMap<String, String>,
-    /// What some tests are run with.
+    /// Extra test runner arguments, by test name.
     with: BTreeMap<String, String>,
     /// The tests or test files that run on the secured cluster, each with the listener that it uses.
     secured: BTreeMap<String, String>,
@@ -95,7 +95,7 @@ impl Expected {
             .find_map(|(prefix, listener)| test.starts_with(prefix).then_some(listener))
     }
 
-    /// Whether a test of librdkafka's runner has.
+    /// Whether the output of librdkafka's test runner shows that a test passed.
     fn has_passed(&self, name: &str, are_all_fine: bool, said: &str) -> bool {
         let (name, subtest) = librdkafka_client::filters(name);
         // A test also passes if the selected subtest skips itself or does not exist.
@@ -105,7 +105,8 @@ impl Expected {
         if !subtest.is_none_or(has_run) {
             return false;
         }
-        // Tests of one number are run together, also one that is left out, after which there may be no table.
+        // Tests with the same number run together, including an excluded one, whose failure may
+        // suppress the summary table.
         if self.left_out.contains_key(NOT_FOR_CONSUMERS[0].0) {
             return said.contains(&format!("Test {name} PASSED"));
         }
@@ -152,8 +153,9 @@ impl Expected {
         })
     }
 
-    /// Compares with what happened: name and whether it passed.
-    fn judge(&self, suite: &str, results: &BTreeMap<String, bool>) -> Done {
+    /// Compares the results, by test name, with the expectations. Fails if an expected test did not
+    /// pass.
+    fn compare_results(&self, suite: &str, results: &BTreeMap<String, bool>) -> Done {
         let passed = |name: &str| results.get(name).copied().unwrap_or(false);
         let lost: Vec<&String> = self.passing.iter().filter(|name| !passed(name)).collect();
         for (name, why) in &self.left_out {
@@ -179,17 +181,17 @@ impl Expected {
     }
 }
 
-/// The franz-go whose suite is run, as Go names it.
+/// Returns the franz-go version under test as a Go `package@version`.
 pub(crate) fn franz_go() -> Result<String, String> {
     Expected::of("kgo").map(|kgo| format!("{}@v{}", kgo.package, kgo.version))
 }
 
-/// Whose tests it has.
+/// Returns the name of the suite's table in suites.toml.
 fn list_of(suite: &str) -> &str {
     if suite == LIBRDKAFKA_CONSUMER { "librdkafka" } else { suite }
 }
 
-/// Runs a suite; with `only`, the tests whose name holds that.
+/// Runs a suite. If `only` is not empty, it runs only the tests whose name contains it.
 pub(crate) fn run(suite: &str, only: &str) -> Done {
     println!("==> compat {suite}");
     if suite == "admission" {
@@ -239,13 +241,13 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
     let _ = std::fs::remove_dir_all(&data);
     let results = results?;
     if only.is_empty() {
-        return expected.judge(suite, &results);
+        return expected.compare_results(suite, &results);
     }
     let failed: Vec<_> = results.iter().filter(|(_, passed)| !**passed).collect();
     if failed.is_empty() { Ok(()) } else { Err(format!("{suite}: failed: {failed:?}")) }
 }
 
-/// librdkafka's test-runner.
+/// Runs librdkafka's tests with its test runner.
 fn librdkafka(
     expected: &Expected,
     home: &Path,
@@ -254,12 +256,12 @@ fn librdkafka(
     group_protocol: &str,
 ) -> Result<BTreeMap<String, bool>, String> {
     let source = suite_sources::librdkafka()?;
-    // Whose features the tests count on.
+    // The Kafka version from which the tests infer the broker's features.
     let kafka_version = if group_protocol == "classic" { "3.9.0" } else { "4.0.0" };
     let tests = source.join("tests");
     at(&source, "make", &["-C", "tests", "test-runner", "-j2"])?;
     let weir = steps::program("weir");
-    // One test's other producer is Kafka's Java client.
+    // One test uses Kafka's Java client as a second producer.
     let kafka = home.join("kafka");
     kafka::lay_out(&kafka)?;
     if !tests.join("java/TransactionProducerCli.class").exists() {
@@ -267,7 +269,7 @@ fn librdkafka(
         at(&source, "make", &["-C", "tests/java", &kafka])?;
     }
     write_topics_script(&kafka.join("bin"), &weir)?;
-    // Written for a cluster of three that looks for what to compact more often.
+    // The tests assume a three-broker cluster with a short cleaner backoff.
     let flags =
         "--num.partitions 4 --weir.clamp.replication.factor true --log.cleaner.backoff.ms 500";
     let flags: Vec<&str> = flags.split(' ').collect();
@@ -288,7 +290,7 @@ fn librdkafka(
             |name: &String| librdkafka_client::start_cluster(&mut runner, home, name);
         let cluster = expected.listener_of(name).map(start_cluster).transpose()?;
         let version: &[&str] = if with.contains("-V") { &[] } else { &["-V", kafka_version] };
-        // Each for itself, whole, and for at most so long.
+        // Run each test in its own process, with a timeout.
         let output = runner
             .args(["-k", "5", "900", "./test-runner", "-p1", "-L"])
             .args(version)
@@ -315,8 +317,7 @@ fn librdkafka(
     Ok(results)
 }
 
-/// Text without a terminal's escape sequences.
-/// Two tests make their topic with Kafka's own script: this is what stands for it.
+/// Writes a replacement for kafka-topics.sh, with which two tests create their topics.
 fn write_topics_script(bin: &Path, weir: &Path) -> Done {
     let script =
         format!("#!/bin/sh\n{}\n", TOPICS_SCRIPT.replace("@weir@", &weir.display().to_string()));
@@ -332,7 +333,7 @@ fn without_colours(text: &str) -> String {
     parts.fold(first, |plain, part| plain + part.split_once('m').map_or(part, |(_, rest)| rest))
 }
 
-/// kafka-topics.sh in the little that the suite needs of it.
+/// The subset of kafka-topics.sh that the suite uses.
 const TOPICS_SCRIPT: &str = r#"topic= partitions=-1 verb= configs=
 while [ $# -gt 0 ]; do
   case "$1" in
@@ -352,7 +353,7 @@ case "$verb" in
 esac
 exit 2"#;
 
-/// kafka-python's integration tests, from its source distribution.
+/// Runs kafka-python's integration tests from its source distribution.
 fn kafka_python(
     expected: &Expected,
     home: &Path,
@@ -441,7 +442,7 @@ fn run_pytest(
     Ok(results)
 }
 
-/// The tests of a published Rust crate.
+/// Runs the tests of a published Rust crate.
 fn crate_tests(
     expected: &Expected,
     home: &Path,
@@ -449,13 +450,14 @@ fn crate_tests(
     only: &str,
 ) -> Result<BTreeMap<String, bool>, String> {
     let source = suite_sources::of(&expected.package)?;
-    // Some tests look for Kafka's own port and first id, whatever they are told.
+    // Some tests assume port 9092 and broker ID 0 regardless of their configuration.
     let args = [
         "--listen=127.0.0.1:9092",
         "--num.partitions=3",
         "--group.initial.rebalance.delay.ms=0",
         "--node.id=0",
-        // One of them expects topics to be made when they are asked for, the other that they are not.
+        // The rdkafka tests expect automatic topic creation, and the rskafka tests expect it to be
+        // disabled.
         &format!("--auto.create.topics.enable={}", expected.package == "rdkafka"),
     ];
     let broker = Broker::start_release(data, &args)?;

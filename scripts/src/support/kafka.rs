@@ -8,20 +8,20 @@ use std::process::Stdio;
 use testkit::Command;
 use testkit::free_address;
 
-/// Whose answers Weir's are compared with. Its broker needs Java 17.
+/// The Kafka version whose responses Weir's are compared with. Its broker needs Java 17.
 pub(crate) const VERSION: &str = "4.1.0";
-/// What Weir is measured beside: the newest.
+/// The newest Kafka version, against which Weir is benchmarked.
 pub(crate) const NEWEST: &str = "4.4.0";
 
-/// The directory of the jars of `VERSION`, fetched once.
+/// Returns the directory of the jars of `VERSION`. The first call downloads them.
 ///
 /// # Errors
-/// No Java, no Maven, or nothing to fetch from; the text says which.
+/// Java or Maven is missing, or the download fails, as the message explains.
 pub(crate) fn libs() -> Result<PathBuf, String> {
     libs_of(VERSION)
 }
 
-/// As `libs`, of any version.
+/// Like `libs`, for any version.
 ///
 /// # Errors
 /// As `libs`.
@@ -93,7 +93,7 @@ pub(crate) fn lay_out(home: &Path) -> Result<(), String> {
     steps::make_executable(&script)
 }
 
-/// A fresh Apache Kafka of one node, with the flags its own start script gives the JVM.
+/// Starts a fresh single-node Apache Kafka with the JVM flags of its start script, and runs `body`.
 pub(crate) fn with_broker(
     libs: &Path,
     settings: &str,
@@ -102,7 +102,7 @@ pub(crate) fn with_broker(
     with_broker_of(libs, settings, &[], body)
 }
 
-/// The same, its directory formatted with these flags beside.
+/// Like `with_broker`, with additional flags for formatting the log directory.
 pub(crate) fn with_broker_of(
     libs: &Path,
     settings: &str,
@@ -121,7 +121,7 @@ pub(crate) fn with_broker_of(
          group.initial.rebalance.delay.ms=0\n{settings}",
         home.join("data").display()
     );
-    // Settings with listeners of their own name these two.
+    // Settings that define their own listeners refer to these two addresses by placeholder.
     let properties = properties.replace("$LISTEN", &listen).replace("$CONTROLLER", &controller);
     let file = home.join("server.properties");
     std::fs::write(&file, properties).map_err(|error| error.to_string())?;

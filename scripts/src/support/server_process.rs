@@ -7,11 +7,11 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 use testkit::Command;
 
-/// Of a topic that is made by being written to.
+/// The partition count of automatically created topics.
 pub(crate) const PARTITIONS: &str = "12";
 
-/// Starts a broker that listens on `address` at last, in an empty directory of its own, and runs `body` with it.
-/// What it says goes into a file there, which is kept when something fails.
+/// Starts a broker, waits until it listens on `address`, and runs `body`. The broker's output goes
+/// to a file in `home`, and that directory is kept only after a failure.
 pub(crate) fn with_started(
     name: &str,
     address: &str,
@@ -41,7 +41,7 @@ pub(crate) fn with_started(
     done
 }
 
-/// An empty directory for a broker.
+/// Empties and returns the directory for a broker's files.
 pub(crate) fn empty_home() -> Result<PathBuf, String> {
     let home = top().join("target/bench");
     let _ = std::fs::remove_dir_all(&home);
@@ -49,7 +49,7 @@ pub(crate) fn empty_home() -> Result<PathBuf, String> {
     Ok(home)
 }
 
-/// A broker that is killed when it is not needed any more.
+/// A server process that is killed on drop.
 pub(crate) struct Server(pub(crate) Child);
 
 impl Drop for Server {

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use testkit::Command;
 
-/// One text that is replaced, as a list of them tells it.
+/// A text replacement in one source file, read from a TOML list.
 pub(crate) struct Edit {
     pub(crate) name: String,
     file: String,
     from: String,
     to: String,
     list: &'static str,
-    /// All keys of its entry.
+    /// The whole TOML entry, including keys that are specific to the list.
     entry: toml::Table,
 }
 
-/// Reads the entries `[[key]]` of a list.
+/// Reads the `[[key]]` entries of a list.
 pub(crate) fn read(list: &'static str, key: &str) -> Result<Vec<Edit>, String> {
     let text =
         std::fs::read_to_string(top().join(list)).map_err(|error| format!("{list}: {error}"))?;
@@ -33,12 +33,13 @@ pub(crate) fn read(list: &'static str, key: &str) -> Result<Vec<Edit>, String> {
     entries.iter().map(edit).collect::<Option<_>>().ok_or(format!("{list}: a key is missing"))
 }
 
-/// What is wrong with a list: edits whose text the code holds no more, or more than once.
+/// Reports the edits of a list whose source text does not occur exactly once.
 pub(crate) fn stale(list: &'static str, key: &str) -> Result<Vec<String>, String> {
     Ok(read(list, key)?.iter().filter_map(|edit| edit.original(&top()).err()).collect())
 }
 
-/// Builds edits into a copy, each behind its switch. `copy_checkout` takes them out again.
+/// Applies edits to a copy of the checkout, each behind its runtime switch. `copy_checkout` reverts
+/// them.
 pub(crate) fn apply_switched<'e>(edits: impl Iterator<Item = &'e Edit>, copy: &Path) -> Done {
     let mut files: BTreeMap<&str, Vec<&Edit>> = BTreeMap::new();
     edits.for_each(|edit| files.entry(&edit.file).or_default().push(edit));
@@ -51,7 +52,7 @@ pub(crate) fn apply_switched<'e>(edits: impl Iterator<Item = &'e Edit>, copy: &P
 }
 
 impl Edit {
-    /// Whether `apply_switched` takes it.
+    /// Whether `apply_switched` can apply this edit.
     pub(crate) fn can_be_switched(&self) -> bool {
         self.original(&top()).is_ok_and(|code| body_around(&code, &self.from).is_some())
     }
@@ -64,7 +65,8 @@ impl Edit {
         self.entry.get(key)?.as_integer()
     }
 
-    /// Its file, if that holds its text once.
+    /// Returns the content of the edit's file, or an error if the source text does not occur
+    /// exactly once.
     fn original(&self, root: &Path) -> Result<String, String> {
         let Self { name, file, list, .. } = self;
         let text = std::fs::read_to_string(root.join(file))
@@ -75,7 +77,7 @@ impl Edit {
         }
     }
 
-    /// Replaces the text in a copy.
+    /// Applies the replacement in a copy of the checkout.
     pub(crate) fn apply(&self, copy: &Path) -> Done {
         self.write(copy, &self.original(copy)?.replace(&self.from, &self.to))
     }
@@ -86,7 +88,8 @@ impl Edit {
     }
 }
 
-/// A copy of the files that git knows, as they are now, in a directory of `target`; where it is.
+/// Copies the current content of all files that git tracks to a directory under `target`, and
+/// returns its path.
 pub(crate) fn copy_checkout(directory: &str) -> Result<PathBuf, String> {
     let to = top().join("target").join(directory).join("checkout");
     let listed = Command::new("git").arg("ls-files").current_dir(top()).output();
@@ -94,7 +97,8 @@ pub(crate) fn copy_checkout(directory: &str) -> Result<PathBuf, String> {
     for name in String::from_utf8_lossy(&listed.stdout).lines() {
         let (source, target) = (top().join(name), to.join(name));
         let Ok(bytes) = std::fs::read(&source) else { continue };
-        // An unchanged file keeps its time, so that little is built again.
+        // Skip unchanged files, so that they keep their modification time and cargo rebuilds
+        // little.
         if std::fs::read(&target).is_ok_and(|before| before == bytes) {
             continue;
         }
@@ -105,7 +109,8 @@ pub(crate) fn copy_checkout(directory: &str) -> Result<PathBuf, String> {
     Ok(to)
 }
 
-/// Removes what the checkout does not have any more: a file that was moved would be there twice.
+/// Removes files that are no longer in the checkout. Otherwise, a moved file would exist twice in
+/// the copy.
 fn remove_others(copy: &Path, directory: &Path) -> Result<(), String> {
     let told = |error: std::io::Error| format!("{}: {error}", directory.display());
     for entry in std::fs::read_dir(directory).map_err(told)? {

@@ -8,13 +8,13 @@ use testkit::Command;
 
 pub(crate) type Done = Result<(), String>;
 
-/// The checkout's top.
+/// The root directory of the checkout.
 pub(crate) fn top() -> PathBuf {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR"));
     scripts.parent().expect("scripts lies in the checkout").to_owned()
 }
 
-/// Runs a command at the checkout's top with its output shown.
+/// Runs a command in the root of the checkout and shows its output.
 pub(crate) fn run(program: &str, args: &[&str]) -> Done {
     run_with_env(program, args, &[])
 }
@@ -67,8 +67,9 @@ pub(crate) fn target_dir() -> Result<PathBuf, String> {
     dir.ok_or_else(|| "cargo metadata names no target directory".to_owned())
 }
 
-/// Builds the programs of these packages in target/debug. Not in a check, where they are there: for a few packages alone
-/// cargo chooses other features of dependencies than for all, and would build the broker once more for each choice.
+/// Builds the programs of these packages in target/debug, unless a check has already built them.
+/// For a subset of packages, cargo selects different dependency features than for the workspace,
+/// and would rebuild the broker for each subset.
 pub(crate) fn build_programs(packages: &[&str]) -> Done {
     if std::env::var_os(PROGRAMS_ARE_BUILT).is_some() {
         return Ok(());
@@ -77,7 +78,8 @@ pub(crate) fn build_programs(packages: &[&str]) -> Done {
     run("cargo", &["build", "--quiet", "--bins"].into_iter().chain(packages).collect::<Vec<_>>())
 }
 
-/// Builds what is measured, and what measures, in target/release: always the same packages, for the same reason.
+/// Builds the broker and the benchmark tools in target/release. The package set is always the same,
+/// so that cargo selects the same features.
 pub(crate) fn build_released() -> Done {
     build_released_packages(&["weir", "loadgen", "benches"])
 }
@@ -112,14 +114,14 @@ pub(crate) fn write(path: &Path, text: &str) -> Done {
         .map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Lets a script be run.
+/// Makes a script executable.
 pub(crate) fn make_executable(script: &Path) -> Done {
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(script, std::fs::Permissions::from_mode(0o755))
         .map_err(|error| format!("{}: {error}", script.display()))
 }
 
-/// Runs a command quietly; true if it succeeded.
+/// Runs a command without output and returns whether it succeeded.
 pub(crate) fn works(program: &str, args: &[&str]) -> bool {
     let silent = Command::new(program)
         .args(args)
@@ -131,7 +133,7 @@ pub(crate) fn works(program: &str, args: &[&str]) -> bool {
     silent.is_ok_and(|status| status.success())
 }
 
-/// The Rust files below a directory, in order.
+/// Returns the Rust files under a directory, sorted.
 pub(crate) fn rust_files(dir: &Path) -> Vec<PathBuf> {
     files_ending(dir, "rs")
 }

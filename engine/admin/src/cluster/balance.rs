@@ -1,6 +1,7 @@
-//! Has every broker that serves take its part of all partitions, or has some give up theirs.
+//! The `weir cluster balance` command, which spreads replicas evenly over the unfenced brokers and
+//! can drain selected brokers.
 
-use super::known::{all_partitions, quorum, registered, tell};
+use super::known::{all_partitions, print_note, quorum, registered};
 use super::{elections, reassign, throttle};
 use crate::units;
 use crate::view::print_line;
@@ -25,8 +26,8 @@ pub(crate) struct Balance {
     throttle: Option<u64>,
 }
 
-/// The brokers that are to have all.
-fn takers(
+/// Returns the brokers that may hold replicas after the reassignment.
+fn target_brokers(
     brokers: &[DescribeClusterBroker],
     without: &[i32],
     shadows: &[i32],
@@ -34,7 +35,8 @@ fn takers(
     if let Some(id) = without.iter().find(|id| brokers.iter().all(|one| one.broker_id != **id)) {
         return Err(format!("broker {id} does not exist"));
     }
-    // Who is only restarted would have to copy all that it has.
+    // A fenced broker may only be restarting. Draining it by accident would force all its data to
+    // be replicated again.
     let is_missed = |one: &&DescribeClusterBroker| {
         one.is_fenced && !without.contains(&one.broker_id) && !shadows.contains(&one.broker_id)
     };
@@ -46,8 +48,8 @@ fn takers(
     Ok(serves.map(|one| one.broker_id).collect())
 }
 
-/// Replicas of each broker.
-async fn counts(cluster: &mut Cluster) -> Result<BTreeMap<i32, usize>, String> {
+/// Returns the number of replicas on each broker.
+async fn replica_counts(cluster: &mut Cluster) -> Result<BTreeMap<i32, usize>, String> {
     let mut counts = BTreeMap::new();
     for one in all_partitions(cluster, Vec::new()).await?.into_values() {
         one.replica_nodes.into_iter().for_each(|id| *counts.entry(id).or_default() += 1);
@@ -55,63 +57,63 @@ async fn counts(cluster: &mut Cluster) -> Result<BTreeMap<i32, usize>, String> {
     Ok(counts)
 }
 
-/// Brokers that are fenced and have nothing but what they were to copy.
+/// Returns the fenced brokers whose replicas are all shadow replicas that a reassignment is adding.
 async fn shadows(
     cluster: &mut Cluster,
     brokers: &[DescribeClusterBroker],
 ) -> Result<Vec<i32>, String> {
-    let copied = reassign::to_shadows(cluster, brokers).await?;
+    let copied = reassign::shadow_replicas(cluster, brokers).await?;
     let copies = |id: i32| copied.values().filter(|shadows| shadows.contains(&id)).count();
-    let all = counts(cluster).await?.into_iter();
+    let all = replica_counts(cluster).await?.into_iter();
     Ok(all.filter(|(id, count)| copies(*id) == *count).map(|(id, _)| id).collect())
 }
 
-pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), String> {
+pub(super) async fn run(cluster: &mut Cluster, args: Balance) -> Result<(), String> {
     let (_, brokers) = registered(cluster).await?;
-    let ids = takers(&brokers, &asked.without, &shadows(cluster, &brokers).await?)?;
-    let plan = reassign::work_out(cluster, &ids, Vec::new(), asked.replication_factor).await?;
-    if !asked.execute {
-        print_line(&match reassign::under_way(cluster, &brokers).await?.len() {
+    let ids = target_brokers(&brokers, &args.without, &shadows(cluster, &brokers).await?)?;
+    let plan = reassign::generate_plan(cluster, &ids, Vec::new(), args.replication_factor).await?;
+    if !args.execute {
+        print_line(&match reassign::ongoing_targets(cluster, &brokers).await?.len() {
             _ if !plan.is_empty() => "add --execute to start the reassignment".to_owned(),
             0 => "no partition needs to move".to_owned(),
             moving => format!("{moving} partitions are being reassigned; --execute waits for them"),
         });
         return Ok(());
     }
-    // A run that was interrupted has left moves, and their throttle.
-    let mut moves = reassign::under_way(cluster, &brokers).await?;
+    // An interrupted run may have left reassignments in progress, and their throttles.
+    let mut moves = reassign::ongoing_targets(cluster, &brokers).await?;
     let planned: BTreeSet<_> = plan.iter().map(|new| (&new.topic, new.partition)).collect();
     moves.retain(|one| !planned.contains(&(&one.topic, one.partition)));
     moves.extend(plan);
     let mut elected = Ok(());
     if !moves.is_empty() {
-        reassign::execute(cluster, &moves, None, asked.throttle).await?;
-        reassign::until_done(cluster, &moves).await?;
+        reassign::execute(cluster, &moves, None, args.throttle).await?;
+        reassign::finish_plan(cluster, &moves).await?;
         elected = elections::elect(cluster, Vec::new(), false).await;
     }
-    if asked.throttle.is_some() {
-        let left = throttle::of_plans(cluster).await?;
+    if args.throttle.is_some() {
+        let left = throttle::topics_throttled_by_plans(cluster).await?;
         if !left.is_empty() {
-            tell(&format!(
+            print_note(&format!(
                 "removing the throttles of earlier reassignments that have finished: {}",
                 left.join(", ")
             ));
         }
         reassign::end_throttle(cluster, left.iter()).await?;
     }
-    let counts = counts(cluster).await?;
+    let counts = replica_counts(cluster).await?;
     for broker in brokers.iter().map(|one| one.broker_id) {
         print_line(&format!("broker {broker}: {} replicas", counts.get(&broker).unwrap_or(&0)));
     }
-    if let Some((id, left)) = counts.iter().find(|(id, _)| asked.without.contains(id)) {
+    if let Some((id, left)) = counts.iter().find(|(id, _)| args.without.contains(id)) {
         return Err(format!(
             "broker {id} still has {left} replicas and cannot be removed; `weir cluster reassign \
              verify` lists the reassignments to it, and `cancel` stops them"
         ));
     }
     let voters = quorum(cluster).await?.map_or(Vec::new(), |quorum| quorum.current_voters);
-    for id in asked.without.iter().filter(|id| voters.iter().any(|one| one.replica_id == **id)) {
-        tell(&format!(
+    for id in args.without.iter().filter(|id| voters.iter().any(|one| one.replica_id == **id)) {
+        print_note(&format!(
             "controller {id} is still a voter; run `weir cluster remove-controller {id}` before \
              you decommission it"
         ));

@@ -1,7 +1,8 @@
-//! The controllers of a cluster: who votes, and how far each is; a vote given and taken (KIP-853).
+//! Commands for the controller quorum: list the voters and their lag, and add or remove a voter
+//! (KIP-853).
 
-use super::known::{now_ms, registered, tell};
-use crate::failures::refused;
+use super::known::{now_ms, print_note, registered};
+use crate::failures::format_error;
 use crate::view::{Format, View, print_line};
 use client::Cluster;
 use model::{ErrorCode, TopicId};
@@ -12,26 +13,26 @@ use wire::messages::{
     QuorumReplica, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
 
-/// Asks for controllers, not for brokers.
+/// The DescribeCluster endpoint type that selects controllers instead of brokers.
 const CONTROLLERS: i8 = 2;
 
-async fn known(
+async fn quorum_and_nodes(
     cluster: &mut Cluster,
 ) -> Result<(DescribedQuorumPartition, Vec<QuorumNode>), String> {
     let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = cluster.ask_through(&request).await?;
+    let told: DescribeQuorumResponse = cluster.request_forwarded(&request).await?;
     if told.error_code != 0 {
-        return Err(refused("the controllers", told.error_code, None));
+        return Err(format_error("the controllers", told.error_code, None));
     }
     let quorum = told.metadata().cloned().ok_or("the controllers returned no result")?;
     match quorum.error_code {
         0 => Ok((quorum, told.nodes)),
-        error => Err(refused("the controllers", error, quorum.error_message.as_deref())),
+        error => Err(format_error("the controllers", error, quorum.error_message.as_deref())),
     }
 }
 
 pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), String> {
-    let (quorum, nodes) = known(cluster).await?;
+    let (quorum, nodes) = quorum_and_nodes(cluster).await?;
     let address = |id: i32| {
         let node = nodes.iter().find(|node| node.node_id == id);
         node.and_then(|node| node.listeners.first()).map(|at| format!("{}:{}", at.host, at.port))
@@ -61,7 +62,7 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
     for voter in &quorum.current_voters {
         row(voter, if voter.replica_id == quorum.leader_id { "active" } else { "votes" });
     }
-    // Brokers copy the log, too; only controllers say which disk it is on.
+    // Brokers are observers of the metadata log too, but only controllers report a directory ID.
     for one in quorum.observers.iter().filter(|one| one.replica_directory_id != TopicId::ZERO) {
         row(one, "no vote");
     }
@@ -69,14 +70,16 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
     Ok(())
 }
 
-/// Less than a broker waits for the controller's answer: no vote is given after the command has failed.
-const COPIES_WITHIN_MS: i32 = 15_000;
+/// The AddRaftVoter timeout. It is shorter than the broker's timeout for forwarded requests, so
+/// that no voter is added after the command has failed.
+const ADD_VOTER_TIMEOUT_MS: i32 = 15_000;
 
-/// Gives the controller that listens there a vote.
+/// Adds the controller that listens at `address` as a voter.
 pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), String> {
-    // A broker would hand the next question on to the controllers.
+    // Check that the address is a controller, because a broker would forward the DescribeQuorum
+    // request below.
     let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
-    let told: DescribeClusterResponse = cluster.ask_at(address, &asked).await?;
+    let told: DescribeClusterResponse = cluster.request_at(address, &asked).await?;
     if told.error_code != 0 {
         return Err(format!(
             "{address} is not a controller; use the address of a controller listener \
@@ -99,9 +102,10 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
         ));
     }
     let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = cluster.ask_at(address, &request).await?;
+    let told: DescribeQuorumResponse = cluster.request_at(address, &request).await?;
     let quorum = told.metadata().ok_or_else(|| format!("{address} is not a controller"))?;
-    // One that does not lead knows of itself alone how far it is. Whether it votes is for the active one to say.
+    // A controller that is not the leader reports a log end offset only for itself. Only the active
+    // controller can say whether it is a voter.
     let mut all = quorum.observers.iter().chain(&quorum.current_voters);
     let itself = all.find(|one| one.log_end_offset >= 0).filter(|_| quorum.error_code != 0);
     let Some(itself) = itself else {
@@ -113,26 +117,27 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
         voters.any(|one| one.replica_directory_id == itself.replica_directory_id)
     };
     let id = itself.replica_id;
-    if votes_in(&known(cluster).await?.0) {
+    if votes_in(&quorum_and_nodes(cluster).await?.0) {
         print_line(&format!("controller {id} is already a voter"));
         return Ok(());
     }
     let node = told.nodes.iter().find(|node| node.node_id == id);
     let request = AddRaftVoterRequest {
         cluster_id: None,
-        timeout_ms: COPIES_WITHIN_MS,
+        timeout_ms: ADD_VOTER_TIMEOUT_MS,
         voter_id: id,
         voter_directory_id: itself.replica_directory_id,
         listeners: node.map(|node| node.listeners.clone()).unwrap_or_default(),
     };
-    let told: AddRaftVoterResponse = cluster.ask_controller(&request).await?;
-    let refusal = || refused("add-controller", told.error_code, told.error_message.as_deref());
-    // A broker asks the next active controller again, which may find it done.
+    let told: AddRaftVoterResponse = cluster.request_controller(&request).await?;
+    let refusal = || format_error("add-controller", told.error_code, told.error_message.as_deref());
+    // After a failover, the broker retries on the new active controller, which may already have the
+    // voter.
     let may_be_done = told.error_code == ErrorCode::DuplicateVoter.code();
     if told.error_code != 0 && !may_be_done {
         return Err(refusal());
     }
-    let (quorum, _) = known(cluster).await?;
+    let (quorum, _) = quorum_and_nodes(cluster).await?;
     if may_be_done && !votes_in(&quorum) {
         return Err(refusal());
     }
@@ -141,9 +146,9 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     Ok(())
 }
 
-/// Takes the vote of a controller that is gone, or is to go.
+/// Removes a controller from the voter set, whether or not it is running.
 pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String> {
-    let (quorum, _) = known(cluster).await?;
+    let (quorum, _) = quorum_and_nodes(cluster).await?;
     let Some(voter) = quorum.current_voters.iter().find(|one| one.replica_id == id) else {
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
         return Err(format!("controller {id} is not a voter; the voters are {voters:?}"));
@@ -153,12 +158,16 @@ pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String>
         voter_id: id,
         voter_directory_id: voter.replica_directory_id,
     };
-    let told: RemoveRaftVoterResponse = cluster.ask_controller(&request).await?;
-    // As above: the next active controller may find it done.
+    let told: RemoveRaftVoterResponse = cluster.request_controller(&request).await?;
+    // After a failover, the new active controller may have already removed the voter.
     let is_done = told.error_code == ErrorCode::VoterNotFound.code()
-        && known(cluster).await?.0.current_voters.iter().all(|one| one.replica_id != id);
+        && quorum_and_nodes(cluster).await?.0.current_voters.iter().all(|one| one.replica_id != id);
     if told.error_code != 0 && !is_done {
-        return Err(refused("remove-controller", told.error_code, told.error_message.as_deref()));
+        return Err(format_error(
+            "remove-controller",
+            told.error_code,
+            told.error_message.as_deref(),
+        ));
     }
     print_line(&format!("controller {id} is no longer a voter"));
     Ok(())
@@ -168,7 +177,7 @@ fn advise(quorum: &DescribedQuorumPartition) {
     let voters = quorum.current_voters.len();
     if voters.is_multiple_of(2) {
         let may_fail = (voters - 1) / 2;
-        tell(&format!(
+        print_note(&format!(
             "{voters} voters tolerate {may_fail} failures, the same as {}; add one more voter",
             voters - 1
         ));

@@ -1,8 +1,9 @@
-//! The data directories of brokers: what is in each, and moves between those of one broker.
+//! Commands that list the brokers' log directories and move partitions between the log directories
+//! of one broker.
 
-use super::known::{registered, tell};
+use super::known::{print_note, registered};
 use super::progress::Progress;
-use crate::failures::{all_fine, refused};
+use crate::failures::{format_error, join_failures};
 use crate::view::{Format, View, print_line, warn};
 use clap::Args;
 use client::Cluster;
@@ -16,7 +17,7 @@ use wire::messages::{
     DescribeLogDirsResponse, DescribeLogDirsResult,
 };
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Args)]
 pub(crate) struct Move {
@@ -38,27 +39,27 @@ pub(crate) struct Move {
     wait: bool,
 }
 
-async fn described(
+async fn describe_log_dirs(
     cluster: &mut Cluster,
     address: &str,
 ) -> Result<Vec<DescribeLogDirsResult>, String> {
     let request = DescribeLogDirsRequest::default();
-    let told: DescribeLogDirsResponse = cluster.ask_at(address, &request).await?;
+    let told: DescribeLogDirsResponse = cluster.request_at(address, &request).await?;
     if told.error_code == 0 {
         Ok(told.results)
     } else {
-        Err(refused(address, told.error_code, None))
+        Err(format_error(address, told.error_code, None))
     }
 }
 
-/// The partitions in a directory, or the copies that are `on_their_way` there.
-fn held(
+/// Returns the current replicas in a log directory, or its future replicas if `future` is set.
+fn replicas_in(
     dir: &DescribeLogDirsResult,
-    on_their_way: bool,
+    future: bool,
 ) -> impl Iterator<Item = (&str, &DescribeLogDirsPartition)> {
     let all =
         dir.topics.iter().flat_map(|topic| topic.partitions.iter().map(|one| (&*topic.name, one)));
-    all.filter(move |(_, one)| one.is_future_key == on_their_way)
+    all.filter(move |(_, one)| one.is_future_key == future)
 }
 
 pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), String> {
@@ -67,15 +68,16 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
     let (mut view, mut failures) =
         (View::new(&columns).legacy_key("FUTURE-REPLICAS", "coming"), Vec::new());
     for node in cluster.nodes().to_vec() {
-        let dirs = described(cluster, &node.address).await.map_err(|why| failures.push(why));
+        let dirs =
+            describe_log_dirs(cluster, &node.address).await.map_err(|why| failures.push(why));
         for dir in dirs.unwrap_or_default() {
             view.row(vec![
                 json!(node.id),
                 json!(dir.log_dir),
                 json!(if dir.error_code == 0 { "online" } else { "offline" }),
-                json!(held(&dir, false).count()),
-                json!(held(&dir, false).map(|(_, one)| one.partition_size).sum::<i64>()),
-                json!(held(&dir, true).count()),
+                json!(replicas_in(&dir, false).count()),
+                json!(replicas_in(&dir, false).map(|(_, one)| one.partition_size).sum::<i64>()),
+                json!(replicas_in(&dir, true).count()),
                 json!((dir.usable_bytes >= 0).then_some(dir.usable_bytes)),
             ]);
         }
@@ -89,11 +91,11 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
         }
         Err(why) => warn(&format!("the list may lack fenced brokers: {why}")),
     }
-    all_fine(failures)
+    join_failures(failures)
 }
 
 impl Move {
-    /// One of the broker's directories.
+    /// Finds the broker's log directory with this path. The error lists the valid paths.
     fn find<'d>(
         &self,
         dirs: &'d [DescribeLogDirsResult],
@@ -114,13 +116,13 @@ impl Move {
         let address = cluster.address_of(self.broker);
         let address =
             address.ok_or(format!("broker {} does not exist or is fenced", self.broker))?;
-        let dirs = described(cluster, &address).await?;
+        let dirs = describe_log_dirs(cluster, &address).await?;
         let path = self.find(&dirs, &self.to)?.log_dir.clone();
         let from = match &self.from {
             Some(from) => std::slice::from_ref(self.find(&dirs, from)?),
             None => &dirs,
         };
-        let all = from.iter().flat_map(|dir| held(dir, false));
+        let all = from.iter().flat_map(|dir| replicas_in(dir, false));
         let mut chosen: Vec<_> = all.map(|(topic, one)| (topic, one.partition_index)).collect();
         if let Some(topic) = &self.topic {
             let is_meant = |index| self.partitions.is_empty() || self.partitions.contains(&index);
@@ -137,11 +139,15 @@ impl Move {
         });
         let dirs = vec![AlterReplicaLogDir { path: path.clone(), topics: topics.collect() }];
         let told: AlterReplicaLogDirsResponse =
-            cluster.ask_at(&address, &AlterReplicaLogDirsRequest { dirs }).await?;
+            cluster.request_at(&address, &AlterReplicaLogDirsRequest { dirs }).await?;
         let failures = told.results.iter().flat_map(|topic| {
             let failed = topic.partitions.iter().filter(|one| one.error_code != 0);
             failed.map(|one| {
-                refused(&format!("{}-{}", topic.name, one.partition_index), one.error_code, None)
+                format_error(
+                    &format!("{}-{}", topic.name, one.partition_index),
+                    one.error_code,
+                    None,
+                )
             })
         });
         let mut failures: Vec<String> = failures.collect();
@@ -149,14 +155,14 @@ impl Move {
             let accepted = chosen.len() - failures.len();
             failures.push(format!("the other {accepted} partitions are moving to {path}"));
         }
-        all_fine(failures)?;
+        join_failures(failures)?;
         if self.wait {
-            self.until_there(cluster, &address, &chosen).await?;
+            self.wait_for_moves(cluster, &address, &chosen).await?;
             if let (Some(from), None) =
                 (self.from.as_ref().filter(|from| **from != self.to), &self.topic)
             {
-                let dirs = described(cluster, &address).await?;
-                if held(self.find(&dirs, from)?, false).count() > 0 {
+                let dirs = describe_log_dirs(cluster, &address).await?;
+                if replicas_in(self.find(&dirs, from)?, false).count() > 0 {
                     return Err(format!(
                         "{} received new partitions during the move; run the command again",
                         from.display()
@@ -169,7 +175,7 @@ impl Move {
         Ok(())
     }
 
-    async fn until_there(
+    async fn wait_for_moves(
         &self,
         cluster: &mut Cluster,
         address: &str,
@@ -177,10 +183,10 @@ impl Move {
     ) -> Result<(), String> {
         let mut progress = Progress::default();
         loop {
-            let dirs = described(cluster, address).await?;
+            let dirs = describe_log_dirs(cluster, address).await?;
             let to = self.find(&dirs, &self.to)?;
-            let ours = |on_their_way| {
-                held(to, on_their_way).filter(|(topic, one)| {
+            let ours = |future| {
+                replicas_in(to, future).filter(|(topic, one)| {
                     chosen.binary_search(&(topic, one.partition_index)).is_ok()
                 })
             };
@@ -192,15 +198,16 @@ impl Move {
             }
             if progress.is_due(clock::now()) {
                 let sources = dirs.iter().filter(|dir| dir.log_dir != to.log_dir);
-                let sources = sources.flat_map(|dir| held(dir, false)).filter(|(topic, one)| {
-                    chosen.binary_search(&(topic, one.partition_index)).is_ok()
-                });
+                let sources =
+                    sources.flat_map(|dir| replicas_in(dir, false)).filter(|(topic, one)| {
+                        chosen.binary_search(&(topic, one.partition_index)).is_ok()
+                    });
                 let full: i64 = sources.map(|(_, one)| one.partition_size).sum();
                 let copied: i64 = ours(true).map(|(_, one)| one.partition_size).sum();
                 let details = progress.describe(clock::now(), Some((full - copied).max(0)));
-                tell(&format!("{there} of {all} partitions have moved{details}"));
+                print_note(&format!("{there} of {all} partitions have moved{details}"));
             }
-            runtime::timer::sleep(LOOK).await;
+            runtime::timer::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -20,7 +20,8 @@ type Responses = BTreeMap<i32, Result<DescribeLogDirsResponse, String>>;
 
 async fn describe(node: &Node, settings: &Settings) -> Result<DescribeLogDirsResponse, String> {
     let request = DescribeLogDirsRequest { topics: Some(Vec::new()), with_health: true };
-    let exchange = async { Connection::open(&node.address, settings).await?.ask(&request).await };
+    let exchange =
+        async { Connection::open(&node.address, settings).await?.request(&request).await };
     let response: DescribeLogDirsResponse =
         within(probe::limit(settings), exchange).await.ok_or("no response")??;
     match ErrorCode::from_code(response.error_code) {

@@ -1,7 +1,8 @@
-//! Has other replicas lead: the first of each partition, or any where none that is in sync lives.
+//! The `weir cluster elect-leaders` command, which runs preferred leader elections, or unclean
+//! elections for partitions without a leader.
 
 use super::known::{TIMEOUT_MS, all_partitions};
-use crate::failures::{all_fine, refused};
+use crate::failures::{format_error, join_failures};
 use crate::view::print_line;
 use client::Cluster;
 use model::ErrorCode;
@@ -17,7 +18,8 @@ pub(super) async fn elect(
 ) -> Result<(), String> {
     let mut wanted: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for ((topic, index), one) in all_partitions(cluster, topics).await? {
-        // The controller says so of each other one, too.
+        // Request only the partitions that need an election. The controller would return
+        // ELECTION_NOT_NEEDED for the others.
         let is_wanted = if unclean {
             one.leader_id < 0
         } else {
@@ -33,9 +35,9 @@ pub(super) async fn elect(
         topic_partitions: Some(wanted.into_iter().map(of).collect()),
         timeout_ms: TIMEOUT_MS,
     };
-    let told: ElectLeadersResponse = cluster.ask_controller(&request).await?;
+    let told: ElectLeadersResponse = cluster.request_controller(&request).await?;
     if told.error_code != 0 {
-        return Err(refused("elect-leaders", told.error_code, None));
+        return Err(format_error("elect-leaders", told.error_code, None));
     }
     let (mut elected, mut failures) = (0, Vec::new());
     for topic in told.replica_election_results {
@@ -43,7 +45,7 @@ pub(super) async fn elect(
             match ErrorCode::from_code(one.error_code) {
                 ErrorCode::None => elected += 1,
                 ErrorCode::ElectionNotNeeded => {}
-                _ => failures.push(refused(
+                _ => failures.push(format_error(
                     &format!("{}-{}", topic.topic, one.partition_id),
                     one.error_code,
                     one.error_message.as_deref(),
@@ -52,5 +54,5 @@ pub(super) async fn elect(
         }
     }
     print_line(&format!("{elected} partitions have a new leader"));
-    all_fine(failures)
+    join_failures(failures)
 }

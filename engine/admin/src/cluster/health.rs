@@ -2,10 +2,12 @@
 
 use super::check::Check;
 use super::disk_checks;
-use super::known::{all_partitions, in_sync_min, lacks, needed, registered};
+use super::known::{
+    all_partitions, effective_min_isr, min_isr_by_topic, out_of_sync_replicas, registered,
+};
 use super::probe::{self, Controller};
 use super::reassign::ongoing;
-use crate::failures::all_fine;
+use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::view::{Format, View};
 use client::{Cluster, within};
@@ -28,7 +30,7 @@ pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), Str
     let is_stale = matches!(controller, Controller::Missing(_));
     let of_metadata =
         |check: Check| check.unless_unknown(is_stale.then(|| "the metadata may be stale".into()));
-    if is_active && partitions.values().any(|one| !lacks(one).is_empty()) {
+    if is_active && partitions.values().any(|one| !out_of_sync_replicas(one).is_empty()) {
         exclude_reassignments(cluster, &mut partitions, &mut fenced).await;
     }
     let fenced: Vec<String> = fenced.iter().map(|id| format!("broker {id}")).collect();
@@ -50,7 +52,7 @@ pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), Str
     }
     view.show(format);
     let summary = format!("the cluster is not healthy; failed checks: {}", failed.join(", "));
-    all_fine(Vec::from_iter((!failed.is_empty()).then_some(summary)))
+    join_failures(Vec::from_iter((!failed.is_empty()).then_some(summary)))
 }
 
 fn controller_check(controller: Controller) -> Check {
@@ -72,7 +74,7 @@ async fn fenced_brokers(
     let replicas = partitions.values().flat_map(|one| one.replica_nodes.iter().copied());
     let mut fenced: BTreeSet<i32> = replicas.collect();
     fenced.retain(|id| cluster.address_of(*id).is_none());
-    if cluster.speaks(ApiKey::DescribeCluster).await? {
+    if cluster.supports(ApiKey::DescribeCluster).await? {
         let (_, brokers) = registered(cluster).await?;
         fenced.extend(brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
     }
@@ -118,16 +120,19 @@ async fn partition_checks(cluster: &mut Cluster, partitions: &Partitions) -> [Ch
         let remedy = format!("see `weir cluster partitions {flag}`");
         Check::of(name, &affected, format!("none of {}", partitions.len()), &remedy)
     };
-    let lacking = partitions.iter().filter(|(_, one)| !lacks(one).is_empty()).map(|(id, _)| id);
+    let lacking = partitions
+        .iter()
+        .filter(|(_, one)| !out_of_sync_replicas(one).is_empty())
+        .map(|(id, _)| id);
     let name = "under-min-isr-partitions";
-    let under_min_isr = match in_sync_min(cluster, lacking).await {
+    let under_min_isr = match min_isr_by_topic(cluster, lacking).await {
         Ok(min) => {
-            let affected = names(&|id, one| one.isr_nodes.len() < needed(&min, id, one));
+            let affected = names(&|id, one| one.isr_nodes.len() < effective_min_isr(&min, id, one));
             check(name, affected, "--under-min-isr")
         }
         Err(why) => Check::new(name, 1, format!("cannot read min.insync.replicas: {why}")),
     };
-    let under_replicated = names(&|_, one| !lacks(one).is_empty());
+    let under_replicated = names(&|_, one| !out_of_sync_replicas(one).is_empty());
     [
         check("offline-partitions", names(&|_, one| one.leader_id < 0), "--offline"),
         under_min_isr,

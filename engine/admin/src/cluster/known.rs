@@ -1,8 +1,8 @@
-//! What a cluster says of its brokers and partitions.
+//! Queries for brokers, partitions and the quorum, shared by the `weir cluster` commands.
 
 use crate::config;
 use crate::failures;
-use crate::failures::refused;
+use crate::failures::format_error;
 use crate::offsets::Partition;
 use crate::view::warn;
 use client::Cluster;
@@ -16,23 +16,24 @@ use wire::messages::{
     DescribeQuorumResponse, DescribedQuorumPartition, MetadataPartition,
 };
 
-/// How long controllers have for what they are asked.
+/// The timeout of requests to the controller.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
 
-/// The brokers that are registered, also those that are away where the cluster tells of them.
+/// Returns the cluster ID and the registered brokers, including fenced brokers if the cluster
+/// reports them.
 pub(super) async fn registered(
     cluster: &mut Cluster,
 ) -> Result<(String, Vec<DescribeClusterBroker>), String> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let mut told: DescribeClusterResponse = cluster.ask(&request).await?;
+    let mut told: DescribeClusterResponse = cluster.request(&request).await?;
     if told.error_code != 0 {
-        return Err(refused("the cluster", told.error_code, told.error_message.as_deref()));
+        return Err(format_error("the cluster", told.error_code, told.error_message.as_deref()));
     }
     told.brokers.sort_by_key(|broker| broker.broker_id);
     Ok((told.cluster_id, told.brokers))
 }
 
-/// The partitions of these topics, or of all.
+/// Returns the partitions of these topics, or of all topics if the list is empty.
 pub(super) async fn all_partitions(
     cluster: &mut Cluster,
     topics: Vec<String>,
@@ -42,7 +43,7 @@ pub(super) async fn all_partitions(
     for topic in metadata.topics {
         let name = topic.name.unwrap_or_default();
         if topic.error_code != 0 {
-            return Err(refused(&name, topic.error_code, None));
+            return Err(format_error(&name, topic.error_code, None));
         }
         let own = topic.partitions.into_iter();
         found.extend(own.map(|one| ((name.clone(), one.partition_index), one)));
@@ -50,20 +51,21 @@ pub(super) async fn all_partitions(
     Ok(found)
 }
 
-/// For people who read along; standard output is the plan's.
-pub(super) fn tell(text: &str) {
+/// Prints a note for the operator on stderr, because stdout may carry a reassignment plan.
+pub(super) fn print_note(text: &str) {
     for line in failures::split(text) {
         let _ = writeln!(std::io::stderr(), "{}", printable(line));
     }
 }
 
-pub(super) fn lacks(partition: &MetadataPartition) -> Vec<i32> {
+pub(super) fn out_of_sync_replicas(partition: &MetadataPartition) -> Vec<i32> {
     let missing = |id: &&i32| !partition.isr_nodes.contains(id);
     partition.replica_nodes.iter().filter(missing).copied().collect()
 }
 
-/// `min.insync.replicas` of the topics of these partitions, as far as it is known.
-pub(super) async fn in_sync_min<'p>(
+/// Returns `min.insync.replicas` for the topics of these partitions. A topic is omitted if the
+/// broker reports no value.
+pub(super) async fn min_isr_by_topic<'p>(
     cluster: &mut Cluster,
     partitions: impl Iterator<Item = &'p Partition>,
 ) -> Result<BTreeMap<String, usize>, String> {
@@ -76,8 +78,8 @@ pub(super) async fn in_sync_min<'p>(
     told.into_iter().map(parse).collect()
 }
 
-/// How many are to be in sync for `acks=all`: nobody needs more than there are.
-pub(super) fn needed(
+/// Returns the ISR size that `acks=all` requires, which is capped at the replica count.
+pub(super) fn effective_min_isr(
     min: &BTreeMap<String, usize>,
     id: &Partition,
     one: &MetadataPartition,
@@ -90,11 +92,11 @@ pub(super) fn needed(
 pub(super) async fn describe_quorum(
     cluster: &mut Cluster,
 ) -> Result<Option<Result<DescribedQuorumPartition, ErrorCode>>, String> {
-    if !cluster.speaks(ApiKey::DescribeQuorum).await? {
+    if !cluster.supports(ApiKey::DescribeQuorum).await? {
         return Ok(None);
     }
     let response: DescribeQuorumResponse =
-        cluster.ask_through(&DescribeQuorumRequest::of_metadata()).await?;
+        cluster.request_forwarded(&DescribeQuorumRequest::of_metadata()).await?;
     let quorum = response.metadata().filter(|_| response.error_code == 0);
     let error = ErrorCode::from_code(quorum.map_or(response.error_code, |one| one.error_code));
     Ok(Some(quorum.filter(|one| one.error_code == 0).cloned().ok_or(error)))
@@ -104,7 +106,7 @@ pub(super) async fn describe_quorum(
 pub(super) async fn quorum(
     cluster: &mut Cluster,
 ) -> Result<Option<DescribedQuorumPartition>, String> {
-    let failure = |error: ErrorCode| refused("cannot describe the quorum", error.code(), None);
+    let failure = |error: ErrorCode| format_error("cannot describe the quorum", error.code(), None);
     match describe_quorum(cluster).await?.transpose() {
         Err(error @ ErrorCode::ClusterAuthorizationFailed) => {
             warn(&failure(error));
@@ -114,7 +116,9 @@ pub(super) async fn quorum(
     }
 }
 
-/// The time of the active controller, which has all of its own log; negative: it does not say.
+/// Returns the active controller's current time, which is the latest caught-up timestamp because
+/// the leader is always caught up. The result is negative if the controller does not report
+/// timestamps.
 pub(super) fn now_ms(quorum: &DescribedQuorumPartition) -> i64 {
     quorum.current_voters.iter().map(|one| one.last_caught_up_timestamp).max().unwrap_or(-1)
 }

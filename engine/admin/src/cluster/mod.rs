@@ -15,8 +15,10 @@ mod restart;
 mod spread;
 mod throttle;
 
-use self::known::{all_partitions, in_sync_min, lacks, needed, quorum, registered};
-use super::failures::{all_fine, refused};
+use self::known::{
+    all_partitions, effective_min_isr, min_isr_by_topic, out_of_sync_replicas, quorum, registered,
+};
+use super::failures::{format_error, join_failures};
 use super::offsets::Partition;
 use super::sizes;
 use super::view::{Format, View, print_line};
@@ -149,15 +151,17 @@ async fn dispatch(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(
     }
 }
 
-/// Those that take no `acks=all`.
+/// Returns the partitions whose ISR is too small for `acks=all`.
 async fn under_min_isr(
     cluster: &mut Cluster,
     all: &BTreeMap<Partition, MetadataPartition>,
 ) -> Result<BTreeSet<Partition>, String> {
-    let lacking: Vec<_> = all.iter().filter(|(_, one)| !lacks(one).is_empty()).collect();
-    let min = in_sync_min(cluster, lacking.iter().map(|(id, _)| *id)).await?;
-    let too_few =
-        |(id, one): &(&Partition, &MetadataPartition)| one.isr_nodes.len() < needed(&min, id, one);
+    let lacking: Vec<_> =
+        all.iter().filter(|(_, one)| !out_of_sync_replicas(one).is_empty()).collect();
+    let min = min_isr_by_topic(cluster, lacking.iter().map(|(id, _)| *id)).await?;
+    let too_few = |(id, one): &(&Partition, &MetadataPartition)| {
+        one.isr_nodes.len() < effective_min_isr(&min, id, one)
+    };
     Ok(lacking.into_iter().filter(too_few).map(|(id, _)| id.clone()).collect())
 }
 
@@ -170,7 +174,7 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
         client_software_name: "weir-admin".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
     };
-    let versions: ApiVersionsResponse = cluster.ask(&request).await?;
+    let versions: ApiVersionsResponse = cluster.request(&request).await?;
     let features: Vec<String> =
         versions.features.iter().map(|one| format!("{}={}", one.name, one.level)).collect();
     const NO_CONTROLLER: &str = "none answers: all else is what a broker heard last";
@@ -180,28 +184,31 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
         .term("NAME", "partitions that lack replicas", "under-replicated partitions")
         .term("NAME", "partitions not led by their first replica", "non-preferred leaders")
         .term("VALUE", NO_CONTROLLER, "none responds; the other rows may be stale");
-    let mut tell = |what: &str, value: Value| view.row(vec![json!(what), value]);
-    tell("cluster id", json!(id));
-    tell("brokers", json!(brokers.iter().filter(|broker| !broker.is_fenced).count()));
-    tell("brokers away", json!(brokers.iter().filter(|broker| broker.is_fenced).count()));
+    let mut add_row = |what: &str, value: Value| view.row(vec![json!(what), value]);
+    add_row("cluster id", json!(id));
+    add_row("brokers", json!(brokers.iter().filter(|broker| !broker.is_fenced).count()));
+    add_row("brokers away", json!(brokers.iter().filter(|broker| broker.is_fenced).count()));
     let controllers = quorum(cluster).await;
     if controllers.is_err() {
-        tell("active controller", json!(NO_CONTROLLER));
+        add_row("active controller", json!(NO_CONTROLLER));
     }
     if let Ok(Some(quorum)) = &controllers {
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
-        tell("active controller", json!(quorum.leader_id));
-        tell("controllers", json!(voters));
+        add_row("active controller", json!(quorum.leader_id));
+        add_row("controllers", json!(voters));
     }
-    tell("features", json!(features));
-    tell("partitions", json!(all.len()));
-    tell("partitions without leader", json!(count(&|one| one.leader_id < 0)));
-    tell("partitions under min.insync.replicas", json!(under_min_isr));
-    tell("partitions that lack replicas", json!(count(&|one| !lacks(one).is_empty())));
+    add_row("features", json!(features));
+    add_row("partitions", json!(all.len()));
+    add_row("partitions without leader", json!(count(&|one| one.leader_id < 0)));
+    add_row("partitions under min.insync.replicas", json!(under_min_isr));
+    add_row(
+        "partitions that lack replicas",
+        json!(count(&|one| !out_of_sync_replicas(one).is_empty())),
+    );
     let is_elsewhere = |one: &MetadataPartition| {
         one.leader_id >= 0 && one.replica_nodes.first() != Some(&one.leader_id)
     };
-    tell("partitions not led by their first replica", json!(count(&is_elsewhere)));
+    add_row("partitions not led by their first replica", json!(count(&is_elsewhere)));
     view.show(format);
     controllers.map(drop)
 }
@@ -229,12 +236,12 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
             json!(if broker.is_fenced { "away" } else { "serves" }),
             json!(count(&|one| one.leader_id == id)),
             json!(count(&|one| one.replica_nodes.contains(&id))),
-            json!(count(&|one| lacks(one).contains(&id))),
+            json!(count(&|one| out_of_sync_replicas(one).contains(&id))),
             json!(bytes),
         ]);
     }
     view.show(format);
-    all_fine(failures)
+    join_failures(failures)
 }
 
 async fn partitions(
@@ -249,7 +256,8 @@ async fn partitions(
         all.retain(|id, _| few.contains(id));
     }
     let is_shown = |one: &MetadataPartition| {
-        (!only.under_replicated || !lacks(one).is_empty()) && (!only.offline || one.leader_id < 0)
+        (!only.under_replicated || !out_of_sync_replicas(one).is_empty())
+            && (!only.offline || one.leader_id < 0)
     };
     let mut view = View::new(&["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OUT-OF-SYNC"])
         .legacy_key("OUT-OF-SYNC", "lacks");
@@ -260,7 +268,7 @@ async fn partitions(
             json!((one.leader_id >= 0).then_some(one.leader_id)),
             json!(one.replica_nodes),
             json!(one.isr_nodes),
-            json!(lacks(one)),
+            json!(out_of_sync_replicas(one)),
         ]);
     }
     view.show(format);
@@ -283,10 +291,10 @@ async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String>
         ));
     }
     let request = UnregisterBrokerRequest { broker_id };
-    let told: UnregisterBrokerResponse = cluster.ask_controller(&request).await?;
+    let told: UnregisterBrokerResponse = cluster.request_controller(&request).await?;
     if told.error_code != 0 {
         let what = format!("broker {broker_id}");
-        return Err(refused(&what, told.error_code, told.error_message.as_deref()));
+        return Err(format_error(&what, told.error_code, told.error_message.as_deref()));
     }
     print_line(&format!("broker {broker_id} is unregistered"));
     Ok(())

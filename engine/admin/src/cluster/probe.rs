@@ -28,7 +28,7 @@ pub(super) enum Controller {
 /// The time for one probe. It leaves most of the command's timeout for its other requests.
 pub(super) fn limit(settings: &Settings) -> Duration {
     let third = |timeout: Duration| Duration::from_millis((timeout / 3).as_millis() as u64);
-    settings.answer_within.map_or(DEFAULT_LIMIT, third)
+    settings.request_timeout.map_or(DEFAULT_LIMIT, third)
 }
 
 /// Queries the controller through the broker at `address`.
@@ -44,13 +44,13 @@ async fn query_controller(address: &str, settings: &Settings) -> Result<Controll
     let mut connection = Connection::open(address, settings).await?;
     let (error_code, leader_id) = if connection.version(ApiKey::DescribeQuorum, i16::MAX).is_ok() {
         let response: DescribeQuorumResponse =
-            connection.ask(&DescribeQuorumRequest::of_metadata()).await?;
+            connection.request(&DescribeQuorumRequest::of_metadata()).await?;
         let quorum = response.metadata().filter(|_| response.error_code == 0);
         quorum.map_or((response.error_code, -1), |quorum| (quorum.error_code, quorum.leader_id))
     } else {
         // Kafka with ZooKeeper names its controller in the metadata.
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-        (0, connection.ask::<_, MetadataResponse>(&request).await?.controller_id)
+        (0, connection.request::<_, MetadataResponse>(&request).await?.controller_id)
     };
     match ErrorCode::from_code(error_code) {
         ErrorCode::None if leader_id >= 0 => Ok(Controller::Active(leader_id)),

@@ -1,12 +1,13 @@
-//! `weir cluster reassign`: a plan of who is to have which partitions, carried out, looked at, taken back.
+//! The `weir cluster reassign` command, which generates, executes, verifies and cancels partition
+//! reassignments.
 //!
-//! Plans are files of the form that Kafka's own tool reads and writes.
+//! Plans use the JSON format of `kafka-reassign-partitions`.
 
-use super::known::{TIMEOUT_MS, all_partitions, registered, tell};
+use super::known::{TIMEOUT_MS, all_partitions, print_note, registered};
 use super::progress::Progress;
-use super::spread::{Brokers, Placed, spread};
+use super::spread::{Brokers, PartitionAssignment, spread};
 use super::throttle;
-use crate::failures::{all_fine, refused};
+use crate::failures::{format_error, join_failures};
 use crate::offsets::Partition;
 use crate::sizes::{self, Sizes};
 use crate::units;
@@ -25,9 +26,10 @@ use wire::messages::{
     ReassignableTopic,
 };
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How often brokers are asked again that do not know yet what the controller has done.
-const LOOKS_MAX: usize = 6;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The maximum number of Metadata polls while a broker has not yet applied a completed
+/// reassignment.
+const POLLS_MAX: usize = 6;
 /// A progress line omits the sizes if the brokers take longer than this to report them.
 const SIZES_WITHIN: Duration = Duration::from_secs(2);
 
@@ -81,7 +83,7 @@ pub(crate) struct Which {
 pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
         Verb::Plan { brokers, topic, replication_factor, out } => {
-            let plan = work_out(cluster, &brokers, topic, replication_factor).await?;
+            let plan = generate_plan(cluster, &brokers, topic, replication_factor).await?;
             match out {
                 Some(path) => write(&path, &plan),
                 None => {
@@ -109,26 +111,26 @@ pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     }
 }
 
-fn text_of(plan: &[Placed]) -> String {
-    let one = |one: &Placed| json!({"topic": one.topic, "partition": one.partition, "replicas": one.replicas});
+fn text_of(plan: &[PartitionAssignment]) -> String {
+    let one = |one: &PartitionAssignment| json!({"topic": one.topic, "partition": one.partition, "replicas": one.replicas});
     let partitions: Vec<Value> = plan.iter().map(one).collect();
     let text = serde_json::to_string_pretty(&json!({"version": 1, "partitions": partitions}));
-    text.expect("a value becomes text") + "\n"
+    text.expect("a JSON value serializes") + "\n"
 }
 
-fn write(path: &Path, plan: &[Placed]) -> Result<(), String> {
+fn write(path: &Path, plan: &[PartitionAssignment]) -> Result<(), String> {
     let written = std::fs::write(path, text_of(plan));
     written.map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
-fn read(path: &Path) -> Result<Vec<Placed>, String> {
+fn read(path: &Path) -> Result<Vec<PartitionAssignment>, String> {
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     parse(&text)
         .map_err(|why| format!("{} is not a valid reassignment plan: {why}", path.display()))
 }
 
-fn parse(text: &str) -> Result<Vec<Placed>, String> {
+fn parse(text: &str) -> Result<Vec<PartitionAssignment>, String> {
     let value: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let partitions = value["partitions"].as_array().ok_or("the key \"partitions\" is missing")?;
     let mut seen = BTreeSet::new();
@@ -154,18 +156,19 @@ fn parse(text: &str) -> Result<Vec<Placed>, String> {
         if !seen.insert((topic.to_owned(), partition)) {
             return Err(format!("{topic}-{partition} is listed twice"));
         }
-        Ok(Placed { topic: topic.to_owned(), partition, replicas })
+        Ok(PartitionAssignment { topic: topic.to_owned(), partition, replicas })
     };
     partitions.iter().map(one).collect()
 }
 
-/// Moves that give these brokers as many replicas each; says how much that is.
-pub(super) async fn work_out(
+/// Computes the reassignments that balance replicas over the brokers in `ids`, and prints an
+/// estimate of the data to move.
+pub(super) async fn generate_plan(
     cluster: &mut Cluster,
     ids: &[i32],
     topics: Vec<String>,
-    copies: Option<usize>,
-) -> Result<Vec<Placed>, String> {
+    replication_factor: Option<usize>,
+) -> Result<Vec<PartitionAssignment>, String> {
     let (_, known) = registered(cluster).await?;
     let mut brokers = Brokers::new();
     for id in ids {
@@ -175,37 +178,39 @@ pub(super) async fn work_out(
     }
     let all = all_partitions(cluster, topics).await?;
     let moving = ongoing(cluster).await?;
-    // A shadow is no copy that counts, and its move stays open: its partitions stay as they are.
+    // A reassignment to a shadow replica never completes, so its partition is left out of the plan.
     let (waiting, all): (Vec<_>, Vec<_>) = all.iter().partition(|(id, _)| {
         moving.get(*id).is_some_and(|one| !shadows_of(one, &known).is_empty())
     });
     if !waiting.is_empty() {
-        tell(&format!(
+        print_note(&format!(
             "{} partitions are left out because they are being reassigned to a shadow or a fenced \
              broker; cancel those reassignments to move them",
             waiting.len()
         ));
     }
-    let placed = all.into_iter().map(|(id, one)| Placed {
+    let placed = all.into_iter().map(|(id, one)| PartitionAssignment {
         topic: id.0.clone(),
         partition: id.1,
-        // What is on its way counts as there: it is not copied twice.
+        // Start from the target of a reassignment in progress, so that its data is not moved twice.
         replicas: match moving.get(id) {
             Some([replicas, _, going]) => without(replicas, going),
             None => one.replica_nodes.clone(),
         },
     });
-    let placed: Vec<Placed> = placed.collect();
-    let most = copies.or_else(|| placed.iter().map(|one| one.replicas.len()).max()).unwrap_or(1);
-    if copies == Some(0) || most > brokers.len() {
+    let placed: Vec<PartitionAssignment> = placed.collect();
+    let most = replication_factor
+        .or_else(|| placed.iter().map(|one| one.replicas.len()).max())
+        .unwrap_or(1);
+    if replication_factor == Some(0) || most > brokers.len() {
         return Err(format!(
             "replication factor {most} exceeds the {} brokers; list more brokers",
             brokers.len()
         ));
     }
-    let wanted = spread(&placed, &brokers, copies);
+    let wanted = spread(&placed, &brokers, replication_factor);
     let (sizes, failures) = sizes::by_broker(cluster).await;
-    all_fine(failures)?;
+    join_failures(failures)?;
     let (mut moved, mut new, mut bytes) = (Vec::new(), 0, Some(0));
     for (before, after) in placed.iter().zip(wanted) {
         let added = after.replicas.iter().filter(|id| !before.replicas.contains(id)).count();
@@ -216,7 +221,7 @@ pub(super) async fn work_out(
             moved.push(after);
         }
     }
-    tell(&format!(
+    print_note(&format!(
         "{} of {} partitions change; {new} replicas are added, {}",
         moved.len(),
         placed.len(),
@@ -228,10 +233,12 @@ pub(super) async fn work_out(
     Ok(moved)
 }
 
-/// Moves in one request. They are one batch of the controllers' log.
+/// The maximum number of reassignments per request. Each request becomes one batch in the metadata
+/// log.
 const MOVES_AT_ONCE: usize = 5_000;
 
-/// Asks for these moves; null replicas stop one.
+/// Submits these reassignments and returns the number accepted. `None` as the replica list cancels
+/// a reassignment.
 async fn alter(
     cluster: &mut Cluster,
     moves: impl Iterator<Item = (Partition, Option<Vec<i32>>)>,
@@ -249,10 +256,11 @@ async fn alter(
             }
         }
     }
-    all_fine(failures).map(|()| done)
+    join_failures(failures).map(|()| done)
 }
 
-/// Returns how many were done, and notes those that were refused.
+/// Sends one request. Returns the number of accepted reassignments and adds the rejected ones to
+/// `failures`.
 async fn alter_some(
     cluster: &mut Cluster,
     moves: impl Iterator<Item = (Partition, Option<Vec<i32>>)>,
@@ -267,9 +275,9 @@ async fn alter_some(
     let topics = topics.into_iter().map(topic).collect();
     let request =
         AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
-    let told: AlterPartitionReassignmentsResponse = cluster.ask_controller(&request).await?;
+    let told: AlterPartitionReassignmentsResponse = cluster.request_controller(&request).await?;
     if told.error_code != 0 {
-        return Err(refused("reassign", told.error_code, told.error_message.as_deref()));
+        return Err(format_error("reassign", told.error_code, told.error_message.as_deref()));
     }
     let mut done = 0;
     for topic in told.responses {
@@ -278,15 +286,18 @@ async fn alter_some(
             match ErrorCode::from_code(one.error_code) {
                 ErrorCode::None => done += 1,
                 ErrorCode::NoReassignmentInProgress => {}
-                _ => failures.push(refused(&name, one.error_code, one.error_message.as_deref())),
+                _ => {
+                    failures.push(format_error(&name, one.error_code, one.error_message.as_deref()))
+                }
             }
         }
     }
     Ok(done)
 }
 
-/// Keeps the way back. After a run that was interrupted the file may be the only one that knows it.
-fn write_undo(path: &Path, before: &[Placed]) -> Result<(), String> {
+/// Writes the rollback plan. A file with different content is not overwritten, because after an
+/// interrupted run it may be the only record of the original assignment.
+fn write_undo(path: &Path, before: &[PartitionAssignment]) -> Result<(), String> {
     let is_file = path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
     if is_file && std::fs::read_to_string(path).ok() != Some(text_of(before)) {
         return Err(format!(
@@ -300,7 +311,7 @@ fn write_undo(path: &Path, before: &[Placed]) -> Result<(), String> {
 
 pub(super) async fn execute(
     cluster: &mut Cluster,
-    plan: &[Placed],
+    plan: &[PartitionAssignment],
     undo: Option<&Path>,
     rate: Option<u64>,
 ) -> Result<usize, String> {
@@ -312,7 +323,8 @@ pub(super) async fn execute(
     let mut before = Vec::new();
     for one in plan {
         let known = now.get(&(one.topic.clone(), one.partition));
-        // A shadow is fenced for good: it may have one more copy, and replace none.
+        // A shadow broker is permanently fenced. A plan may add a replica on it, but must not
+        // replace another replica with it.
         let only_adds =
             known.is_some_and(|known| without(&known.replica_nodes, &one.replicas).is_empty());
         let serves =
@@ -328,11 +340,12 @@ pub(super) async fn execute(
             format!("{}-{}: the partition does not exist", one.topic, one.partition)
         })?;
         let replicas = match moving.get(&(one.topic.clone(), one.partition)) {
-            // Those that are still coming have nothing that others could copy, and nothing to go back to.
+            // Replicas that are still being added are incomplete, so they are neither a replication
+            // source nor a rollback target.
             Some([replicas, coming, _]) => without(replicas, coming),
             None => known.replica_nodes.clone(),
         };
-        before.push(Placed { replicas, ..one.clone() });
+        before.push(PartitionAssignment { replicas, ..one.clone() });
     }
     if let Some(path) = undo {
         write_undo(path, &before)?;
@@ -353,7 +366,7 @@ pub(super) async fn execute(
         && rate.is_some()
         && let Err(why) = end_throttle(cluster, plan.iter().map(|one| &one.topic)).await
     {
-        tell(&format!(
+        print_note(&format!(
             "a throttle may remain; remove it with `reassign verify PLAN`, or repeat the \
              `balance` command: {why}"
         ));
@@ -364,7 +377,7 @@ pub(super) async fn execute(
 /// Cancels the moves that a failed `execute` has started. Those that were `moving` before it stay.
 async fn cancel_started<T>(
     cluster: &mut Cluster,
-    plan: &[Placed],
+    plan: &[PartitionAssignment],
     moving: &BTreeMap<Partition, T>,
 ) {
     let ids = plan.iter().map(|one| (one.topic.clone(), one.partition));
@@ -375,10 +388,10 @@ async fn cancel_started<T>(
     };
     match cancelled.await {
         Ok(0) => {}
-        Ok(count) => tell(&format!("cancelled the {count} reassignments that had started")),
-        Err(why) => {
-            tell(&format!("some reassignments may have started; see `reassign verify`: {why}"))
-        }
+        Ok(count) => print_note(&format!("cancelled the {count} reassignments that had started")),
+        Err(why) => print_note(&format!(
+            "some reassignments may have started; see `reassign verify`: {why}"
+        )),
     }
 }
 
@@ -386,14 +399,15 @@ fn without(replicas: &[i32], others: &[i32]) -> Vec<i32> {
     replicas.iter().filter(|id| !others.contains(id)).copied().collect()
 }
 
-/// What is on its way: the replicas, those that come, and those that go.
+/// Returns the reassignments in progress, each as its replicas, adding replicas and removing
+/// replicas.
 pub(super) async fn ongoing(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<Partition, [Vec<i32>; 3]>, String> {
     let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
-    let told: ListPartitionReassignmentsResponse = cluster.ask_controller(&request).await?;
+    let told: ListPartitionReassignmentsResponse = cluster.request_controller(&request).await?;
     if told.error_code != 0 {
-        return Err(refused("reassign", told.error_code, told.error_message.as_deref()));
+        return Err(format_error("reassign", told.error_code, told.error_message.as_deref()));
     }
     let mut found = BTreeMap::new();
     for topic in told.topics {
@@ -405,14 +419,15 @@ pub(super) async fn ongoing(
     Ok(found)
 }
 
-/// The brokers to which a move only adds a copy, and which are fenced: shadows, as far as anybody can tell.
+/// Returns the fenced brokers that a reassignment adds without removing any replica. They are
+/// presumed to be shadow replicas, which the protocol does not identify.
 fn shadows_of([_, coming, going]: &[Vec<i32>; 3], brokers: &[DescribeClusterBroker]) -> Vec<i32> {
     let is_fenced = |id: &&i32| brokers.iter().any(|one| one.broker_id == **id && one.is_fenced);
     coming.iter().filter(|id| going.is_empty() && is_fenced(id)).copied().collect()
 }
 
-/// The partitions that shadows copy, each with its shadows.
-pub(super) async fn to_shadows(
+/// Returns each partition that has shadow replicas, with those brokers.
+pub(super) async fn shadow_replicas(
     cluster: &mut Cluster,
     brokers: &[DescribeClusterBroker],
 ) -> Result<BTreeMap<Partition, Vec<i32>>, String> {
@@ -423,28 +438,31 @@ pub(super) async fn to_shadows(
     Ok(all.filter(|(_, shadows)| !shadows.is_empty()).collect())
 }
 
-/// Where the moves that were begun before will end. Those to a shadow never do.
-pub(super) async fn under_way(
+/// Returns the target assignments of the reassignments in progress, except those to a shadow
+/// replica, which never complete.
+pub(super) async fn ongoing_targets(
     cluster: &mut Cluster,
     brokers: &[DescribeClusterBroker],
-) -> Result<Vec<Placed>, String> {
+) -> Result<Vec<PartitionAssignment>, String> {
     let all = ongoing(cluster).await?.into_iter();
-    let placed = |((topic, partition), [replicas, _, going]): (Partition, [Vec<i32>; 3])| Placed {
-        topic,
-        partition,
-        replicas: without(&replicas, &going),
+    let placed = |((topic, partition), [replicas, _, going]): (Partition, [Vec<i32>; 3])| {
+        PartitionAssignment { topic, partition, replicas: without(&replicas, &going) }
     };
     Ok(all.filter(|(_, one)| shadows_of(one, brokers).is_empty()).map(placed).collect())
 }
 
-/// Those of the moves that a plan is about; without one, all.
-fn of_plan<T>(moving: &BTreeMap<Partition, T>, plan: Option<&[Placed]>) -> Vec<Partition> {
+/// Returns the partitions in `moving` that the plan covers, or all of them if there is no plan.
+fn of_plan<T>(
+    moving: &BTreeMap<Partition, T>,
+    plan: Option<&[PartitionAssignment]>,
+) -> Vec<Partition> {
     let Some(plan) = plan else { return moving.keys().cloned().collect() };
     let all = plan.iter().map(|one| (one.topic.clone(), one.partition));
     all.filter(|id| moving.contains_key(id)).collect()
 }
 
-/// Ends the throttle of these topics, but for those of which something is still on its way.
+/// Removes the throttle of these topics, except for topics that still have a reassignment in
+/// progress.
 pub(super) async fn end_throttle<'t>(
     cluster: &mut Cluster,
     topics: impl Iterator<Item = &'t String>,
@@ -454,8 +472,12 @@ pub(super) async fn end_throttle<'t>(
     throttle::end(cluster, &topics).await
 }
 
-/// Waits until nothing of a plan is on its way. Other moves may never end, as those to a shadow.
-async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), String> {
+/// Waits until none of the plan's partitions is being reassigned. Other reassignments are ignored,
+/// because some, such as those to a shadow replica, never complete.
+async fn wait_for_reassignments(
+    cluster: &mut Cluster,
+    plan: Option<&[PartitionAssignment]>,
+) -> Result<(), String> {
     let mut progress = Progress::default();
     loop {
         let all = ongoing(cluster).await?;
@@ -471,9 +493,9 @@ async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result
                 moving.iter().map(left).sum::<Option<i64>>()
             };
             let details = progress.describe(clock::now(), sizes.as_ref().and_then(left_in));
-            tell(&format!("{} partitions are being reassigned{details}", moving.len()));
+            print_note(&format!("{} partitions are being reassigned{details}", moving.len()));
         }
-        timer::sleep(LOOK_EVERY).await;
+        timer::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -484,27 +506,33 @@ fn bytes_left(sizes: &Sizes, id: &Partition, adding: &[i32]) -> Option<i64> {
     Some(adding.iter().map(|broker| full - copied(broker).unwrap_or(0)).sum())
 }
 
-/// Waits until a plan that was begun is carried out, and ends its throttle.
-pub(super) async fn until_done(cluster: &mut Cluster, plan: &[Placed]) -> Result<(), String> {
-    until_arrived(cluster, Some(plan)).await?;
+/// Waits for a started plan to finish, removes its throttle, and checks that every partition has
+/// its target replicas.
+pub(super) async fn finish_plan(
+    cluster: &mut Cluster,
+    plan: &[PartitionAssignment],
+) -> Result<(), String> {
+    wait_for_reassignments(cluster, Some(plan)).await?;
     end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
-    let now = placed_now(cluster, plan, &BTreeMap::new()).await?;
-    let differs =
-        |one: &&Placed| now.get(&(one.topic.clone(), one.partition)) != Some(&one.replicas);
+    let now = current_assignments(cluster, plan, &BTreeMap::new()).await?;
+    let differs = |one: &&PartitionAssignment| {
+        now.get(&(one.topic.clone(), one.partition)) != Some(&one.replicas)
+    };
     let differ = plan.iter().filter(differs);
-    let name =
-        |one: &Placed| format!("{}-{} did not reach its target replicas", one.topic, one.partition);
-    all_fine(differ.map(name).collect())
+    let name = |one: &PartitionAssignment| {
+        format!("{}-{} did not reach its target replicas", one.topic, one.partition)
+    };
+    join_failures(differ.map(name).collect())
 }
 
 async fn verify(
     cluster: &mut Cluster,
-    plan: Option<&[Placed]>,
+    plan: Option<&[PartitionAssignment]>,
     wait: bool,
     format: Format,
 ) -> Result<(), String> {
     if wait {
-        until_arrived(cluster, plan).await?;
+        wait_for_reassignments(cluster, plan).await?;
     }
     let moving = ongoing(cluster).await?;
     let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "ADDING", "REMOVING"])
@@ -523,7 +551,7 @@ async fn verify(
         ]);
     }
     if let Some(plan) = plan {
-        let all = placed_now(cluster, plan, &moving).await?;
+        let all = current_assignments(cluster, plan, &moving).await?;
         for one in plan {
             let key = (one.topic.clone(), one.partition);
             if moving.contains_key(&key) {
@@ -550,13 +578,14 @@ async fn verify(
     if let Some(plan) = plan {
         end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
     }
-    all_fine(rest)
+    join_failures(rest)
 }
 
-/// Who has which partition. The broker that is asked may hear of what has just been done a little later.
-async fn placed_now(
+/// Returns the replicas of every partition. It retries briefly while they differ from the plan,
+/// because the broker's metadata may lag the controller.
+async fn current_assignments(
     cluster: &mut Cluster,
-    plan: &[Placed],
+    plan: &[PartitionAssignment],
     moving: &BTreeMap<Partition, [Vec<i32>; 3]>,
 ) -> Result<BTreeMap<Partition, Vec<i32>>, String> {
     let mut looks = 1;
@@ -564,22 +593,22 @@ async fn placed_now(
         let all = all_partitions(cluster, Vec::new()).await?;
         let all: BTreeMap<Partition, Vec<i32>> =
             all.into_iter().map(|(id, known)| (id, known.replica_nodes)).collect();
-        let is_as_planned = |one: &Placed| {
+        let is_as_planned = |one: &PartitionAssignment| {
             let id = (one.topic.clone(), one.partition);
             moving.contains_key(&id) || all.get(&id) == Some(&one.replicas)
         };
-        if looks == LOOKS_MAX || plan.iter().all(is_as_planned) {
+        if looks == POLLS_MAX || plan.iter().all(is_as_planned) {
             return Ok(all);
         }
         looks += 1;
-        timer::sleep(LOOK_EVERY).await;
+        timer::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn cancel(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), String> {
+async fn cancel(cluster: &mut Cluster, plan: Option<&[PartitionAssignment]>) -> Result<(), String> {
     let stops = of_plan(&ongoing(cluster).await?, plan);
     let done = alter(cluster, stops.iter().map(|id| (id.clone(), None))).await?;
-    // Some of a plan may have arrived, or never have been begun.
+    // Also remove the throttles of planned reassignments that have completed or never started.
     let planned = plan.into_iter().flatten().map(|one| &one.topic);
     end_throttle(cluster, stops.iter().map(|(topic, _)| topic).chain(planned)).await?;
     print_line(&format!("cancelled the reassignment of {done} partitions"));
@@ -591,29 +620,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_not_about_the_moves_of_others() {
+    fn of_plan_ignores_reassignments_outside_the_plan() {
         let moving = BTreeMap::from([0, 1].map(|partition| (("a".to_owned(), partition), ())));
-        let plan =
-            [1, 2].map(|partition| Placed { topic: "a".to_owned(), partition, replicas: vec![1] });
+        let plan = [1, 2].map(|partition| PartitionAssignment {
+            topic: "a".to_owned(),
+            partition,
+            replicas: vec![1],
+        });
         assert_eq!(of_plan(&moving, Some(&plan)), [("a".to_owned(), 1)]);
         assert_eq!(of_plan(&moving, None).len(), 2);
     }
 
     #[test]
-    fn the_way_back_of_an_earlier_run_is_not_written_over() {
+    fn rollback_plan_of_earlier_run_is_not_overwritten() {
         let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
         let path = dir.path().join("back.json");
-        let on = |id| [Placed { topic: "a".to_owned(), partition: 0, replicas: vec![id] }];
+        let on =
+            |id| [PartitionAssignment { topic: "a".to_owned(), partition: 0, replicas: vec![id] }];
         assert_eq!([write_undo(&path, &on(1)), write_undo(&path, &on(1))], [Ok(()), Ok(())]);
         assert!(write_undo(&path, &on(2)).unwrap_err().contains("already exists"));
         assert_eq!(read(&path).unwrap(), on(1));
     }
 
     #[test]
-    fn plans_are_read_as_they_are_written_and_wrong_ones_say_why() {
+    fn plans_round_trip_and_invalid_plans_are_rejected() {
         let plan = vec![
-            Placed { topic: "a".to_owned(), partition: 0, replicas: vec![3, 1] },
-            Placed { topic: "b".to_owned(), partition: 7, replicas: vec![2] },
+            PartitionAssignment { topic: "a".to_owned(), partition: 0, replicas: vec![3, 1] },
+            PartitionAssignment { topic: "b".to_owned(), partition: 7, replicas: vec![2] },
         ];
         assert_eq!(parse(&text_of(&plan)), Ok(plan));
         let one = |one: &str| parse(&format!(r#"{{"version":1,"partitions":[{one}]}}"#));

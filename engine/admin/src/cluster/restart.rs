@@ -1,7 +1,9 @@
-//! Whether a node may be restarted without anybody but itself being missed.
+//! The `weir cluster restart-check` command, which checks that the ISRs and the controller quorum
+//! can tolerate the restart of a node.
 
 use super::known::{
-    all_partitions, describe_quorum, in_sync_min, lacks, needed, now_ms, registered, tell,
+    all_partitions, describe_quorum, effective_min_isr, min_isr_by_topic, now_ms,
+    out_of_sync_replicas, print_note, registered,
 };
 use super::reassign;
 use crate::offsets::Partition;
@@ -15,33 +17,36 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{DescribedQuorumPartition, MetadataPartition, QuorumReplica};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Who has had all of the controllers' log so lately is one to count on.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A voter counts as available if it was caught up with the metadata log within this time.
 const CURRENT_WITHIN_MS: i64 = 5_000;
-/// Controllers that are there ask for the log twice a second: they are waited for so often, so long each time.
-const LOOKS_FOR_FETCHES: (u32, Duration) = (30, Duration::from_millis(100));
+/// The number of polls, and the pause before each, while waiting for voters to fetch. A live voter
+/// fetches twice per second.
+const VOTER_FETCH_POLLS: (u32, Duration) = (30, Duration::from_millis(100));
 
-/// What speaks against it, each with a subject and a reason.
+/// The reasons against a restart, each as a resource and an explanation.
 type Reasons = Vec<(String, String)>;
 
-/// Partitions that would lose a second copy.
+/// Returns the partitions on `node` that already have another replica outside the ISR.
 fn partitions_at_risk(node: i32, all: &BTreeMap<Partition, MetadataPartition>) -> Reasons {
     let reason = |((topic, index), one): (&Partition, &MetadataPartition)| {
-        let others: Vec<i32> = lacks(one).into_iter().filter(|id| *id != node).collect();
+        let others: Vec<i32> =
+            out_of_sync_replicas(one).into_iter().filter(|id| *id != node).collect();
         let is_there = one.replica_nodes.contains(&node) && !others.is_empty();
         is_there.then(|| (format!("{topic}-{index}"), format!("{others:?} not in sync")))
     };
     all.iter().filter_map(reason).collect()
 }
 
-/// Whether the controllers stand still without this one, however well the others are.
-fn is_missed(node: i32, quorum: &DescribedQuorumPartition) -> bool {
+/// Whether the quorum loses its majority without `node` even if all other voters are healthy.
+fn is_required_for_majority(node: i32, quorum: &DescribedQuorumPartition) -> bool {
     let voters = &quorum.current_voters;
     voters.len() < 3 && voters.iter().any(|one| one.replica_id == node)
 }
 
-/// Why the other controllers would be no majority. Only those count that were heard since the `first` look: one that went a
-/// moment before it still seems current.
+/// Returns a reason if the other voters would not form a majority. A voter counts only if it has
+/// fetched since the `first` description, because a voter that stopped just before then still looks
+/// caught up.
 fn controllers_at_risk(
     node: i32,
     first: &DescribedQuorumPartition,
@@ -52,7 +57,7 @@ fn controllers_at_risk(
         return vec![("controllers".to_owned(), "a voter has just been removed".to_owned())];
     }
     let has_part = voters.iter().any(|one| one.replica_id == node);
-    if !has_part || is_missed(node, quorum) {
+    if !has_part || is_required_for_majority(node, quorum) {
         return Vec::new();
     }
     let (since_ms, now_ms) = (now_ms(first), now_ms(quorum));
@@ -61,9 +66,10 @@ fn controllers_at_risk(
         let is_heard = at_ms.max(one.last_fetch_timestamp) >= since_ms;
         is_heard && at_ms >= 0 && now_ms - at_ms <= CURRENT_WITHIN_MS
     };
-    // Old controllers do not say when that was.
-    let tells = now_ms >= 0;
-    // It is there with another disk, which has no vote yet, or never will.
+    // Older controllers do not report timestamps.
+    let has_timestamps = now_ms >= 0;
+    // A voter that now fetches as an observer with another directory ID has lost its disk, and the
+    // new directory cannot vote.
     let lost_disk = |voter: &QuorumReplica| {
         quorum.observers.iter().any(|one| {
             one.replica_id == voter.replica_id
@@ -73,7 +79,7 @@ fn controllers_at_risk(
     };
     let others = voters.iter().filter(|one| one.replica_id != node);
     let away: Vec<i32> = others
-        .filter(|one| (tells && !is_current(one)) || lost_disk(one))
+        .filter(|one| (has_timestamps && !is_current(one)) || lost_disk(one))
         .map(|one| one.replica_id)
         .collect();
     let left = voters.len() - 1 - away.len();
@@ -87,13 +93,13 @@ fn controllers_at_risk(
     vec![("controllers".to_owned(), why)]
 }
 
-/// The same, once those that are there have had time to be heard.
-async fn look_at_controllers(
+/// Like `controllers_at_risk`, but polls until the live voters have had time to fetch.
+async fn check_controllers(
     cluster: &mut Cluster,
     node: i32,
     first: &DescribedQuorumPartition,
 ) -> Result<Reasons, String> {
-    let (looks, pause) = LOOKS_FOR_FETCHES;
+    let (looks, pause) = VOTER_FETCH_POLLS;
     let mut reasons = controllers_at_risk(node, first, first);
     for _ in 0..looks {
         if reasons.is_empty() {
@@ -107,26 +113,27 @@ async fn look_at_controllers(
     Ok(reasons)
 }
 
-/// What its restart interrupts however well all are: there is no copy to go on with.
-async fn tell_interrupted(
+/// Warns of the partitions that go offline or fall below `min.insync.replicas` during the restart
+/// even if all replicas are in sync.
+async fn warn_of_interruptions(
     cluster: &mut Cluster,
     node: i32,
     all: &BTreeMap<Partition, MetadataPartition>,
 ) -> Result<(), String> {
     let own: Vec<_> = all.iter().filter(|(_, one)| one.replica_nodes.contains(&node)).collect();
-    let min = in_sync_min(cluster, own.iter().map(|(id, _)| *id)).await?;
+    let min = min_isr_by_topic(cluster, own.iter().map(|(id, _)| *id)).await?;
     let alone = own.iter().filter(|(_, one)| one.replica_nodes.len() == 1).count();
     let is_strict = |(id, one): &&(&Partition, &MetadataPartition)| {
-        one.replica_nodes.len() > 1 && needed(&min, id, one) == one.replica_nodes.len()
+        one.replica_nodes.len() > 1 && effective_min_isr(&min, id, one) == one.replica_nodes.len()
     };
     let strict = own.iter().filter(is_strict).count();
     if alone > 0 {
-        tell(&format!(
+        print_note(&format!(
             "{alone} partitions have no other replica and will be offline during the restart"
         ));
     }
     if strict > 0 {
-        tell(&format!(
+        print_note(&format!(
             "{strict} partitions will fall below min.insync.replicas and reject acks=all during \
              the restart"
         ));
@@ -142,17 +149,17 @@ fn show(reasons: &Reasons, format: Format) {
     view.show(format);
 }
 
-/// Says whether a node may go, or waits until it may.
+/// Reports whether `node` is safe to restart. With `wait`, it polls until the restart is safe.
 ///
 /// # Errors
-/// It may not; or nobody knows it.
+/// The restart is not safe, the node does not exist, or a request fails.
 pub(super) async fn check(
     cluster: &mut Cluster,
     node: i32,
     wait: bool,
     format: Format,
 ) -> Result<(), String> {
-    let mut told = usize::MAX;
+    let mut fewest_reasons = usize::MAX;
     loop {
         let (_, brokers) = registered(cluster).await?;
         let described = describe_quorum(cluster).await?.transpose();
@@ -166,7 +173,7 @@ pub(super) async fn check(
             return Err(format!("node {node} does not exist"));
         }
         let of_controllers = match &described {
-            Ok(Some(first)) => look_at_controllers(cluster, node, first).await?,
+            Ok(Some(first)) => check_controllers(cluster, node, first).await?,
             Ok(None) => Vec::new(),
             Err(ErrorCode::ClusterAuthorizationFailed) => {
                 return Err(
@@ -179,15 +186,17 @@ pub(super) async fn check(
             }
         };
         let mut all = all_partitions(cluster, Vec::new()).await?;
-        // A shadow is never in sync, and was never counted on. If no controller tells of them, all are waited for.
-        for (id, shadows) in reassign::to_shadows(cluster, &brokers).await.unwrap_or_default() {
+        // Ignore shadow replicas, which are never in the ISR. If the controller cannot list them,
+        // all replicas are counted.
+        for (id, shadows) in reassign::shadow_replicas(cluster, &brokers).await.unwrap_or_default()
+        {
             all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
         }
         let reasons = [partitions_at_risk(node, &all), of_controllers].concat();
         if reasons.is_empty() {
-            tell_interrupted(cluster, node, &all).await?;
-            if controllers.is_some_and(|quorum| is_missed(node, &quorum)) {
-                tell(
+            warn_of_interruptions(cluster, node, &all).await?;
+            if controllers.is_some_and(|quorum| is_required_for_majority(node, &quorum)) {
+                print_note(
                     "the quorum will have no majority during the restart, so cluster metadata \
                      cannot change",
                 );
@@ -202,12 +211,14 @@ pub(super) async fn check(
             show(&reasons, format);
             return Err(format!("node {node} may not be restarted now: {} reasons", reasons.len()));
         }
-        if reasons.len() < told {
-            told = reasons.len();
+        if reasons.len() < fewest_reasons {
+            fewest_reasons = reasons.len();
             let (what, why) = &reasons[0];
-            tell(&format!("waiting for {told} conditions to clear, such as {what}: {why}"));
+            print_note(&format!(
+                "waiting for {fewest_reasons} conditions to clear, such as {what}: {why}"
+            ));
         }
-        timer::sleep(LOOK_EVERY).await;
+        timer::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -225,17 +236,17 @@ mod tests {
     }
 
     #[test]
-    fn a_node_may_go_if_no_partition_loses_a_second_copy() {
+    fn restart_is_safe_if_all_other_replicas_are_in_sync() {
         let count = |node, all| partitions_at_risk(node, &all).len();
         assert_eq!(count(1, partition(&[1, 2, 3], &[1, 2, 3])), 0);
         assert_eq!(count(1, partition(&[1, 2, 3], &[1, 2])), 1);
-        assert_eq!(count(1, partition(&[1, 2, 3], &[2, 3])), 0, "it is the one that lacks");
-        assert_eq!(count(4, partition(&[1, 2, 3], &[1])), 0, "it has no part in it");
+        assert_eq!(count(1, partition(&[1, 2, 3], &[2, 3])), 0, "only the node is out of sync");
+        assert_eq!(count(4, partition(&[1, 2, 3], &[1])), 0, "the node has no replica");
         assert_eq!(count(1, partition(&[1], &[1])), 0, "waiting would not help");
     }
 
     #[test]
-    fn a_controller_may_go_if_a_majority_is_left_that_has_the_log() {
+    fn controller_restart_is_safe_if_caught_up_majority_remains() {
         let quorum = |caught_up: &[i64]| {
             let voter = |(id, at): (i32, &i64)| QuorumReplica {
                 replica_id: id,
@@ -250,17 +261,17 @@ mod tests {
         let count = |node, caught_up: &[i64]| at_risk(node, &quorum(caught_up));
         let just_now = quorum(&[100_000, 99_900, 99_800]);
         let since = |caught_up: &[i64]| controllers_at_risk(1, &just_now, &quorum(caught_up)).len();
-        assert_eq!(since(&[103_000, 102_900, 99_800]), 1, "one went just before the first look");
+        assert_eq!(since(&[103_000, 102_900, 99_800]), 1, "a voter stopped before the first poll");
         assert_eq!(since(&[100_400, 100_400, 100_300]), 0);
-        assert_eq!(since(&[100_400, 100_400]), 1, "a new disk is taking the place of an old one");
+        assert_eq!(since(&[100_400, 100_400]), 1, "a voter is being replaced");
         assert_eq!(count(1, &[100_000, 99_000, 98_000]), 0);
         assert_eq!(count(1, &[100_000, 99_000, 50_000]), 1);
-        assert_eq!(count(3, &[100_000, 99_000, 50_000]), 0, "it is the one that is behind");
-        assert_eq!(count(1, &[100_000, 99_000, -1]), 1, "one was never there");
-        assert_eq!(count(7, &[100_000, 99_000, -1]), 0, "it is no controller");
+        assert_eq!(count(3, &[100_000, 99_000, 50_000]), 0, "only the node is lagging");
+        assert_eq!(count(1, &[100_000, 99_000, -1]), 1, "a voter never fetched");
+        assert_eq!(count(7, &[100_000, 99_000, -1]), 0, "the node is not a voter");
         assert_eq!(count(1, &[100_000, 50_000]), 0, "two always need both");
         assert_eq!(count(1, &[100_000]), 0, "waiting would not help");
-        assert_eq!(count(1, &[-1, -1, -1]), 0, "old controllers do not say");
+        assert_eq!(count(1, &[-1, -1, -1]), 0, "older controllers report no timestamps");
         let mut replaced = quorum(&[100_000, 100_000, 100_000]);
         let replica_directory_id = TopicId([7; 16]);
         replaced.observers =
@@ -269,9 +280,9 @@ mod tests {
             replaced.current_voters[1].last_fetch_timestamp,
             replaced.observers[0].last_fetch_timestamp,
         ) = (98_000, 99_000);
-        assert_eq!(at_risk(1, &replaced), 1, "its new disk has no vote yet");
+        assert_eq!(at_risk(1, &replaced), 1, "the new directory is not a voter yet");
         assert_eq!(at_risk(2, &replaced), 0);
         replaced.current_voters[1].last_fetch_timestamp = 100_000;
-        assert_eq!(at_risk(1, &replaced), 0, "that is the disk of before");
+        assert_eq!(at_risk(1, &replaced), 0, "the observer entry is stale");
     }
 }

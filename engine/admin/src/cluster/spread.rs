@@ -1,29 +1,35 @@
-//! Which brokers are to have which partitions: as many each, of each topic, in several racks, and as little moved as that takes.
+//! Computes balanced replica assignments. It evens out replicas and preferred leaders per broker,
+//! both per topic and overall, spreads replicas across racks, and moves few replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A partition and who has it; the first is to lead.
+/// The replica assignment of a partition. The first replica is the preferred leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Placed {
+pub(super) struct PartitionAssignment {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) replicas: Vec<i32>,
 }
 
-/// The brokers that may have partitions, each with its rack.
+/// The brokers that may hold replicas, each with its rack.
 pub(super) type Brokers = BTreeMap<i32, Option<String>>;
 
-/// How many replicas each broker has, or leads.
+/// The number of replicas, or of preferred leaders, on each broker.
 type Load = BTreeMap<i32, usize>;
 
-/// That of all topics, and of each: brokers with as many replicas are not as busy if one has only those of an idle topic.
+/// The load of all topics together and of each topic. Equal totals are not enough, because a broker
+/// might hold only the replicas of an idle topic.
 struct Loads {
     all: Load,
     by_topic: BTreeMap<String, Load>,
 }
 
 impl Loads {
-    fn of(placed: &[Placed], brokers: &Brokers, counted: fn(&[i32]) -> &[i32]) -> Self {
+    fn of(
+        placed: &[PartitionAssignment],
+        brokers: &Brokers,
+        counted: fn(&[i32]) -> &[i32],
+    ) -> Self {
         let all: Load = brokers.keys().map(|id| (*id, 0)).collect();
         let by_topic = placed.iter().map(|one| (one.topic.clone(), all.clone())).collect();
         let mut loads = Self { all, by_topic };
@@ -40,12 +46,12 @@ impl Loads {
         }
     }
 
-    /// Whether a topic is no less even after that.
+    /// Whether moving one unit of load from `from` to `to` leaves the topic at least as balanced.
     fn may_shift(&self, topic: &str, from: i32, to: i32) -> bool {
         self.by_topic[topic][&from] > self.by_topic[topic][&to]
     }
 
-    /// How much each broker has of a topic, or of all, and its id; who has least comes first.
+    /// Returns (load, broker ID) pairs for one topic or for all, least loaded first.
     fn ranked(&self, topic: Option<&str>) -> Vec<(usize, i32)> {
         let load = topic.map_or(&self.all, |topic| &self.by_topic[topic]);
         let mut ranked: Vec<(usize, i32)> = load.iter().map(|(id, load)| (*load, *id)).collect();
@@ -54,39 +60,48 @@ impl Loads {
     }
 }
 
-/// Where the partitions are to be, in the same order: on these brokers alone, with `copies` replicas each, or as many as they
-/// have if none are given. There are brokers enough.
-pub(super) fn spread(placed: &[Placed], brokers: &Brokers, copies: Option<usize>) -> Vec<Placed> {
+/// Returns the target assignments, in the order of `placed`, using only `brokers`. Each partition
+/// gets `replication_factor` replicas, or keeps its count if that is `None`. The caller must supply
+/// enough brokers.
+pub(super) fn spread(
+    placed: &[PartitionAssignment],
+    brokers: &Brokers,
+    replication_factor: Option<usize>,
+) -> Vec<PartitionAssignment> {
     let mut wanted = placed.to_vec();
     for one in &mut wanted {
-        let copies = copies.unwrap_or(one.replicas.len());
-        assert!((1..=brokers.len()).contains(&copies), "as many brokers as copies");
+        let copies = replication_factor.unwrap_or(one.replicas.len());
+        assert!((1..=brokers.len()).contains(&copies), "there are enough brokers");
         one.replicas.retain(|id| brokers.contains_key(id));
         while one.replicas.len() > copies {
-            // The last one goes, of those that share a rack if there are any.
+            // Remove the last replica that shares a rack with another, or else the last replica.
             let shares = one.replicas.iter().rposition(|id| shares_rack(one, *id, None, brokers));
             one.replicas.remove(shares.unwrap_or(one.replicas.len() - 1));
         }
     }
     let mut loads = Loads::of(&wanted, brokers, |replicas| replicas);
     for (one, before) in wanted.iter_mut().zip(placed) {
-        while one.replicas.len() < copies.unwrap_or(before.replicas.len()) {
+        while one.replicas.len() < replication_factor.unwrap_or(before.replicas.len()) {
             let ranked = loads.ranked(Some(&one.topic)).into_iter().map(|(_, id)| id);
             let others = ranked.filter(|id| !one.replicas.contains(id));
             let next = others.min_by_key(|id| shares_rack(one, *id, None, brokers));
-            let next = next.expect("there are enough");
+            let next = next.expect("there are enough brokers");
             one.replicas.push(next);
             loads.shift(&one.topic, None, next);
         }
     }
-    even_out(&mut wanted, |some, topic| level(some, topic, brokers, &mut loads));
+    even_out(&mut wanted, |some, topic| move_one_replica(some, topic, brokers, &mut loads));
     let mut leads = Loads::of(&wanted, brokers, |replicas| &replicas[..1]);
-    even_out(&mut wanted, |some, topic| share_leaders(some, topic, &mut leads));
+    even_out(&mut wanted, |some, topic| move_one_leader(some, topic, &mut leads));
     wanted
 }
 
-/// Takes steps for each topic, and for all together, while there are any. That ends: none makes a topic less even.
-fn even_out(wanted: &mut [Placed], mut step: impl FnMut(&mut [Placed], Option<&str>) -> bool) {
+/// Applies `step` to each topic and then to all topics, until it changes nothing. This terminates
+/// because no step makes a topic less balanced.
+fn even_out(
+    wanted: &mut [PartitionAssignment],
+    mut step: impl FnMut(&mut [PartitionAssignment], Option<&str>) -> bool,
+) {
     loop {
         for of_topic in wanted.chunk_by_mut(|one, next| one.topic == next.topic) {
             let topic = of_topic[0].topic.clone();
@@ -99,19 +114,31 @@ fn even_out(wanted: &mut [Placed], mut step: impl FnMut(&mut [Placed], Option<&s
     }
 }
 
-/// Whether a partition's other replicas, without `instead_of`, have one in this broker's rack.
-fn shares_rack(one: &Placed, id: i32, instead_of: Option<i32>, brokers: &Brokers) -> bool {
+/// Whether another replica of the partition, not counting `instead_of`, is in the rack of broker
+/// `id`.
+fn shares_rack(
+    one: &PartitionAssignment,
+    id: i32,
+    instead_of: Option<i32>,
+    brokers: &Brokers,
+) -> bool {
     let others = one.replicas.iter().filter(|other| **other != id && Some(**other) != instead_of);
     let mut racks = others.filter_map(|other| brokers[other].as_deref());
     brokers[&id].as_deref().is_some_and(|rack| racks.any(|other| other == rack))
 }
 
-/// Moves one replica from a broker that has two more than another one, of a topic or of all, if there is any that may move.
-fn level(wanted: &mut [Placed], topic: Option<&str>, brokers: &Brokers, loads: &mut Loads) -> bool {
+/// Moves one replica to a broker that has at least two fewer, within one topic or overall, without
+/// reducing rack diversity. Returns whether a replica was moved.
+fn move_one_replica(
+    wanted: &mut [PartitionAssignment],
+    topic: Option<&str>,
+    brokers: &Brokers,
+    loads: &mut Loads,
+) -> bool {
     let ranked = loads.ranked(topic);
     for &(most, from) in ranked.iter().rev() {
         for &(_, to) in ranked.iter().take_while(|(least, _)| least + 1 < most) {
-            let may_move = |one: &&mut Placed| {
+            let may_move = |one: &&mut PartitionAssignment| {
                 one.replicas.contains(&from)
                     && !one.replicas.contains(&to)
                     && loads.may_shift(&one.topic, from, to)
@@ -127,21 +154,32 @@ fn level(wanted: &mut [Placed], topic: Option<&str>, brokers: &Brokers, loads: &
     false
 }
 
-/// Puts another replica first where its broker is to lead less than the one that is first: nothing is copied for that.
-fn share_leaders(wanted: &mut [Placed], topic: Option<&str>, leads: &mut Loads) -> bool {
-    let Some(path) = to_fewer(wanted, topic, leads) else { return false };
+/// Moves one preferred leadership to a less loaded broker by reordering replicas, which moves no
+/// data. Returns whether anything changed.
+fn move_one_leader(
+    wanted: &mut [PartitionAssignment],
+    topic: Option<&str>,
+    leads: &mut Loads,
+) -> bool {
+    let Some(path) = find_leader_chain(wanted, topic, leads) else { return false };
     for (at, next) in path {
         let one = &mut wanted[at];
-        let place = one.replicas.iter().position(|id| *id == next).expect("it has a replica");
+        let place =
+            one.replicas.iter().position(|id| *id == next).expect("the broker has a replica");
         leads.shift(&one.topic, Some(one.replicas[0]), next);
         one.replicas.swap(0, place);
     }
     true
 }
 
-/// Who is to lead which partitions instead, so that a broker that leads much leads one less, and one that leads at least two
-/// less leads one more; those between lead as many as before.
-fn to_fewer(wanted: &[Placed], topic: Option<&str>, leads: &Loads) -> Option<Vec<(usize, i32)>> {
+/// Finds a chain of leader changes, as (partition index, new leader), that moves one leadership
+/// from a broker to one that leads at least two fewer partitions. The brokers in between keep their
+/// counts.
+fn find_leader_chain(
+    wanted: &[PartitionAssignment],
+    topic: Option<&str>,
+    leads: &Loads,
+) -> Option<Vec<(usize, i32)>> {
     let ranked = leads.ranked(topic);
     for &(most, from) in ranked.iter().rev() {
         let mut came: BTreeMap<i32, (usize, i32)> = BTreeMap::new();
@@ -183,9 +221,9 @@ mod tests {
     }
 
     fn counts(
-        placed: &[Placed],
+        placed: &[PartitionAssignment],
         brokers: &Brokers,
-        of: impl Fn(&Placed) -> Vec<i32>,
+        of: impl Fn(&PartitionAssignment) -> Vec<i32>,
     ) -> Vec<usize> {
         let all: Vec<i32> = placed.iter().flat_map(of).collect();
         brokers.keys().map(|id| all.iter().filter(|other| *other == id).count()).collect()
@@ -196,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broker_has_as_much_each_partition_is_whole_and_what_is_even_stays() {
+    fn spread_is_balanced_valid_and_idempotent() {
         for seed in 0..400 {
             let mut random = random(seed);
             let racks = random(4) + 1;
@@ -205,13 +243,13 @@ mod tests {
             let brokers: Brokers = (0..count).map(|id| (10 + id as i32, rack(id))).collect();
             let copies = 1 + random(count as u64);
             let per_topic = 1 + random(60);
-            let placed: Vec<Placed> = (0..random(60))
+            let placed: Vec<PartitionAssignment> = (0..random(60))
                 .map(|partition| {
                     let mut replicas: Vec<i32> = (0..20).collect();
                     (0..20).for_each(|at| replicas.swap(at, random(20)));
                     replicas.truncate(copies);
                     let topic = format!("t{}", partition / per_topic);
-                    Placed { topic, partition: partition as i32, replicas }
+                    PartitionAssignment { topic, partition: partition as i32, replicas }
                 })
                 .collect();
             let wanted = spread(&placed, &brokers, None);
@@ -229,16 +267,17 @@ mod tests {
             for some in wanted.chunks(per_topic).filter(|_| racks == 1) {
                 assert!(spans(&counts(some, &brokers, |one| one.replicas.clone())) <= 1);
             }
-            assert_eq!(spread(&wanted, &brokers, None), wanted, "seed {seed}: it rests");
+            assert_eq!(spread(&wanted, &brokers, None), wanted, "seed {seed}: not idempotent");
         }
     }
 
     #[test]
-    fn racks_are_shared_as_little_as_can_be_and_a_new_broker_gets_its_part() {
+    fn spread_maximizes_rack_diversity_and_fills_new_broker() {
         let rack = |name: &str| Some(name.to_owned());
         let three = Brokers::from([(1, rack("a")), (2, rack("b")), (3, rack("b"))]);
-        let alone = |partition| Placed { topic: "t".to_owned(), partition, replicas: vec![1] };
-        let placed: Vec<Placed> = (0..12).map(alone).collect();
+        let alone =
+            |partition| PartitionAssignment { topic: "t".to_owned(), partition, replicas: vec![1] };
+        let placed: Vec<PartitionAssignment> = (0..12).map(alone).collect();
         let wanted = spread(&placed, &three, Some(2));
         assert!(wanted.iter().all(|one| one.replicas.contains(&1)), "the only one in its rack");
         assert_eq!(counts(&wanted, &three, |one| one.replicas.clone()), [12, 6, 6]);
@@ -246,30 +285,35 @@ mod tests {
         let four = Brokers::from([(1, None), (2, None), (3, None), (4, None)]);
         let grown = spread(&wanted, &four, None);
         assert_eq!(counts(&grown, &four, |one| one.replicas.clone()), [6, 6, 6, 6]);
-        let kept = |(before, after): (&Placed, &Placed)| {
+        let kept = |(before, after): (&PartitionAssignment, &PartitionAssignment)| {
             after.replicas.iter().filter(|id| before.replicas.contains(id)).count()
         };
-        assert_eq!(wanted.iter().zip(&grown).map(kept).sum::<usize>(), 18, "six are copied");
+        assert_eq!(wanted.iter().zip(&grown).map(kept).sum::<usize>(), 18, "six replicas move");
     }
 
     #[test]
-    fn fewer_copies_stay_in_several_racks() {
+    fn lowering_replication_factor_keeps_rack_diversity() {
         let four: Brokers = (1..=4).map(|id| (id, Some((id > 2).to_string()))).collect();
-        let of = |partition, replicas| Placed { topic: "t".to_owned(), partition, replicas };
+        let of = |partition, replicas| PartitionAssignment {
+            topic: "t".to_owned(),
+            partition,
+            replicas,
+        };
         for one in spread(&[of(0, vec![1, 2, 3]), of(1, vec![3, 4, 1])], &four, Some(2)) {
             assert_ne!(four[&one.replicas[0]], four[&one.replicas[1]]);
         }
     }
 
     #[test]
-    fn a_new_broker_gets_its_part_of_every_topic() {
+    fn new_broker_gets_its_share_of_every_topic() {
         let of = |topic: &'static str, partitions| {
             (0..partitions).map(move |partition| {
                 let replicas = (0..3).map(|place| 1 + (partition + place) % 3).collect();
-                Placed { topic: topic.to_owned(), partition, replicas }
+                PartitionAssignment { topic: topic.to_owned(), partition, replicas }
             })
         };
-        let placed: Vec<Placed> = of("__consumer_offsets", 50).chain(of("orders", 12)).collect();
+        let placed: Vec<PartitionAssignment> =
+            of("__consumer_offsets", 50).chain(of("orders", 12)).collect();
         let four: Brokers = (1..=4).map(|id| (id, None)).collect();
         let wanted = spread(&placed, &four, None);
         assert_eq!(counts(&wanted[50..], &four, |one| one.replicas.clone()), [9; 4]);

@@ -1,7 +1,8 @@
-//! Holds back what a plan copies (KIP-73): two rates of brokers, and whose replicas they hold for.
+//! Replication throttles for reassignments (KIP-73): the leader and follower rates of brokers, and
+//! the throttled replica lists of topics.
 
-use super::known::{all_partitions, registered, tell};
-use super::spread::Placed;
+use super::known::{all_partitions, print_note, registered};
+use super::spread::PartitionAssignment;
 use crate::config::{self, Kind};
 use client::Cluster;
 use model::limits::STRING_BYTES_MAX;
@@ -12,14 +13,15 @@ const RATES: [&str; 2] =
 const REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
-/// Holds back what is copied because of the plan, beside what is held back already. `before`: who has it now.
+/// Throttles the replication that `plan` causes, in addition to existing throttles. `before` has
+/// the current assignments, in the same order.
 ///
 /// # Errors
-/// The cluster's.
+/// A request fails or the cluster rejects a config.
 pub(super) async fn begin<'p>(
     cluster: &mut Cluster,
-    before: &'p [Placed],
-    plan: &[Placed],
+    before: &'p [PartitionAssignment],
+    plan: &[PartitionAssignment],
     rate: u64,
 ) -> Result<(), String> {
     let mut brokers: BTreeSet<i32> = BTreeSet::new();
@@ -36,18 +38,20 @@ pub(super) async fn begin<'p>(
         to.extend(new.iter().map(named));
         brokers.extend(before.replicas.iter().chain(&new));
     }
-    // One that is away copies nothing, and could not be told.
+    // Skip fenced brokers, which do not replicate and cannot be configured.
     for broker in live(cluster).await?.intersection(&brokers) {
         let rates = RATES.map(|name| config::set(name, &rate.to_string()));
         config::alter(cluster, Kind::Broker, &broker.to_string(), rates.into(), false).await?;
     }
-    let held = held_of(cluster, topics.keys().map(|topic| (*topic).to_owned()).collect()).await?;
+    let held =
+        throttled_replicas(cluster, topics.keys().map(|topic| (*topic).to_owned()).collect())
+            .await?;
     let change = |(topic, lists): (&'p str, [BTreeSet<String>; 2])| {
         let both = REPLICAS.into_iter().zip(lists).zip(&held).map(|((name, list), held)| {
             let before = held.get(topic).map_or("", String::as_str);
-            let value = with(before, list);
+            let value = extend_list(before, list);
             if value == "*" && before != value {
-                tell(&format!(
+                print_note(&format!(
                     "{topic}: too many replicas move to list them, so the command sets {name}=*; \
                      if it is interrupted, unset that value after the reassignment"
                 ));
@@ -59,8 +63,8 @@ pub(super) async fn begin<'p>(
     config::alter_topics(cluster, topics.into_iter().map(change).collect()).await
 }
 
-/// For each of `REPLICAS`: those of these topics that have such a list, and the list.
-async fn held_of(
+/// Returns, for each config in `REPLICAS`, the non-empty throttled replica lists of these topics.
+async fn throttled_replicas(
     cluster: &mut Cluster,
     topics: BTreeSet<String>,
 ) -> Result<[BTreeMap<String, String>; 2], String> {
@@ -72,8 +76,9 @@ async fn held_of(
     Ok(held)
 }
 
-/// A list of replicas with more of them. `*` are all, and stands for a list that is too long for a setting.
-fn with(list: &str, mut more: BTreeSet<String>) -> String {
+/// Adds entries to a throttled replica list. `*` means all replicas, and replaces a list that is
+/// too long for a config value.
+fn extend_list(list: &str, mut more: BTreeSet<String>) -> String {
     if list.trim() == "*" {
         return list.to_owned();
     }
@@ -88,11 +93,14 @@ async fn live(cluster: &mut Cluster) -> Result<BTreeSet<i32>, String> {
     Ok(brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id).collect())
 }
 
-/// The topics of which single replicas are held back, as a plan has them be. `*` may be somebody's own wish.
+/// Returns the topics that throttle individual replicas, as a plan does. Topics with `*` are
+/// excluded, because the operator may have set that deliberately.
 ///
 /// # Errors
-/// The cluster's.
-pub(super) async fn of_plans(cluster: &mut Cluster) -> Result<Vec<String>, String> {
+/// A request fails.
+pub(super) async fn topics_throttled_by_plans(
+    cluster: &mut Cluster,
+) -> Result<Vec<String>, String> {
     let all = all_partitions(cluster, Vec::new()).await?.into_keys().map(|(topic, _)| topic);
     let lists = config::of_topics(cluster, all.collect(), REPLICAS[1]).await?.into_iter();
     Ok(lists
@@ -101,17 +109,18 @@ pub(super) async fn of_plans(cluster: &mut Cluster) -> Result<Vec<String>, Strin
         .collect())
 }
 
-/// Nothing of these topics is held back any more, and brokers have no rate once that holds for none.
+/// Removes the throttled replica lists of these topics. If no other topic has one, it also removes
+/// the brokers' rates.
 ///
 /// # Errors
-/// The cluster's.
+/// A request fails or the cluster rejects a change.
 pub(super) async fn end(cluster: &mut Cluster, topics: &BTreeSet<String>) -> Result<(), String> {
     if topics.is_empty() {
         return Ok(());
     }
     let all: BTreeSet<String> =
         all_partitions(cluster, Vec::new()).await?.into_keys().map(|(topic, _)| topic).collect();
-    let held = held_of(cluster, all).await?;
+    let held = throttled_replicas(cluster, all).await?;
     let held: BTreeSet<&String> = held.iter().flat_map(BTreeMap::keys).collect();
     let (ending, elsewhere): (Vec<_>, Vec<_>) =
         held.into_iter().partition(|topic| topics.contains(*topic));
@@ -137,16 +146,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_plan_leaves_what_the_first_holds_back() {
+    fn second_plan_keeps_throttled_replicas_of_first() {
         let more = |list: &[&str]| list.iter().map(|one| (*one).to_owned()).collect();
-        assert_eq!(with("", more(&["0:1"])), "0:1");
-        assert_eq!(with("0:1, 3:2", more(&["0:1", "1:2"])), "0:1,1:2,3:2");
-        assert_eq!(with("*", more(&["0:1"])), "*");
+        assert_eq!(extend_list("", more(&["0:1"])), "0:1");
+        assert_eq!(extend_list("0:1, 3:2", more(&["0:1", "1:2"])), "0:1,1:2,3:2");
+        assert_eq!(extend_list("*", more(&["0:1"])), "*");
     }
 
     #[test]
-    fn more_replicas_than_a_setting_can_name_are_all_of_the_topic() {
-        let of = |count: i32| with("", (0..count).map(|n| format!("{}:1", 1_000 + n)).collect());
+    fn oversized_replica_list_becomes_wildcard() {
+        let of =
+            |count: i32| extend_list("", (0..count).map(|n| format!("{}:1", 1_000 + n)).collect());
         assert_eq!(of(4_681).len(), STRING_BYTES_MAX - 1);
         assert_eq!(of(4_682), "*");
     }

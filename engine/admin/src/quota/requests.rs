@@ -1,7 +1,7 @@
 //! Reads and changes the quotas of a cluster (KIP-546).
 
 use super::entity::Entity;
-use crate::failures::refused;
+use crate::failures::format_error;
 use client::Cluster;
 use model::ErrorCode;
 use runtime::timer;
@@ -52,7 +52,7 @@ impl From<DescribeError> for String {
 /// All quotas, with the entities in the order of precedence.
 pub(crate) async fn describe(cluster: &mut Cluster) -> Result<Vec<Quota>, DescribeError> {
     let response: DescribeClientQuotasResponse =
-        cluster.ask(&DescribeClientQuotasRequest::default()).await?;
+        cluster.request(&DescribeClientQuotasRequest::default()).await?;
     if response.error_code != 0 {
         let (code, message) = (response.error_code, response.error_message.as_deref());
         return Err(DescribeError {
@@ -81,7 +81,7 @@ pub(super) async fn alter(
     changes: &[(&str, Option<f64>)],
     validate_only: bool,
 ) -> Result<(), String> {
-    if !cluster.speaks(ApiKey::AlterClientQuotas).await? {
+    if !cluster.supports(ApiKey::AlterClientQuotas).await? {
         return Err("the broker does not support AlterClientQuotas; upgrade it".to_owned());
     }
     let op = |(key, value): &(&str, Option<f64>)| QuotaOp {
@@ -91,7 +91,7 @@ pub(super) async fn alter(
     };
     let entry = QuotaAlteration { entity: entity.to_wire(), ops: changes.iter().map(op).collect() };
     let request = AlterClientQuotasRequest { entries: vec![entry], validate_only };
-    let response: AlterClientQuotasResponse = cluster.ask_through(&request).await?;
+    let response: AlterClientQuotasResponse = cluster.request_forwarded(&request).await?;
     let result = response.entries.first().ok_or("the broker returned no result for the entity")?;
     if result.error_code != 0 {
         let message = result.error_message.as_deref();
@@ -116,7 +116,7 @@ pub(super) async fn alter(
 
 fn failure(subject: &str, code: i16, message: Option<&str>, operation: &str) -> String {
     if code != ErrorCode::ClusterAuthorizationFailed.code() {
-        return refused(subject, code, message);
+        return format_error(subject, code, message);
     }
-    refused(subject, code, Some(&format!("the principal needs {operation} on the cluster")))
+    format_error(subject, code, Some(&format!("the principal needs {operation} on the cluster")))
 }

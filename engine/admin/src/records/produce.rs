@@ -3,7 +3,7 @@
 use super::flags::ProduceFlags;
 use super::input::{self, Chunk, Line};
 use super::topic_lookup::brokers_for;
-use crate::failures::{THROTTLED, all_fine, report};
+use crate::failures::{THROTTLED, join_failures, report};
 use crate::view::Format;
 use client::{Cluster, Settings, TopicWriter};
 use std::io::IsTerminal;
@@ -53,7 +53,7 @@ pub(super) async fn run(
             "records: {written} written, {rejected} rejected, {unacknowledged} not acknowledged"
         ));
     }
-    all_fine(failures)
+    join_failures(failures)
 }
 
 async fn write_all(

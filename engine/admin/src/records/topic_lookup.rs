@@ -1,6 +1,6 @@
 //! Checks that a topic exists before records are read or written.
 
-use crate::failures::refused;
+use crate::failures::format_error;
 use crate::view::warn;
 use client::Cluster;
 use model::ErrorCode;
@@ -28,7 +28,7 @@ pub(super) async fn brokers_for(
     };
     let started = clock::now();
     loop {
-        let response: MetadataResponse = cluster.ask(&request).await?;
+        let response: MetadataResponse = cluster.request(&request).await?;
         let found = response.topics.first().ok_or("the broker returned no result for the topic")?;
         let error = ErrorCode::from_code(found.error_code);
         let wait = match error {
@@ -43,7 +43,7 @@ pub(super) async fn brokers_for(
                 ErrorCode::UnknownTopicOrPartition => {
                     format!("topic {topic} does not exist; create it with `weir topic create`")
                 }
-                _ => refused(&format!("topic {topic}"), found.error_code, None),
+                _ => format_error(&format!("topic {topic}"), found.error_code, None),
             });
         }
         request.allow_auto_topic_creation |=

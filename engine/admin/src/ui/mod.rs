@@ -90,7 +90,7 @@ fn serve(matches: &ArgMatches) -> Result<(), String> {
     let options = Options::from_arg_matches(matches).map_err(|error| error.to_string())?;
     let (bootstrap, mut settings) = options.cluster.resolve()?;
     settings.client_id = "weir-ui".to_owned();
-    settings.answer_within.get_or_insert(DEFAULT_TIMEOUT);
+    settings.request_timeout.get_or_insert(DEFAULT_TIMEOUT);
     let flags = connection_flags(matches, &bootstrap);
     let console = Rc::new(Console::new(bootstrap, settings, options.interval, flags));
     console.throttling.replace(options.metrics_address.into_iter().map(|at| (at, None)).collect());

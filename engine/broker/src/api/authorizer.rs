@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use wire::ApiKey;
 
-/// What can be done to a topic, a group and the cluster (KIP-430).
-const TO_TOPICS: [Operation; 8] = [
+/// The operations that apply to a topic, a group and the cluster (KIP-430).
+const TOPIC_OPERATIONS: [Operation; 8] = [
     Operation::Read,
     Operation::Write,
     Operation::Create,
@@ -29,14 +29,14 @@ const TO_TOPICS: [Operation; 8] = [
     Operation::DescribeConfigs,
     Operation::AlterConfigs,
 ];
-const TO_GROUPS: [Operation; 5] = [
+const GROUP_OPERATIONS: [Operation; 5] = [
     Operation::Read,
     Operation::Delete,
     Operation::Describe,
     Operation::DescribeConfigs,
     Operation::AlterConfigs,
 ];
-const TO_CLUSTER: [Operation; 7] = [
+const CLUSTER_OPERATIONS: [Operation; 7] = [
     Operation::IdempotentWrite,
     Operation::Create,
     Operation::Alter,
@@ -45,12 +45,12 @@ const TO_CLUSTER: [Operation; 7] = [
     Operation::DescribeConfigs,
     Operation::AlterConfigs,
 ];
-/// Nobody asked.
-const NOT_ASKED: i32 = i32::MIN;
+/// The value of an `authorized_operations` field that the client did not request.
+const OPERATIONS_OMITTED: i32 = i32::MIN;
 
-/// The bits, if they were asked for.
-pub(crate) fn if_asked(asked: bool, operations: impl FnOnce() -> i32) -> i32 {
-    if asked { operations() } else { NOT_ASKED }
+/// Computes the bit field of authorized operations, if the client requested it.
+pub(crate) fn operations_if_requested(is_requested: bool, operations: impl FnOnce() -> i32) -> i32 {
+    if is_requested { operations() } else { OPERATIONS_OMITTED }
 }
 
 /// The permissions of one request's principal. All checks use the same snapshot of the ACLs.
@@ -72,24 +72,27 @@ impl Clone for Authorizer {
 
 impl Authorizer {
     pub(crate) fn of(request: &Request, image: impl FnOnce() -> Arc<MetadataImage>) -> Self {
-        let asker =
-            request.asker.as_ref().filter(|asker| asker.guard.is_some() || audit_log::is_enabled());
+        let principal = request
+            .principal
+            .as_ref()
+            .filter(|asker| asker.guard.is_some() || audit_log::is_enabled());
         Self {
-            looked_up: asker.map(|asker| (Arc::clone(asker), Arc::clone(&image().secured))),
+            looked_up: principal.map(|asker| (Arc::clone(asker), Arc::clone(&image().secured))),
             api_key: request.payload.first_chunk().map_or(-1, |code| i16::from_be_bytes(*code)),
             last_denied: AtomicU64::new(0),
         }
     }
 
-    /// Whether there is anything that somebody may not.
-    pub(crate) fn are_bounded(&self) -> bool {
+    /// Whether an authorizer is configured, so that an operation can be denied.
+    pub(crate) fn is_enforcing(&self) -> bool {
         self.looked_up.as_ref().is_some_and(|(asker, _)| asker.guard.is_some())
     }
 
     fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
         let Some((asker, known)) = &self.looked_up else { return true };
         let guard = asker.guard.as_ref();
-        guard.is_none_or(|guard| guard.allows(&known.acls, &asker.who, operation, (kind, name)))
+        guard
+            .is_none_or(|guard| guard.allows(&known.acls, &asker.identity, operation, (kind, name)))
     }
 
     /// Like `may`, and reports the decision.
@@ -114,7 +117,7 @@ impl Authorizer {
                 _ => {}
             }
         }
-        audit::authorization(is_allowed, &asker.who, key, operation, (kind, name));
+        audit::authorization(is_allowed, &asker.identity, key, operation, (kind, name));
     }
 
     /// Whether a listing may include this topic.
@@ -136,8 +139,8 @@ impl Authorizer {
         allowed(self.require(operation, Kind::Topic, name), ErrorCode::TopicAuthorizationFailed)
     }
 
-    /// Whether it may know of all these topics.
-    pub(crate) fn see_topics<'n>(
+    /// Requires the Describe permission on all these topics.
+    pub(crate) fn describe_topics<'n>(
         &self,
         names: impl Iterator<Item = &'n String>,
     ) -> Result<(), ErrorCode> {
@@ -161,7 +164,7 @@ impl Authorizer {
         allowed(self.require(operation, Kind::TransactionalId, id), error)
     }
 
-    /// Whether it may make a topic of this name: such, or any.
+    /// Requires the Create permission on the cluster or on this topic.
     pub(crate) fn create_topic(&self, name: &str) -> Result<(), ErrorCode> {
         if self.may_on_cluster(Operation::Create) {
             Ok(())
@@ -170,18 +173,19 @@ impl Authorizer {
         }
     }
 
-    /// Whether there is a topic that it may write to: who writes nowhere needs no producer id.
-    pub(crate) fn write_anywhere(&self) -> Result<(), ErrorCode> {
+    /// Authorizes an idempotent producer, which needs Write on any topic or IdempotentWrite on the
+    /// cluster.
+    pub(crate) fn idempotent_write(&self) -> Result<(), ErrorCode> {
         let Some((asker, known)) = &self.looked_up else { return Ok(()) };
         let Some(guard) = &asker.guard else { return Ok(()) };
-        let may = guard.allows_any(&known.acls, &asker.who, Operation::Write, Kind::Topic);
+        let may = guard.allows_any(&known.acls, &asker.identity, Operation::Write, Kind::Topic);
         allowed(may, ErrorCode::ClusterAuthorizationFailed)
             .or_else(|_| self.cluster(Operation::IdempotentWrite))
     }
 
-    /// What there is for a request that does something to these topics: those that it may not touch are not there. Else where
-    /// the request is read, on each shard, somebody would have to ask again.
-    pub(crate) fn seen<'t>(
+    /// Returns `image` without those of `topics` on which `operation` is denied. The request
+    /// carries this image to other shards, so they need not authorize it again.
+    pub(crate) fn authorized_image<'t>(
         &self,
         image: Arc<MetadataImage>,
         operation: Operation,
@@ -192,9 +196,9 @@ impl Authorizer {
         }
         let (mut hidden, mut last) = (BTreeSet::new(), None);
         for topic in topics.filter_map(|topic| image.named(topic)) {
-            // Its partitions come one after the other.
+            // A topic's partitions are consecutive, so only the first is checked.
             if last.replace(topic.id) != Some(topic.id) {
-                // `why_unseen` reports a denial, when the response needs the error.
+                // `missing_topic_error` reports a denial, when the response needs the error.
                 if !self.may(operation, Kind::Topic, &topic.name) {
                     hidden.insert(topic.id);
                 } else if audit::reports_allowed() {
@@ -205,8 +209,9 @@ impl Authorizer {
         if hidden.is_empty() { image } else { Arc::new(image.without(&hidden)) }
     }
 
-    /// Why a topic is not there for a request that does something to it, if `error` is what it looks like.
-    pub(crate) fn why_unseen(
+    /// The error for a topic that is missing from the authorized image: the authorization error if
+    /// `operation` is denied, otherwise `error`.
+    pub(crate) fn missing_topic_error(
         &self,
         image: &MetadataImage,
         operation: Operation,
@@ -221,8 +226,8 @@ impl Authorizer {
         self.topic(operation, name).err().unwrap_or(error)
     }
 
-    /// Takes out what may not be asked for, each beside why.
-    pub(crate) fn take_out<T>(
+    /// Removes the items that `check` denies from `all`, and returns each with its error.
+    pub(crate) fn remove_denied<T>(
         &self,
         all: &mut Vec<T>,
         check: impl Fn(&Self, &T) -> Result<(), ErrorCode>,
@@ -241,11 +246,11 @@ impl Authorizer {
         refused
     }
 
-    /// For what is decided in parts.
+    /// Removes the denied items from a controller request that is authorized item by item.
     pub(crate) fn withhold<R: ControllerRequest>(
         &self,
         image: &MetadataImage,
-        asked: &mut R,
+        request: &mut R,
     ) -> Option<Withheld<R::Response>> {
         self.looked_up.as_ref()?;
         let may = |operation, kind, name: &str| self.may(operation, kind, name);
@@ -254,28 +259,28 @@ impl Authorizer {
         let report = |is_allowed, operation, kind, name: &str| {
             self.report(is_allowed, operation, kind, name);
         };
-        asked.withhold(&Permits {
+        request.withhold(&Permits {
             may: &may,
             report: &report,
             name_of: &name_of,
-            is_there: &is_there,
+            topic_exists: &is_there,
         })
     }
 
-    /// What it may do to a topic, as bits by Kafka's numbers.
-    pub(crate) fn to_topic(&self, name: &str) -> i32 {
-        self.bits(&TO_TOPICS, Kind::Topic, name)
+    /// The principal's authorized operations on a topic, as a bit field of Kafka's operation codes.
+    pub(crate) fn topic_operations(&self, name: &str) -> i32 {
+        self.bits(&TOPIC_OPERATIONS, Kind::Topic, name)
     }
 
-    /// The same to a group.
-    pub(crate) fn to_group(&self, id: &str) -> i32 {
-        self.bits(&TO_GROUPS, Kind::Group, id)
+    /// The principal's authorized operations on a group.
+    pub(crate) fn group_operations(&self, id: &str) -> i32 {
+        self.bits(&GROUP_OPERATIONS, Kind::Group, id)
     }
 
-    /// The same to the cluster; nothing is told to who may not see it.
-    pub(crate) fn to_cluster(&self) -> i32 {
+    /// The principal's authorized operations on the cluster, or 0 without the Describe permission.
+    pub(crate) fn cluster_operations(&self) -> i32 {
         let sees = self.may_on_cluster(Operation::Describe);
-        if sees { self.bits(&TO_CLUSTER, Kind::Cluster, CLUSTER) } else { 0 }
+        if sees { self.bits(&CLUSTER_OPERATIONS, Kind::Cluster, CLUSTER) } else { 0 }
     }
 
     fn bits(&self, all: &[Operation], kind: Kind, name: &str) -> i32 {

@@ -9,9 +9,9 @@ use metadata::authorization::to_cluster;
 use wire::messages::*;
 use wire::{ApiKey, WireError};
 
-/// The answer, if somebody may not.
+/// Returns the error response if the principal lacks the cluster permission that this API requires.
 ///
-/// Long: one match of the APIs that are looked at as a whole.
+/// Long: one match of the APIs that are authorized as a whole.
 pub(crate) fn on_cluster(
     topics: Topics<'_>,
     key: ApiKey,
@@ -30,7 +30,7 @@ pub(crate) fn on_cluster(
             topics.respond(to, &$answer { error_code, ..Default::default() })
         };
     }
-    /// Of each partition.
+    /// Builds a share state response with the error for each partition.
     macro_rules! states {
         ($request:ident, $answer:ident, $topic:ident, $partition:ident) => {{
             let asked = read::<$request>(request)?;

@@ -7,27 +7,27 @@ use crate::cluster::forward;
 use crate::cluster::peers;
 use crate::coordinators::groups::{self, partition_for_group};
 use crate::coordinators::share_coordinator;
-use crate::coordinators::state_log::{self, Here, partition_for};
+use crate::coordinators::state_log::{self, StepContext, partition_for};
 use crate::coordinators::transactions::{self, Target, TransactionLog};
 use crate::metadata::{standalone_controller, topics};
 use crate::network::request::{Request, ResponseTo};
-use crate::partitions::hosted_partition::{HostedPartition, Writer};
+use crate::partitions::hosted_partition::{HostedPartition, MarkerOrigin};
 use crate::remote_storage::lookup;
 use crate::remote_storage::{awaited_upload, purged_input};
 use crate::replication::log_dir_mover;
-use crate::shard::moves::Stored;
+use crate::shard::moves::ReplicaUsage;
 use crate::shard::node::Node;
 use crate::shard::response::{self, Outcome};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::share_sessions::{Change, Member};
 use crate::shard::verification::Verifications;
-use crate::share_groups::acquisition::{self, Ask, Given};
+use crate::share_groups::acquisition::{self, MemberRequest, SharePartitionResult};
 use crate::share_groups::maintenance;
 use controller::Requester;
 use controller::requests::ControllerRequest;
 use coordinator::{
-    Answer, Client, ClientVersion, EPOCH_LAST, GroupCoordinator, Now, SharePartitionKey,
+    Client, ClientVersion, DelayedResponse, EPOCH_LAST, GroupCoordinator, Now, SharePartitionKey,
     ShareState, ShareStates, Ticket, TransactionCoordinator,
 };
 use metadata::changes::{NewTopic, Refusal};
@@ -56,38 +56,39 @@ use wire::messages::{
 pub(crate) struct Topics<'a>(pub(super) &'a Rc<Shard>);
 
 impl<'a> Topics<'a> {
-    /// A response as bytes to send.
+    /// Encodes a response for sending.
     pub(crate) fn respond<M: Message>(self, to: ResponseTo, message: &M) -> Outcome {
         response::respond(self.0, to, message)
     }
 
-    /// What whoever sent a request may do.
+    /// The authorizer for the request's principal.
     pub(crate) fn authorizer(self, request: &Request) -> Authorizer {
         Authorizer::of(request, || self.0.image())
     }
 
-    /// What this shard sees of them now.
+    /// This shard's current metadata image.
     pub(crate) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
     }
 
-    /// This broker.
+    /// The state that all shards of this broker share.
     pub(crate) fn node(self) -> &'a Arc<Node> {
         &self.0.node
     }
 
-    /// Lowest and highest version of an API. Of what is handed on to controllers they are those that both understand.
+    /// The lowest and highest version of an API. For a forwarded API, this is the range that both
+    /// the broker and the controller support.
     pub(crate) fn versions_of(self, api: &Api) -> Option<(i16, i16)> {
         let own = (api.advertised_min, api.version_max);
-        if !forward::goes_on(self.0, api.key) {
+        if !forward::is_forwarded(self.0, api.key) {
             return Some(own);
         }
-        let speaks = self.0.membership.controller_speaks.borrow();
+        let speaks = self.0.membership.controller_versions.borrow();
         let (lowest, highest) = speaks.get(&(api.key as i16))?;
         Some((own.0.max(*lowest), own.1.min(*highest)))
     }
 
-    /// What is set on the broker for topics that do not say otherwise.
+    /// The broker's static settings, which supply the defaults for topics.
     pub(crate) fn on_broker(self) -> &'a SettingValues {
         &self.0.node.config.set
     }
@@ -131,35 +132,36 @@ fn requester(request: &Request, key: ApiKey) -> Requester {
 pub(crate) struct Partitions<'a>(pub(super) &'a Rc<Shard>);
 
 impl<'a> Partitions<'a> {
-    /// As `Node::is_cut_off`.
-    pub(crate) fn is_cut_off(self) -> bool {
-        self.0.node.is_cut_off()
+    /// See `Node::is_session_expired`.
+    pub(crate) fn is_session_expired(self) -> bool {
+        self.0.node.is_session_expired()
     }
 
-    /// Whether a request came where followers do.
-    pub(crate) fn is_for_brokers(self, request: &Request) -> bool {
-        self.0.node.is_for_brokers(request.listener)
+    /// Whether the request arrived on the inter-broker listener.
+    pub(crate) fn is_inter_broker(self, request: &Request) -> bool {
+        self.0.node.is_inter_broker_listener(request.listener)
     }
 
-    /// What whoever sent a request may do.
+    /// The authorizer for the request's principal.
     pub(crate) fn authorizer(self, request: &Request) -> Authorizer {
         Authorizer::of(request, || self.0.image())
     }
 
-    /// What this shard sees of their topics now.
+    /// This shard's current metadata image.
     pub(crate) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
     }
 
-    /// This broker.
+    /// The state that all shards of this broker share.
     pub(crate) fn node(self) -> &'a Arc<Node> {
         &self.0.node
     }
 
-    /// Runs `body` with a partition, on the shard that owns it; it is given the memory for what it decompresses, too.
+    /// Runs `body` on the shard that owns a partition. `body` also gets that shard's decompression
+    /// budget.
     ///
     /// # Errors
-    /// Why it is not there, or what `body` says.
+    /// The partition is not served here, or `body` fails.
     pub(crate) async fn at<T: Send + 'static, F>(
         self,
         id: TopicPartition,
@@ -169,8 +171,8 @@ impl<'a> Partitions<'a> {
         F: Future<Output = Result<T, ErrorCode>> + 'static,
     {
         let on_owner = move |owner: Rc<Shard>| async move {
-            let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
-            body(hosted, Rc::clone(&owner.unpacked)).await
+            let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
+            body(hosted, Rc::clone(&owner.decompression_budget)).await
         };
         self.0.call_owner(id, on_owner).await
     }
@@ -185,34 +187,34 @@ impl<'a> Partitions<'a> {
         F: Future<Output = T> + 'static,
     {
         let on_owner = move |owner: Rc<Shard>| async move {
-            let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
+            let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
             Ok(body(Tiers(owner), hosted).await)
         };
         self.0.call_owner(id, on_owner).await
     }
 
-    /// Looks at a partition that is here, also if it only follows.
+    /// Inspects a local replica, which may be a follower.
     ///
     /// # Errors
-    /// Why it is not there.
-    pub(crate) async fn look_at_replica<T: Send + 'static>(
+    /// This broker has no open replica of the partition.
+    pub(crate) async fn inspect_replica<T: Send + 'static>(
         self,
         id: TopicPartition,
         look: fn(&HostedPartition) -> T,
     ) -> Result<T, ErrorCode> {
         let on_owner = async move |owner: Rc<Shard>| {
-            owner.replica(id).map(|hosted| look(&hosted)).ok_or_else(|| owner.why_absent(id))
+            owner.replica(id).map(|hosted| look(&hosted)).ok_or_else(|| owner.unavailable_error(id))
         };
         self.0.call_owner(id, on_owner).await
     }
 
-    /// Where a partition ends for consumers, whoever leads it.
+    /// Gets a partition's high watermark from its leader, which may be another broker.
     ///
     /// # Errors
-    /// Its leader cannot be asked.
+    /// The leader is unavailable.
     pub(crate) async fn high_watermark(self, id: TopicPartition) -> Result<i64, ErrorCode> {
-        match peers::leader_elsewhere(self.0, id) {
-            Some(broker) => peers::end_of(self.0, broker, id).await,
+        match peers::remote_leader(self.0, id) {
+            Some(broker) => peers::high_watermark_of(self.0, broker, id).await,
             None => {
                 let end = |hosted: Rc<HostedPartition>, _| async move {
                     Ok(hosted.leader.borrow().high_watermark().0)
@@ -230,11 +232,11 @@ impl<'a> Partitions<'a> {
         offset: Option<Offset>,
     ) -> Result<std::ops::Range<Offset>, ErrorCode> {
         let on_owner = move |owner: Rc<Shard>| async move {
-            let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
+            let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
             hosted.check_writable()?;
             let before = hosted.log_start();
             let start = hosted.delete_records(offset).await?;
-            hosted.wake_copies(&*owner);
+            hosted.wake_followers(&*owner);
             Ok(before..start)
         };
         self.0.call_owner(id, on_owner).await
@@ -257,7 +259,8 @@ impl<'a> Partitions<'a> {
         }
     }
 
-    /// Waits until all that are in sync have deleted what is below `start`: whoever leads next must not serve it again.
+    /// Waits until all ISR members have deleted the records below `start`, so that the next leader
+    /// cannot serve them again.
     pub(crate) async fn until_deleted(
         self,
         id: TopicPartition,
@@ -265,7 +268,11 @@ impl<'a> Partitions<'a> {
         until: Nanos,
     ) -> Result<(), ErrorCode> {
         let on_owner = async move |owner: Rc<Shard>| {
-            while !owner.hosted(id).ok_or_else(|| owner.why_absent(id))?.all_begin_at(start) {
+            while !owner
+                .hosted(id)
+                .ok_or_else(|| owner.unavailable_error(id))?
+                .isr_has_deleted_below(start)
+            {
                 if clock::now() >= until {
                     return Err(ErrorCode::RequestTimedOut);
                 }
@@ -276,34 +283,39 @@ impl<'a> Partitions<'a> {
         self.0.call_owner(id, on_owner).await
     }
 
-    /// What each that this broker speaks for takes on the disks.
-    pub(crate) async fn sizes(self) -> Vec<Stored> {
+    /// The disk usage of each replica on the shards that this advertised broker represents.
+    pub(crate) async fn sizes(self) -> Vec<ReplicaUsage> {
         let _route = self.0.routes.enter(Traffic::Call, Scope::All).await;
         let mut sizes = Vec::new();
-        for to in self.0.node.spoken_for(self.0.id()) {
+        for to in self.0.node.represented_shards(self.0.id()) {
             sizes.extend(self.0.call(to, |owner| async move { owner.sizes() }).await);
         }
         sizes
     }
 
-    /// As `log_dir_mover::want`.
-    pub(crate) async fn want_in(self, id: TopicPartition, dir: usize) -> Result<(), ErrorCode> {
-        self.0.call_owner(id, async move |owner| log_dir_mover::want(&owner, id, dir)).await
+    /// See `log_dir_mover::request_move`.
+    pub(crate) async fn move_to_log_dir(
+        self,
+        id: TopicPartition,
+        dir: usize,
+    ) -> Result<(), ErrorCode> {
+        self.0.call_owner(id, async move |owner| log_dir_mover::request_move(&owner, id, dir)).await
     }
 
-    /// Ends a transaction in these partitions, as an operator asks; or the coordinator, if that may be another broker.
-    pub(crate) async fn mark(
+    /// Writes a transaction marker to these partitions for WriteTxnMarkers. On a single broker the
+    /// sender counts as an operator, and otherwise as a transaction coordinator.
+    pub(crate) async fn write_markers(
         self,
         marker: (Marker, i64),
         transaction_version: i8,
         partitions: Vec<TopicPartition>,
     ) -> Vec<Result<(), ErrorCode>> {
         let writer = match (self.0.image().has_peers(), transaction_version) {
-            (false, _) => Writer::Operator,
-            (true, 2..) => Writer::CoordinatorWithNewEpoch,
-            (true, _) => Writer::Coordinator,
+            (false, _) => MarkerOrigin::Operator,
+            (true, 2..) => MarkerOrigin::CoordinatorWithNewEpoch,
+            (true, _) => MarkerOrigin::Coordinator,
         };
-        transactions::mark(self.0, marker, partitions, writer).await
+        transactions::write_markers(self.0, marker, partitions, writer).await
     }
 }
 
@@ -345,12 +357,12 @@ impl Tiers {
 pub(crate) struct Groups<'a>(pub(super) &'a Rc<Shard>);
 
 impl Groups<'_> {
-    /// What whoever sent a request may do.
+    /// The authorizer for the request's principal.
     pub(crate) fn authorizer(self, request: &Request) -> Authorizer {
         Authorizer::of(request, || self.0.image())
     }
 
-    /// What this shard sees of topics now.
+    /// This shard's current metadata image.
     pub(crate) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
     }
@@ -363,96 +375,107 @@ impl Groups<'_> {
         }
     }
 
-    /// The partition that a group lives in.
+    /// The group's partition of `__consumer_offsets`.
     pub(crate) async fn partition_for(self, group: &str) -> Result<TopicPartition, ErrorCode> {
         partition_for_group(self.0, group).await
     }
 
-    /// One step of a group's coordinator; returns once all it rests on is durable.
+    /// Runs `step` on the group's coordinator. Returns once its records and all earlier ones are
+    /// committed.
     pub(crate) async fn step<T: Send + 'static>(
         self,
         group: &str,
-        step: impl FnOnce(Here<'_>, &mut GroupCoordinator, Now) -> T + Send + 'static,
+        step: impl FnOnce(StepContext<'_>, &mut GroupCoordinator, Now) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         state_log::step_at(self.0, group, step).await
     }
 
-    /// The same, if its records may be written in a producer's transaction: in the same breath as the append, so that no
-    /// marker comes in between.
+    /// Like `step`, for records in a producer's transaction. The transaction is checked and the
+    /// records are appended without a yield, so that no marker can come in between.
     pub(crate) async fn step_in_transaction<T: Send + 'static>(
         self,
         group: &str,
         producer: Producer,
-        proof: Option<partition::VerificationGuard>,
-        step: impl FnOnce(Here<'_>, &mut GroupCoordinator, Now) -> T + Send + 'static,
+        guard: Option<partition::VerificationGuard>,
+        step: impl FnOnce(StepContext<'_>, &mut GroupCoordinator, Now) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
-        state_log::at_home(self.0, group, move |shard, log: Rc<groups::GroupLog>| async move {
-            let admitted = |here: Here<'_>, coordinator: &mut GroupCoordinator, now| {
-                let (hosted, again) = (log.hosted(), ErrorCode::CoordinatorNotAvailable);
-                let admitted = hosted.producers.borrow().admit_transactional(producer, proof);
-                admitted.map_err(|error| hosted.or_again(error, proof, again))?;
-                Ok(step(here, coordinator, now))
-            };
-            log.run(&shard, admitted).await?
-        })
+        state_log::with_coordinator(
+            self.0,
+            group,
+            move |shard, log: Rc<groups::GroupLog>| async move {
+                let admitted = |here: StepContext<'_>, coordinator: &mut GroupCoordinator, now| {
+                    let (hosted, again) = (log.hosted(), ErrorCode::CoordinatorNotAvailable);
+                    let admitted = hosted.producers.borrow().admit_transactional(producer, guard);
+                    admitted.map_err(|error| hosted.retriable_if_verified(error, guard, again))?;
+                    Ok(step(here, coordinator, now))
+                };
+                log.run(&shard, admitted).await?
+            },
+        )
         .await
     }
 
-    /// A member of a share group says that it is there. In a cluster states are begun before somebody fetches: who leads a
-    /// partition may be another broker.
+    /// Handles a share group heartbeat. In a cluster, the coordinator initializes the share state
+    /// before it assigns a partition, because the partition's leader may be another broker.
     pub(crate) async fn share_heartbeat(
         self,
-        asked: ShareGroupHeartbeatRequest,
+        request: ShareGroupHeartbeatRequest,
         client: Client,
     ) -> Result<ShareGroupHeartbeatResponse, ErrorCode> {
-        let group = asked.group_id.clone();
-        state_log::at_home(self.0, &group, move |shard, log: Rc<groups::GroupLog>| async move {
-            let turns = &shard.membership.beginning;
-            let turn = shard.node.is_member().then(|| turns.take(asked.group_id.clone()));
-            if let Some(turn) = &turn {
-                turn.come().await;
-                let new = log.run(&shard, |here: Here<'_>, groups, _| {
-                    groups.share_states_to_begin(&asked, &here.topics())
-                });
-                share_coordinator::begin_all(&shard, new.await?, false).await?;
-            }
-            let beat = |here: Here<'_>, groups: &mut GroupCoordinator, now| {
-                let answer = groups.share_heartbeat(now, &asked, &client, &here.topics());
-                let owed = turn
-                    .as_ref()
-                    .map(|_| groups.share_states_owed(&asked.group_id, &here.topics()));
-                (answer, owed.unwrap_or_default())
-            };
-            let (answer, owed) = log.run(&shard, beat).await?;
-            // What fails here is tried again with the next heartbeat.
-            if !owed.is_empty()
-                && share_coordinator::begin_all(&shard, owed.clone(), true).await.is_ok()
-            {
-                let note = |_: Here<'_>, groups: &mut GroupCoordinator, _| {
-                    groups.on_share_states_begun(&asked.group_id, &owed);
+        let group = request.group_id.clone();
+        state_log::with_coordinator(
+            self.0,
+            &group,
+            move |shard, log: Rc<groups::GroupLog>| async move {
+                let turns = &shard.membership.share_init_turns;
+                let turn = shard.node.is_in_cluster().then(|| turns.take(request.group_id.clone()));
+                if let Some(turn) = &turn {
+                    turn.wait().await;
+                    let new = log.run(&shard, |here: StepContext<'_>, groups, _| {
+                        groups.share_states_to_initialize(&request, &here.topics())
+                    });
+                    share_coordinator::initialize_all(&shard, new.await?, false).await?;
+                }
+                let beat = |here: StepContext<'_>, groups: &mut GroupCoordinator, now| {
+                    let answer = groups.share_heartbeat(now, &request, &client, &here.topics());
+                    let owed = turn.as_ref().map(|_| {
+                        groups.initializing_share_states(&request.group_id, &here.topics())
+                    });
+                    (answer, owed.unwrap_or_default())
                 };
-                log.run(&shard, note).await?;
-            }
-            Ok(answer)
-        })
+                let (answer, uninitialized) = log.run(&shard, beat).await?;
+                // The next heartbeat retries a failed initialization.
+                if !uninitialized.is_empty()
+                    && share_coordinator::initialize_all(&shard, uninitialized.clone(), true)
+                        .await
+                        .is_ok()
+                {
+                    let note = |_: StepContext<'_>, groups: &mut GroupCoordinator, _| {
+                        groups.on_share_states_initialized(&request.group_id, &uninitialized);
+                    };
+                    log.run(&shard, note).await?;
+                }
+                Ok(answer)
+            },
+        )
         .await
     }
 
-    /// The same on every partition of groups that this broker speaks for.
+    /// Runs `step` on every group coordinator of the shards that this advertised broker represents.
     pub(crate) async fn step_all<T: Send + 'static>(
         self,
-        step: impl Fn(Here<'_>, &mut GroupCoordinator, Now) -> T + Send + Clone + 'static,
+        step: impl Fn(StepContext<'_>, &mut GroupCoordinator, Now) -> T + Send + Clone + 'static,
     ) -> Vec<Result<T, ErrorCode>> {
         state_log::step_at_all(self.0, step).await
     }
 
-    /// A step whose answer may come later, to the ticket it is given.
+    /// Runs a step whose response may come later, addressed to the ticket that the step receives.
     pub(crate) async fn parked(
         self,
         group: &str,
-        step: impl FnOnce(Here<'_>, &mut GroupCoordinator, Now, Ticket) + Send + 'static,
-    ) -> Result<Answer, ErrorCode> {
-        state_log::at_home(self.0, group, move |shard, log: Rc<groups::GroupLog>| async move {
+        step: impl FnOnce(StepContext<'_>, &mut GroupCoordinator, Now, Ticket) + Send + 'static,
+    ) -> Result<DelayedResponse, ErrorCode> {
+        state_log::with_coordinator(self.0, group, move |shard, log: Rc<groups::GroupLog>| async move {
             log.run_parked(&shard, step).await
         })
         .await
@@ -467,30 +490,30 @@ pub(crate) struct Shares<'a>(pub(super) &'a Rc<Shard>);
 type StatesOfGroup = (Vec<(TopicId, Vec<i32>)>, bool);
 
 impl Shares<'_> {
-    /// What whoever sent a request may do.
+    /// The authorizer for the request's principal.
     pub(crate) fn authorizer(self, request: &Request) -> Authorizer {
         Authorizer::of(request, || self.0.image())
     }
 
-    /// What the share coordinator knows a partition of a group by.
+    /// The share coordinator's key for a group's partition.
     pub(crate) fn key(group: &str, topic: TopicId, partition: i32) -> SharePartitionKey {
         SharePartitionKey { group: group.to_owned(), topic, partition }
     }
 
-    /// What this shard sees of topics now.
+    /// This shard's current metadata image.
     pub(crate) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
     }
 
-    /// What holds for a group now.
+    /// The group's effective share settings.
     pub(crate) fn rules_of(self, group: &str) -> ShareRules {
         maintenance::rules_of(self.0, group)
     }
 
-    /// The partitions of a member's session, once the request has changed it.
+    /// Applies a request to the member's share session, and returns the session's partitions.
     ///
     /// # Errors
-    /// There is no such session, or it expects another request.
+    /// The session does not exist, its epoch differs, or the session limit is reached.
     pub(crate) fn session(
         self,
         member: &Member,
@@ -499,7 +522,8 @@ impl Shares<'_> {
         self.0.share_sessions.change(member, change)
     }
 
-    /// Records of a partition that a group has in flight, and what it has done; `None`: it is not led here.
+    /// The number of a share partition's in-flight records, and its delivery counters. Returns
+    /// `None` if this broker does not lead the partition.
     pub(crate) async fn counts(
         self,
         group: &str,
@@ -508,7 +532,7 @@ impl Shares<'_> {
         let group = group.to_owned();
         let on_owner = move |owner: Rc<Shard>| async move {
             owner.hosted(id)?;
-            let Some(shared) = owner.shared.find(id, &group) else {
+            let Some(shared) = owner.share_partitions.find(id, &group) else {
                 return Some(Default::default());
             };
             let window = shared.window.borrow();
@@ -517,17 +541,18 @@ impl Shares<'_> {
         self.0.call_owner(id, on_owner).await
     }
 
-    /// Does what a member asks, on the shards that own its partitions.
-    pub(crate) async fn ask(self, ask: Ask) -> Vec<Given> {
-        acquisition::ask_owners(self.0, ask).await
+    /// Acknowledges and acquires records for a member, on the shards that own its partitions.
+    pub(crate) async fn serve(self, ask: MemberRequest) -> Vec<SharePartitionResult> {
+        acquisition::serve_on_owners(self.0, ask).await
     }
 
-    /// The partition of `__share_group_state` that a key lives in.
+    /// The key's partition of `__share_group_state`.
     pub(crate) async fn partition_for(self, key: &str) -> Result<TopicPartition, ErrorCode> {
         partition_for::<ShareStates>(self.0, key).await
     }
 
-    /// One step of a key's share coordinator; returns once all it rests on is durable.
+    /// Runs `step` on the key's share coordinator. Returns once its records and all earlier ones
+    /// are committed.
     pub(crate) async fn step<T: Send + 'static>(
         self,
         key: SharePartitionKey,
@@ -537,9 +562,10 @@ impl Shares<'_> {
         state_log::step_at(self.0, &name, move |_, states, now| step(states, &key, now)).await
     }
 
-    /// The same, which leaves a state. That of a topic which is not known here yet would be taken for one of a topic that is
-    /// gone, and be forgotten.
-    pub(crate) async fn keep<T: Send + 'static>(
+    /// Like `step`, for a step that stores state. In a cluster it fails with a retriable error
+    /// while this broker does not know the topic, because that state would be discarded as
+    /// belonging to a deleted topic.
+    pub(crate) async fn write_step<T: Send + 'static>(
         self,
         key: SharePartitionKey,
         step: impl FnOnce(&mut ShareStates, &SharePartitionKey, Now) -> T + Send + 'static,
@@ -552,7 +578,7 @@ impl Shares<'_> {
         .await?
     }
 
-    /// What is known of a partition.
+    /// Reads the summary of a share partition's state.
     pub(crate) async fn read(
         self,
         group: &str,
@@ -561,47 +587,48 @@ impl Shares<'_> {
         share_coordinator::summary(self.0, &maintenance::key_of(group, id)).await
     }
 
-    /// Of which partitions a group has a state, and whether it has members.
+    /// The partitions for which a group has share state, and whether the group has members.
     ///
     /// # Errors
-    /// There is no such share group.
+    /// The share group does not exist.
     pub(crate) async fn states_of(self, group: &str) -> Result<StatesOfGroup, ErrorCode> {
         let id = group.to_owned();
         let step = Groups(self.0).step(group, move |_, groups, _| groups.share_states_of(&id));
         step.await?.ok_or(ErrorCode::GroupIdNotFound)
     }
 
-    /// Whether somebody may change where a group is.
+    /// Checks that the group is empty, so that its offsets may be changed.
     ///
     /// # Errors
-    /// There is no such share group, or it has members.
+    /// The share group does not exist, or has members.
     pub(crate) async fn check_empty(self, group: &str) -> Result<(), ErrorCode> {
         let (_, has_members) = self.states_of(group).await?;
         if has_members { Err(ErrorCode::NonEmptyGroup) } else { Ok(()) }
     }
 
-    /// Whether there is a share group of this name, or could be one.
-    pub(crate) async fn may_be(self, group: &str) -> bool {
+    /// Whether a share group with this ID exists or could be created.
+    pub(crate) async fn could_be_share_group(self, group: &str) -> bool {
         let id = group.to_owned();
-        let step =
-            move |_: Here<'_>, groups: &mut GroupCoordinator, _| groups.may_be_share_group(&id);
+        let step = move |_: StepContext<'_>, groups: &mut GroupCoordinator, _| {
+            groups.may_be_share_group(&id)
+        };
         Groups(self.0).step(group, step).await.unwrap_or(false)
     }
 
-    /// The same, of a group that is made if it is not there.
+    /// Like `check_empty`, but first creates the group if it does not exist.
     ///
     /// # Errors
-    /// There is a group of another kind, or it has members.
-    pub(crate) async fn make_empty(self, group: &str) -> Result<(), ErrorCode> {
+    /// The group has another type, or has members.
+    pub(crate) async fn ensure_empty_group(self, group: &str) -> Result<(), ErrorCode> {
         let id = group.to_owned();
         let step =
-            Groups(self.0).step(group, move |_, groups, now| groups.make_share_group(now, &id));
+            Groups(self.0).step(group, move |_, groups, now| groups.ensure_share_group(now, &id));
         step.await??;
         self.check_empty(group).await
     }
 
-    /// A group begins at an offset of a partition.
-    pub(crate) async fn begin_at(
+    /// Sets a share group's start offset in a partition.
+    pub(crate) async fn reset_start_offset(
         self,
         group: &str,
         topic: &str,
@@ -614,18 +641,22 @@ impl Shares<'_> {
             groups.change_share_states(&name, &[], &new);
         });
         step.await?;
-        acquisition::begin_at(self.0, group, id, Some(start)).await
+        acquisition::reset_state(self.0, group, id, Some(start)).await
     }
 
-    /// A group forgets a topic, or all there is.
-    pub(crate) async fn forget(self, group: &str, topic: Option<TopicId>) -> Result<(), ErrorCode> {
+    /// Deletes a share group's state for one topic, or for all topics.
+    pub(crate) async fn delete_state(
+        self,
+        group: &str,
+        topic: Option<TopicId>,
+    ) -> Result<(), ErrorCode> {
         let (mut states, _) = self.states_of(group).await?;
         states.retain(|(id, _)| topic.is_none_or(|topic| topic == *id));
         for (topic_id, partitions) in &states {
             for index in partitions {
                 let partition = PartitionIndex(*index);
                 let id = TopicPartition { topic_id: *topic_id, partition };
-                acquisition::begin_at(self.0, group, id, None).await?;
+                acquisition::reset_state(self.0, group, id, None).await?;
             }
         }
         let (name, gone) = (group.to_owned(), states.iter().map(|(id, _)| *id).collect::<Vec<_>>());
@@ -641,47 +672,50 @@ impl Shares<'_> {
 pub(crate) struct Transactions<'a>(pub(super) &'a Rc<Shard>);
 
 impl Transactions<'_> {
-    /// What whoever sent a request may do.
+    /// The authorizer for the request's principal.
     pub(crate) fn authorizer(self, request: &Request) -> Authorizer {
         Authorizer::of(request, || self.0.image())
     }
 
-    /// What this shard sees of topics now.
+    /// This shard's current metadata image.
     pub(crate) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
     }
 
-    /// The partition that a transactional id lives in.
+    /// The transactional ID's partition of `__transaction_state`.
     pub(crate) async fn partition_for(self, id: &str) -> Result<TopicPartition, ErrorCode> {
         partition_for::<TransactionCoordinator>(self.0, id).await
     }
 
-    /// A producer id that nobody has yet.
+    /// Allocates an unused producer ID.
     ///
     /// # Errors
-    /// There are none left.
+    /// No ID is available.
     pub(crate) fn take_producer_id(self) -> Result<ProducerId, ErrorCode> {
         self.0.take_producer_id()
     }
 
-    /// One step of a transactional id's coordinator; returns once all it rests on is durable.
+    /// Runs `step` on the transactional ID's coordinator. Returns once its records and all earlier
+    /// ones are committed.
     pub(crate) async fn step<T: Send + 'static>(
         self,
         id: &str,
-        step: impl FnOnce(Here<'_>, &mut TransactionCoordinator, Now) -> T + Send + 'static,
+        step: impl FnOnce(StepContext<'_>, &mut TransactionCoordinator, Now) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         state_log::step_at(self.0, id, step).await
     }
 
-    /// The same on every partition of transactional ids that this broker speaks for.
+    /// Runs `step` on every transaction coordinator of the shards that this advertised broker
+    /// represents.
     pub(crate) async fn step_all<T: Send + 'static>(
         self,
-        step: impl Fn(Here<'_>, &mut TransactionCoordinator, Now) -> T + Send + Clone + 'static,
+        step: impl Fn(StepContext<'_>, &mut TransactionCoordinator, Now) -> T + Send + Clone + 'static,
     ) -> Vec<Result<T, ErrorCode>> {
         state_log::step_at_all(self.0, step).await
     }
 
-    /// Ends a transaction; its outcome is durable then, and usually its partitions have been told.
+    /// Commits or aborts a transaction. On return the outcome is durable, and the markers are
+    /// usually written.
     pub(crate) async fn end(
         self,
         id: &str,
@@ -690,27 +724,28 @@ impl Transactions<'_> {
         version: ClientVersion,
     ) -> Result<Producer, ErrorCode> {
         let name = id.to_owned();
-        state_log::at_home(self.0, id, move |shard, log: Rc<TransactionLog>| async move {
-            let step = log.run(&shard, |here: Here<'_>, coordinator, now| {
-                // Ids come from the controllers, without which transactions go on.
+        state_log::with_coordinator(self.0, id, move |shard, log: Rc<TransactionLog>| async move {
+            let step = log.run(&shard, |here: StepContext<'_>, coordinator, now| {
+                // A new ID is taken only when the epoch is exhausted. IDs come from the controller,
+                // and transactions must continue while it is unavailable.
                 let is_last = producer.epoch >= EPOCH_LAST;
                 let fresh = if is_last { here.take_producer_id()? } else { producer.id };
                 coordinator.end(now, &name, producer, commit, version, fresh)
             });
             let ended = step.await??;
-            transactions::until_told(&log, &name).await;
+            transactions::until_markers_written(&log, &name).await;
             Ok(ended)
         })
         .await
     }
 
-    /// Whether a producer may write to these partitions in its transaction.
-    pub(crate) async fn prove(
+    /// Verifies that a producer may write to these partitions in its transaction (KIP-890).
+    pub(crate) async fn verify(
         self,
         id: &str,
         written: Vec<Target>,
         version: ClientVersion,
     ) -> Verifications {
-        transactions::prove(self.0, id, written, version).await
+        transactions::verify(self.0, id, written, version).await
     }
 }

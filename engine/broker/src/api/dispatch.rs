@@ -13,16 +13,17 @@ use runtime::clock;
 use std::rc::Rc;
 use wire::{ApiKey, WireError};
 
-/// Starts a request. The produce and fetch paths hold no box; the rest may.
+/// Handles a request. The Produce and Fetch futures are not boxed, so that they allocate nothing.
 pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Outcome {
     shard.requests_begun.set(shard.requests_begun.get() + 1);
-    shard.request_counts().begun(key);
+    shard.request_counts().on_request(key);
     let (version, started) = (request.version, clock::now());
     let outcome = match key {
         ApiKey::Produce => data::produce::handle(&shard, &request).await,
         ApiKey::Fetch => data::fetch::handle(&shard, &request).await,
         ApiKey::ShareFetch => Box::pin(shares::share_fetch::handle(&shard, &request)).await,
-        // They may wait for others for a long time, and let go of their bytes before.
+        // JoinGroup and SyncGroup can wait long for other members, so their handlers consume and
+        // free the request first.
         ApiKey::JoinGroup => {
             let to = request.response_to();
             let joined = Box::pin(groups::join_group::handle(Groups(&shard), request)).await;
@@ -33,11 +34,11 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
             let synced = Box::pin(groups::sync_group::handle(Groups(&shard), request)).await;
             synced.map(|response| respond(&shard, to, &response))
         }
-        ApiKey::AlterConfigs if forward::goes_on(&shard, key) => {
+        ApiKey::AlterConfigs if forward::is_forwarded(&shard, key) => {
             Box::pin(forward_configs::whole(&shard, &request)).await
         }
         ApiKey::IncrementalAlterConfigs => {
-            let others = async |rest: &Request| match forward::goes_on(&shard, key) {
+            let others = async |rest: &Request| match forward::is_forwarded(&shard, key) {
                 true => forward_configs::incremental(&shard, rest).await,
                 false => control(&shard, key, rest).await,
             };
@@ -46,7 +47,7 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
         ApiKey::DeleteTopics if !shard.node.config.deletes_topics => read(&request).map(|topics| {
             respond(&shard, request.response_to(), &deletion_disabled(&topics, version))
         }),
-        other if forward::goes_on(&shard, other) => {
+        other if forward::is_forwarded(&shard, other) => {
             let outcome = Box::pin(forward::forward(&shard, other, &request)).await;
             forwarded_errors::count(&shard.node.apis, other, version, &outcome);
             Ok(outcome)
@@ -132,8 +133,8 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
             answer!(topics::describe_topic_partitions(topics, request))
         }
         ApiKey::FindCoordinator => {
-            let rooms = (groups, transactions, share_states);
-            answer!(groups::find_coordinator(node, rooms, request, size))
+            let contexts = (groups, transactions, share_states);
+            answer!(groups::find_coordinator(node, contexts, request, size))
         }
         ApiKey::Heartbeat => answer!(groups::heartbeat(groups, request)),
         ApiKey::ConsumerGroupHeartbeat => {
@@ -213,7 +214,7 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
         | ApiKey::Fetch
         | ApiKey::ShareFetch
         | ApiKey::JoinGroup
-        | ApiKey::SyncGroup => unreachable!("matched before"),
+        | ApiKey::SyncGroup => unreachable!("`start` handles these APIs"),
         ApiKey::Vote
         | ApiKey::BeginQuorumEpoch
         | ApiKey::EndQuorumEpoch
@@ -237,9 +238,9 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Each connection keeps places for requests; what is rare is boxed where it begins.
+    /// Each connection keeps allocations for request futures, so rare paths must be boxed.
     #[test]
-    fn a_request_takes_no_more_memory_than_it_must() {
+    fn request_future_fits_in_4_kib() {
         let bytes = bytes_of(|(shard, request)| start(shard, ApiKey::Fetch, request));
         assert!(bytes <= 4096, "{bytes} bytes");
     }

@@ -1,4 +1,5 @@
-//! What other shards send: their requests' parts that are this shard's, and answers to its own.
+//! Handles messages from other shards: this shard's parts of their requests, and the results of its
+//! own requests.
 
 use crate::api::data::{fetch, produce};
 use crate::observe::stages::Stage;
@@ -17,11 +18,11 @@ pub(crate) async fn send_produce_results(shard: Rc<Shard>) {
     }
 }
 
-/// Serves it, for ever.
+/// Processes this shard's mailbox until the thread ends.
 pub(crate) async fn serve(shard: Rc<Shard>) {
     for received in 1u64.. {
         if received % 256 == 0 {
-            // A peer that never pauses must not keep everything else here from running.
+            // A shard that sends continuously must not starve this shard's other tasks.
             runtime::yield_now().await;
         }
         let message = shard.mailbox.receive().await;
@@ -29,7 +30,7 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
             shard.request_counts().on_hop();
         }
         match message {
-            Message::Produce { frame, image, token, proofs, sent } => {
+            Message::Produce { frame, image, token, verifications: proofs, sent } => {
                 shard.stages().ended(Stage::ShardQueue, sent);
                 produce::append_owned(&shard, frame, image, token, proofs);
             }
@@ -45,13 +46,13 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
                 fetch::read_owned(&shard, frame, image, token, share);
             }
             Message::Fetched { token, share } => {
-                shard.give_back_shares(shard.requests.on_share(token, share));
+                shard.recycle_parts(shard.requests.on_part(token, share));
             }
             Message::Refreshed { token, share, at } => {
-                shard.give_back_shares(shard.requests.on_refreshed(token, share, at));
+                shard.recycle_parts(shard.requests.on_refreshed(token, share, at));
             }
             Message::Moved { token, at } => shard.requests.on_moved(token, at, true),
-            Message::News { to, id } => shard.tell_news(to, id),
+            Message::SessionUpdate { to, id } => shard.notify_session(to, id),
             Message::Call(call) | Message::Inspect(call) => call(&shard),
             Message::Inspected(..) => unreachable!("only the metrics thread receives it"),
         }

@@ -23,7 +23,7 @@ impl RequestHandler for Incoming<'_> {
         let Self { topics, request } = self;
         let (mut body, to) = (read::<R>(request)?, request.response_to());
         let changes_acls = matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls);
-        if changes_acls && topics.node().config.guard.is_none() {
+        if changes_acls && topics.node().config.authorizer.is_none() {
             return Ok(topics
                 .respond(to, &body.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER))));
         }

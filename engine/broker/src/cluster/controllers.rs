@@ -1,4 +1,4 @@
-//! Finding the controller that is active: any of them knows it (KIP-919).
+//! Finds and connects to the active controller, whose address any controller can report (KIP-919).
 
 use crate::shard::shard::Shard;
 use client::{ClientError, ErrorKind};
@@ -13,32 +13,33 @@ use wire::messages::{
     LogFetchRequest, LogFetchTopic, METADATA_TOPIC_ID, ReplicaState,
 };
 
-/// A node that has not answered by then is asked no more: another one may be there for it.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// Most that are there have answered by then.
-const ANSWER_SOON: Duration = Duration::from_secs(1);
-/// Asks for controllers, not for brokers.
+/// The request timeout, after which another node is tried.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout of the first discovery round, which suffices for most live controllers.
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+/// The DescribeCluster endpoint type for controllers.
 const CONTROLLERS: i8 = 2;
 
-/// How the controllers of the cluster are reached.
+/// The client settings for connections to controllers.
 fn settings(shard: &Shard) -> Settings {
-    let member = shard.node.config.member.as_ref().expect("only members ask controllers");
+    let member =
+        shard.node.config.member.as_ref().expect("only a broker in a cluster contacts controllers");
     settings_by(shard, &member.to_controllers)
 }
 
-/// How nodes of the cluster are reached that let this one in so.
+/// The client settings for connections to other nodes, with the given security settings.
 pub(crate) fn settings_by(shard: &Shard, security: &Arc<Security>) -> Settings {
     Settings {
-        answer_within: Some(ANSWER_WITHIN),
+        request_timeout: Some(REQUEST_TIMEOUT),
         security: Arc::clone(security),
         ..Settings::plaintext(&format!("weir-broker-{}", shard.node.id()))
     }
 }
 
-/// A connection to the controller that is active now, as far as any of them knows.
+/// Connects to the active controller of this broker's cluster.
 ///
 /// # Errors
-/// None of them answers, none is active at the moment, or they are of another cluster.
+/// No controller responds, none is active, or the controllers belong to another cluster.
 pub(crate) async fn open(shard: &Shard) -> Result<Connection, ClientError> {
     match open_any(shard).await? {
         (connection, cluster_id) if is_own(shard, &cluster_id) => Ok(connection),
@@ -47,36 +48,39 @@ pub(crate) async fn open(shard: &Shard) -> Result<Connection, ClientError> {
     }
 }
 
-/// The same with its cluster's id, for fetches: they name their cluster, and end this broker if all are of another one.
+/// Connects to the active controller, even of another cluster, and returns its cluster ID. Metadata
+/// fetches use this: they carry the cluster ID, so a mismatch is detected and stops the broker.
 ///
 /// # Errors
-/// None of them answers, or none is active at the moment.
+/// No controller responds, or none is active.
 pub(crate) async fn open_any(shard: &Shard) -> Result<(Connection, String), ClientError> {
     let known = shard.membership.controller.borrow().clone();
     if let Some(address) = known {
         match describe(shard, &address).await {
-            Ok((connection, told)) if is_own(shard, &told.cluster_id) => {
-                return Ok((connection, told.cluster_id));
+            Ok((connection, response)) if is_own(shard, &response.cluster_id) => {
+                return Ok((connection, response.cluster_id));
             }
             _ => forget(shard),
         }
     }
     let (address, cluster_id) = find(shard).await?;
-    let (connection, told) = describe(shard, &address).await?;
-    // Who is named may be gone, and another program there. Most requests name no cluster: it would decide them.
-    if told.cluster_id != cluster_id {
+    let (connection, response) = describe(shard, &address).await?;
+    // The reported address may now belong to another cluster's controller. Most requests carry no
+    // cluster ID, so that controller would execute them.
+    if response.cluster_id != cluster_id {
         return Err(ErrorKind::WrongNode
             .with(format!("{address} is no longer a controller of cluster {cluster_id}")));
     }
-    *shard.membership.controller_speaks.borrow_mut() = Arc::new(connection.versions().clone());
+    *shard.membership.controller_versions.borrow_mut() = Arc::new(connection.versions().clone());
     *shard.membership.controller.borrow_mut() = Some(address);
     Ok((connection, cluster_id))
 }
 
-/// A fetch of their log behind an offset and the epoch of the record before, and the version in which it is spoken.
+/// Builds a fetch of the metadata log from an offset and the last fetched epoch, and chooses its
+/// version.
 ///
 /// # Errors
-/// The controller speaks none that this program knows.
+/// The controller supports no compatible version.
 pub(crate) fn fetch(
     shard: &Shard,
     connection: &Connection,
@@ -106,47 +110,51 @@ pub(crate) fn fetch(
     Ok((request, connection.version(ApiKey::Fetch, VERSION)?))
 }
 
-/// Has all shards know what this one knows: not each of them would notice that another controller is active now.
-pub(crate) async fn tell_all(shard: &Rc<Shard>) {
+/// Copies this shard's controller addresses and API versions to all other shards, which might not
+/// notice a controller change themselves.
+pub(crate) async fn broadcast_addresses(shard: &Rc<Shard>) {
     let known = &shard.membership;
     for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
         let (address, speaks) =
-            (known.controller.borrow().clone(), Arc::clone(&known.controller_speaks.borrow()));
+            (known.controller.borrow().clone(), Arc::clone(&known.controller_versions.borrow()));
         let all = Arc::clone(&known.controllers.borrow());
         let hear = move |shard: Rc<Shard>| async move {
             *shard.membership.controller.borrow_mut() = address;
-            *shard.membership.controller_speaks.borrow_mut() = speaks;
+            *shard.membership.controller_versions.borrow_mut() = speaks;
             *shard.membership.controllers.borrow_mut() = all;
         };
         shard.call(to, hear).await;
     }
 }
 
-/// It is not active any more: the next one who asks finds out who is.
+/// Clears the cached address of the active controller, so that the next request discovers it again.
 pub(crate) fn forget(shard: &Shard) {
     *shard.membership.controller.borrow_mut() = None;
 }
 
-/// The address of the active controller, and the cluster's id. Of another cluster than its own this broker hears only if
-/// every controller that it knows is of that one: a node whose disk was replaced may have begun a new one.
+/// Returns the address of the active controller, and its cluster ID. It returns another cluster's
+/// controller only if all known controllers belong to another cluster, because a single node with a
+/// replaced disk may have bootstrapped a new one.
 ///
 /// # Errors
 /// As `open_any`.
 pub(crate) async fn find(shard: &Shard) -> Result<(String, String), ClientError> {
-    let member = shard.node.config.member.as_ref().expect("only members ask controllers");
+    let member =
+        shard.node.config.member.as_ref().expect("only a broker in a cluster contacts controllers");
     let known = Arc::clone(&shard.membership.controllers.borrow());
     let mut servers: Vec<&str> = known.iter().map(String::as_str).collect();
     let set = member.controllers.split(',').map(str::trim);
     servers.extend(set.filter(|server| !known.iter().any(|known| known == server)));
     let mut last = ErrorKind::Unavailable.with("");
-    // One that is away must not keep the others from being asked; one that is far away needs longer.
-    for patience in [ANSWER_SOON, ANSWER_WITHIN] {
-        let mut strangers = 0;
+    // A short first round keeps a dead controller from delaying the others. The second allows for
+    // slow links.
+    for timeout in [FIRST_ROUND_TIMEOUT, REQUEST_TIMEOUT] {
+        let mut foreign = 0;
         for server in &servers {
-            match within(patience, ask(shard, server)).await {
+            match within(timeout, query_active(shard, server)).await {
                 Some(Ok(found)) => {
-                    strangers += 1;
-                    if is_own(shard, &found.1) || strangers == servers.len() {
+                    foreign += 1;
+                    if is_own(shard, &found.1) || foreign == servers.len() {
                         return Ok(found);
                     }
                     last = ErrorKind::WrongNode
@@ -155,7 +163,7 @@ pub(crate) async fn find(shard: &Shard) -> Result<(String, String), ClientError>
                 Some(Err(why)) => last = why,
                 None => {
                     last = ErrorKind::TimedOut
-                        .with(format!("{server} did not respond within {patience:?}"))
+                        .with(format!("{server} did not respond within {timeout:?}"))
                 }
             }
         }
@@ -163,22 +171,22 @@ pub(crate) async fn find(shard: &Shard) -> Result<(String, String), ClientError>
     Err(last)
 }
 
-/// Whether this broker is of that cluster, or of none yet.
+/// Whether this broker belongs to that cluster, or to none yet.
 fn is_own(shard: &Shard, cluster_id: &str) -> bool {
     shard.node.member_of.get().is_none_or(|own| own == cluster_id)
 }
 
-/// A connection to a controller, and what it says of its cluster.
+/// Connects to a controller and sends DescribeCluster.
 async fn describe(
     shard: &Shard,
     server: &str,
 ) -> Result<(Connection, DescribeClusterResponse), ClientError> {
     let mut connection = Connection::open(server, &settings(shard)).await?;
-    let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
-    let told: DescribeClusterResponse = connection.ask(&asked).await?;
-    if told.error_code != 0 {
-        let why = told.error_message.unwrap_or_default();
-        if told.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+    let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
+    let response: DescribeClusterResponse = connection.request(&request).await?;
+    if response.error_code != 0 {
+        let why = response.error_message.unwrap_or_default();
+        if response.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
             return Err(ErrorKind::Broker(ErrorCode::ClusterAuthorizationFailed)
                 .with(format!("{server} rejects this broker: {why}")));
         }
@@ -187,26 +195,26 @@ async fn describe(
              listeners in controller.listener.names"
         )));
     }
-    Ok((connection, told))
+    Ok((connection, response))
 }
 
-async fn ask(shard: &Shard, server: &str) -> Result<(String, String), ClientError> {
-    let (_, told) = describe(shard, server).await?;
-    if told.brokers.is_empty() {
+async fn query_active(shard: &Shard, server: &str) -> Result<(String, String), ClientError> {
+    let (_, response) = describe(shard, server).await?;
+    if response.brokers.is_empty() {
         return Err(ErrorKind::Unavailable.with(format!(
             "{server} reports no registered controller; if this persists, the cluster's \
              metadata.version is below 3.7-IV0 and must be upgraded (kafka-features.sh upgrade \
              --release-version ...)"
         )));
     }
-    let active = told.brokers.iter().find(|node| node.broker_id == told.controller_id);
+    let active = response.brokers.iter().find(|node| node.broker_id == response.controller_id);
     let active = active.ok_or_else(|| {
         ErrorKind::Unavailable.with(format!("{server} reports no active controller"))
     })?;
     let address = |node: &DescribeClusterBroker| format!("{}:{}", node.host, node.port);
-    if is_own(shard, &told.cluster_id) {
-        let all = told.brokers.iter().map(address).collect();
+    if is_own(shard, &response.cluster_id) {
+        let all = response.brokers.iter().map(address).collect();
         *shard.membership.controllers.borrow_mut() = Arc::new(all);
     }
-    Ok((address(active), told.cluster_id))
+    Ok((address(active), response.cluster_id))
 }

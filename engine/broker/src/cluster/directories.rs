@@ -1,5 +1,8 @@
-//! Tells the controllers in which data directory each replica is (KIP-858): what a disk that fails takes along, others lead
-//! then. So they do with a replica that fails alone, cannot be mended, or leads on a slow or full disk: it is told as lost.
+//! Reports each replica's log directory to the controller (KIP-858), so that it can move the
+//! leaderships of a failed disk.
+//!
+//! A single replica is reported in the `LOST` directory for the same purpose: if it alone is
+//! offline, if it cannot be repaired, or if it leads on a slow or full disk.
 
 use crate::cluster::controllers;
 use crate::partitions::hosted_partition::Host;
@@ -7,7 +10,7 @@ use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
 use client::ClientError;
 use config::logging::{info, warning};
-use metadata::image::{MetadataImage, NOBODY, PartitionImage, TopicImage};
+use metadata::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use model::{BrokerId, ErrorCode, TopicId, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::{Slice, timer};
@@ -21,30 +24,32 @@ use wire::messages::{
 };
 use wire::metadata_records::LOST;
 
-/// Controllers take so many at a time.
-const AT_A_TIME: usize = 2000;
+/// The maximum number of assignments per request, within the controller's limit.
+const ASSIGNMENTS_PER_REQUEST: usize = 2000;
 const RETRY: Duration = Duration::from_secs(1);
-/// Not all that takes a replica offline says so.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Since this level of `metadata.version` (3.7-IV2) controllers know directories.
+/// The interval of a full scan, which is needed because some failures take a replica offline
+/// without a notification.
+const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+/// The first level of `metadata.version` (3.7-IV2) with directory assignments.
 const KNOWN_SINCE: i16 = 17;
 
-/// Whether the controllers know of directories at all.
-pub(crate) fn are_known(image: &MetadataImage) -> bool {
+/// Whether the cluster's metadata version supports directory assignments.
+pub(crate) fn are_supported(image: &MetadataImage) -> bool {
     image.features.0.get("metadata.version").is_some_and(|level| *level >= KNOWN_SINCE)
 }
 
-/// Whether a partition can do without its replica on `me`: enough others are in sync, and two at least, for one may have rot, too.
-pub(crate) fn is_spare(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> bool {
+/// Whether the partition can do without the replica on `me`. The other ISR members must satisfy
+/// `min.insync.replicas` and number at least two, because one of them may also be corrupt.
+pub(crate) fn is_redundant(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> bool {
     let Some(topic) = image.by_id.get(&id.topic_id) else { return false };
     let in_sync = topic.placed(id.partition.0).map_or(&[][..], |placed| &placed.in_sync);
     let others = in_sync.iter().filter(|other| **other != me).count();
     others >= topic.in_sync_min.max(2)
 }
 
-/// Tells it whenever the metadata has it differently, for ever.
-pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
-    let mut were_full = vec![false; shard.homes().len()];
+/// Reports the assignments that differ from the metadata, for the lifetime of the shard.
+pub(crate) async fn run_reporter(shard: Rc<Shard>) {
+    let mut were_full = vec![false; shard.log_dirs().len()];
     let (mut watch, mut candidates, mut look_at) =
         (PartitionWatch::default(), BTreeSet::new(), Nanos(0));
     loop {
@@ -56,12 +61,12 @@ pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
             Some(changed) => candidates.extend(changed),
             None => {
                 (candidates, look_at) =
-                    (shard.hosted_ids().into_iter().collect(), clock::now() + LOOK_EVERY)
+                    (shard.hosted_ids().into_iter().collect(), clock::now() + SCAN_INTERVAL)
             }
         }
-        let moved = moved(&shard, &image, &mut candidates).await;
+        let moved = changed_assignments(&shard, &image, &mut candidates).await;
         if !moved.is_empty()
-            && let Err(why) = tell(&shard, &moved).await
+            && let Err(why) = send_assignments(&shard, &moved).await
         {
             warning!(
                 "Failed to report log directory assignments to the controller; retrying.",
@@ -72,9 +77,9 @@ pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
             continue;
         }
         let lost = moved.iter().filter(|(_, directory)| *directory == LOST);
-        lost.filter_map(|(id, _)| shard.replica(*id)).for_each(|hosted| hosted.on_told_lost());
+        lost.filter_map(|(id, _)| shard.replica(*id)).for_each(|hosted| hosted.on_reported_lost());
         let is_new = || {
-            let has_failed = shard.membership.has_failed.take();
+            let has_failed = shard.membership.needs_directory_scan.take();
             let has_moved = moves != shard.moves.done.get();
             let concerns_all = has_failed || has_moved;
             (concerns_all || !Arc::ptr_eq(&image, &shard.image())).then_some(concerns_all)
@@ -86,10 +91,11 @@ pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
     }
 }
 
-/// Notices which directories have filled up or have room again, and has every shard look at its replicas there.
+/// Detects the directories that have filled up or have space again, and makes every shard check its
+/// replicas. Returns whether any has changed.
 async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) -> bool {
     let mut has_changed = false;
-    for (home, was_full) in shard.homes().iter().zip(were_full) {
+    for (home, was_full) in shard.log_dirs().iter().zip(were_full) {
         let path = home.path().display();
         if *was_full && home.reserve().look_for_space() {
             info!(
@@ -117,23 +123,26 @@ async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) -> bool {
 /// other replicas can accept `acks=all` without it, and it stays ineligible unless the partition has no leader.
 fn avoids_leading(topic: &TopicImage, placed: &PartitionImage, me: BrokerId) -> bool {
     if placed.directory_on(me) == Some(LOST) {
-        return placed.leader != NOBODY;
+        return placed.leader != NO_LEADER;
     }
     let others = || placed.in_sync.iter().filter(|other| **other != me);
     let has_heir = others().any(|other| placed.directory_on(*other) != Some(LOST));
     placed.leader == me && has_heir && others().count() >= topic.in_sync_min
 }
 
-/// Replicas that are in another directory than the controllers know, with theirs. Of a partition that nobody leads nothing
-/// is told: a disk that was replaced has none of its records, and would be taken for one that may lead. Only one that was
-/// told as lost is told as back, if it has records or nobody counts on them.
-/// The other replicas are removed from `candidates`.
-async fn moved(
+/// Returns the replicas whose directory differs from the metadata, with the directory to report.
+/// All others are removed from `candidates`.
+///
+/// No directory is reported for a partition without a leader, because an empty replica on a
+/// replaced disk would then become electable. The exception is a replica that was reported as lost:
+/// it is reported again if it has records, or if it is in neither the ISR, the ELR nor the last
+/// known ELR.
+async fn changed_assignments(
     shard: &Shard,
     image: &MetadataImage,
     candidates: &mut BTreeSet<TopicPartition>,
 ) -> Vec<(TopicPartition, TopicId)> {
-    if !are_known(image) {
+    if !are_supported(image) {
         candidates.clear();
         return Vec::new();
     }
@@ -142,43 +151,48 @@ async fn moved(
         let directory = hosted.log.home().id();
         let topic = image.by_id.get(&hosted.id.topic_id)?;
         let placed = topic.placed(hosted.id.partition.0)?;
-        let told = placed.directory_on(me);
+        let assigned = placed.directory_on(me);
         if hosted.log.is_offline() {
-            // Of a directory that fails the heartbeats tell; but the controllers may take it for another one, after a move.
-            let is_alone = !hosted.log.home().health().is_offline() || told != Some(directory);
+            // Heartbeats report a failed directory. That misses this replica if it failed alone, or
+            // if the controller still has its directory from before a move.
+            let is_alone = !hosted.log.home().health().is_offline() || assigned != Some(directory);
             let is_spared = placed.in_sync.contains(&me) && placed.in_sync.len() > 1;
-            return (is_alone && is_spared && told != Some(LOST)).then_some((hosted.id, LOST));
+            return (is_alone && is_spared && assigned != Some(LOST)).then_some((hosted.id, LOST));
         }
-        if hosted.is_given_up.get() {
+        if hosted.needs_resync.get() {
             let has_heir = placed.leader == me && placed.in_sync.len() > 1;
-            let may_go = has_heir || is_spare(image, hosted.id, me);
-            return (may_go && told != Some(LOST)).then_some((hosted.id, LOST));
+            let may_go = has_heir || is_redundant(image, hosted.id, me);
+            return (may_go && assigned != Some(LOST)).then_some((hosted.id, LOST));
         }
-        if hosted.gives_way() {
-            // Only while it leads: then it is told as back, and is in sync again once it has caught up.
-            return (told != Some(LOST)).then_some((hosted.id, LOST));
+        if hosted.should_step_down() {
+            // This holds only while the replica leads. Its real directory is then reported again,
+            // and it rejoins the ISR once it has caught up.
+            return (assigned != Some(LOST)).then_some((hosted.id, LOST));
         }
         if hosted.log.home().reserve().is_disk_full() && avoids_leading(topic, placed, me) {
-            return (told != Some(LOST)).then_some((hosted.id, LOST));
+            return (assigned != Some(LOST)).then_some((hosted.id, LOST));
         }
         let counted_on = [&placed.in_sync, &placed.eligible, &placed.last_eligible];
         let is_counted_on = counted_on.iter().any(|ids| ids.contains(&me));
-        let is_back = told == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on);
-        let is_told = told == Some(directory);
-        (!is_told && (placed.leader != NOBODY || is_back)).then_some((hosted.id, directory))
+        let is_back = assigned == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on);
+        let is_assigned = assigned == Some(directory);
+        (!is_assigned && (placed.leader != NO_LEADER || is_back)).then_some((hosted.id, directory))
     };
     let (mut moved, mut slice) = (Vec::new(), Slice::begin());
-    while moved.len() < AT_A_TIME
+    while moved.len() < ASSIGNMENTS_PER_REQUEST
         && let Some(id) = candidates.pop_first()
     {
         moved.extend(shard.replica(id).as_ref().and_then(is_at));
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     candidates.extend(moved.iter().map(|(id, _)| *id));
     moved
 }
 
-async fn tell(shard: &Shard, moved: &[(TopicPartition, TopicId)]) -> Result<(), ClientError> {
+async fn send_assignments(
+    shard: &Shard,
+    moved: &[(TopicPartition, TopicId)],
+) -> Result<(), ClientError> {
     let mut directories: BTreeMap<TopicId, BTreeMap<TopicId, Vec<AssignedPartition>>> =
         BTreeMap::new();
     for &(id, directory) in moved {
@@ -196,9 +210,10 @@ async fn tell(shard: &Shard, moved: &[(TopicPartition, TopicId)]) -> Result<(), 
         directories: directories.into_iter().map(directory).collect(),
     };
     let mut connection = controllers::open(shard).await?;
-    let answer: AssignReplicasToDirsResponse = connection.ask(&request).await?;
-    match ErrorCode::from_code(answer.error_code) {
-        // One that is refused has changed: new metadata comes.
+    let response: AssignReplicasToDirsResponse = connection.request(&request).await?;
+    match ErrorCode::from_code(response.error_code) {
+        // Errors of single partitions are ignored. Such a partition has changed, so new metadata
+        // will follow.
         ErrorCode::None => Ok(()),
         error => Err(error.into()),
     }

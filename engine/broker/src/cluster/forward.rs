@@ -1,4 +1,4 @@
-//! What clients ask of controllers, handed on by the broker that they asked (KIP-590).
+//! Forwards admin requests from clients to the active controller (KIP-590).
 
 use crate::cluster::controllers;
 use crate::network::request::Request;
@@ -28,16 +28,16 @@ use wire::messages::{
     EnvelopeResponse, Message,
 };
 
-/// While no controller is active requests wait so long at most.
-const WITHIN: Duration = Duration::from_secs(20);
+/// The time for which a request is retried, for example while no controller is active.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_millis(50);
 const IN_SYNC_MIN: &str = "min.insync.replicas";
-/// What was decided is waited for so long: until this broker has heard of it.
-const HEARD_WITHIN: Duration = Duration::from_secs(5);
-/// It hears of it by records that are on their way already.
-const LOOK: Duration = Duration::from_millis(1);
+/// The maximum wait until this broker has applied a change that the controller has committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The polling interval of that wait. It is short because the records are already in flight.
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Whether it changes what brokers know.
+/// Whether the API changes the cluster metadata.
 fn changes_metadata(key: ApiKey) -> bool {
     matches!(
         key,
@@ -57,7 +57,7 @@ fn changes_metadata(key: ApiKey) -> bool {
     )
 }
 
-/// Whether only controllers can do it.
+/// Whether only a controller can serve the API.
 fn is_for_controllers(key: ApiKey) -> bool {
     let is_other = matches!(
         key,
@@ -69,52 +69,53 @@ fn is_for_controllers(key: ApiKey) -> bool {
     changes_metadata(key) || is_other
 }
 
-/// Whether a request goes on to the controllers.
-pub(crate) fn goes_on(shard: &Shard, key: ApiKey) -> bool {
-    shard.node.is_member() && is_for_controllers(key)
+/// Whether this broker forwards the API to the controller.
+pub(crate) fn is_forwarded(shard: &Shard, key: ApiKey) -> bool {
+    shard.node.is_in_cluster() && is_for_controllers(key)
 }
 
-/// Asks with `ask`, of another controller if one is not active any more, until there is an answer or no time left.
-async fn patiently<T>(
+/// Runs `send` on a connection to the active controller. After an error it finds the controller
+/// again and retries, until the timeout or the shutdown.
+async fn with_retries<T>(
     shard: &Rc<Shard>,
-    ask: impl AsyncFn(&mut Connection) -> Result<T, ClientError>,
+    send: impl AsyncFn(&mut Connection) -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
-    let until = clock::now() + WITHIN;
+    let until = clock::now() + FORWARD_TIMEOUT;
     loop {
-        let asked = match controllers::open(shard).await {
-            Ok(mut connection) => ask(&mut connection).await,
+        let result = match controllers::open(shard).await {
+            Ok(mut connection) => send(&mut connection).await,
             Err(why) => Err(why),
         };
-        match asked {
+        match result {
             Err(why) if clock::now() >= until || shard.stopping.get() => return Err(why),
             Err(_) => {
                 controllers::forget(shard);
                 timer::sleep(RETRY).await;
             }
-            asked => return asked,
+            result => return result,
         }
     }
 }
 
-/// Waits until this broker obeys what the controllers have committed by now: whoever was told that something is done finds
-/// it done, if it asks here.
-async fn hear_of_it(shard: &Shard, connection: &mut Connection) {
-    let until = clock::now() + HEARD_WITHIN;
+/// Waits, for at most `APPLY_TIMEOUT`, until this broker has applied the metadata that is committed
+/// now. A client then sees its own change on this broker.
+async fn await_committed_metadata(shard: &Shard, connection: &mut Connection) {
+    let until = clock::now() + APPLY_TIMEOUT;
     let request = DescribeQuorumRequest::of_metadata();
     let Ok(version) = connection.version(ApiKey::DescribeQuorum, 0) else { return };
-    let asked = connection.ask_within(&request, version, HEARD_WITHIN).await;
-    let Ok(told): Result<DescribeQuorumResponse, ClientError> = asked else { return };
-    let committed = told.metadata().map_or(0, |one| one.high_watermark);
+    let result = connection.request_in_version(&request, version, APPLY_TIMEOUT).await;
+    let Ok(response): Result<DescribeQuorumResponse, ClientError> = result else { return };
+    let committed = response.metadata().map_or(0, |one| one.high_watermark);
     let is_behind = || shard.node.metadata_end.load(Ordering::Relaxed) < committed;
     while is_behind() && clock::now() < until && !shard.stopping.get() {
-        timer::sleep(LOOK).await;
+        timer::sleep(APPLY_POLL_INTERVAL).await;
     }
 }
 
-/// The same, of whoever is active.
+/// Like `await_committed_metadata`, on a new connection to the active controller.
 pub(crate) async fn catch_up(shard: &Shard) {
     if let Ok(mut connection) = controllers::open(shard).await {
-        hear_of_it(shard, &mut connection).await;
+        await_committed_metadata(shard, &mut connection).await;
     }
 }
 
@@ -129,16 +130,17 @@ fn envelope_of(request_data: Vec<u8>, principal: &str, ip: Option<IpAddr>) -> En
     EnvelopeRequest { request_data, request_principal, client_host_address }
 }
 
-/// Hands a request on as it came, and its answer back as it comes.
+/// Forwards a request unchanged in an envelope, and returns the controller's response unchanged.
 pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Outcome {
-    let principal = request.asker.as_ref().map_or(ANONYMOUS, |asker| &asker.who.principal);
+    let principal = request.principal.as_ref().map_or(ANONYMOUS, |asker| &asker.identity.principal);
     let ip = request.peer.map(|peer| peer.ip());
     let envelope = envelope_of(request.payload.to_vec(), principal, ip);
     let ask = async |connection: &mut Connection| {
         let version = connection.version(ApiKey::Envelope, 0)?;
-        let answer: EnvelopeResponse = connection.ask_within(&envelope, version, WITHIN).await?;
+        let answer: EnvelopeResponse =
+            connection.request_in_version(&envelope, version, FORWARD_TIMEOUT).await?;
         if changes_metadata(key) {
-            hear_of_it(shard, connection).await;
+            await_committed_metadata(shard, connection).await;
         }
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => Ok(Ok(answer
@@ -148,7 +150,7 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
             error => Ok(Err(error)),
         }
     };
-    match patiently(shard, ask).await {
+    match with_retries(shard, ask).await {
         Ok(Err(error)) => Outcome::Close(format!(
             "the controller rejected the {} request that this broker forwarded: {}",
             key.api().name,
@@ -170,7 +172,7 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
     }
 }
 
-/// Who asks, in Kafka's form.
+/// Serializes a principal in Kafka's format.
 fn encode_principal(known: &str) -> Vec<u8> {
     let (kind, name) = known.split_once(':').unwrap_or(("User", known));
     let mut principal = vec![0, 0];
@@ -178,38 +180,40 @@ fn encode_principal(known: &str) -> Vec<u8> {
         put_unsigned(&mut principal, text.len() as u64 + 1);
         principal.extend_from_slice(text.as_bytes());
     }
-    // Not by a token, and no tagged fields.
+    // `tokenAuthenticated` is false, and there are no tagged fields.
     principal.extend_from_slice(&[0, 0]);
     principal
 }
 
-/// Has the controller make topics that this broker needs for a client; returns why others are not made.
+/// Creates topics that this broker needs through the controller. Returns one result per topic.
 pub(crate) async fn create_topics(
     shard: &Rc<Shard>,
     new: &[NewTopic],
     client: Option<&Requester>,
 ) -> Vec<Result<(), Refusal>> {
-    let member = shard.node.config.member.as_ref().expect("only members ask controllers");
+    let member =
+        shard.node.config.member.as_ref().expect("only a broker in a cluster contacts controllers");
     let set_here = shard.node.config.set.get("default.replication.factor");
-    let set_here = set_here.and_then(|copies| copies.parse().ok());
+    let set_here = set_here.and_then(|factor| factor.parse().ok());
     let topic = |new: &NewTopic| {
         let internal = member.internal_topics.get(&*new.name);
-        let internal = internal.map(|internal| internal.among(shard.image().brokers.len()));
+        let internal =
+            internal.map(|internal| internal.replication_for(shard.image().brokers.len()));
         let in_sync_min = internal.and_then(|(_, in_sync_min)| in_sync_min);
         let set = new.settings.iter().map(|(name, value)| (name.clone(), value.clone()));
         let all = set.chain(in_sync_min.map(|min| (IN_SYNC_MIN.to_owned(), min.to_string())));
         CreatableTopic {
             name: new.name.to_string(),
             num_partitions: Some(new.partitions),
-            // Else the controllers know how many.
-            replication_factor: internal.map(|(copies, _)| copies).or(set_here),
+            // Without a value, the controller applies its default.
+            replication_factor: internal.map(|(factor, _)| factor).or(set_here),
             assignments: Vec::new(),
             configs: all
                 .map(|(name, value)| CreatableTopicConfig { name, value: Some(value) })
                 .collect(),
         }
     };
-    make(shard, new.iter().map(topic).collect(), client).await
+    send_create_topics(shard, new.iter().map(topic).collect(), client).await
 }
 
 /// Sends CreateTopics in an envelope, so that it counts against the quota of the client.
@@ -226,7 +230,7 @@ async fn create_as(
         envelope_of(frame.split_off(PREFIX_BYTES), &identity.principal, identity.host.parse().ok());
     let envelope_version = connection.version(ApiKey::Envelope, 0)?;
     let response: EnvelopeResponse =
-        connection.ask_within(&envelope, envelope_version, WITHIN).await?;
+        connection.request_in_version(&envelope, envelope_version, FORWARD_TIMEOUT).await?;
     if response.error_code != 0 {
         return Err(ErrorCode::from_code(response.error_code).into());
     }
@@ -235,8 +239,9 @@ async fn create_as(
         .map_err(|error| ErrorKind::Malformed.with(error.to_string()))
 }
 
-/// Has the controller make these topics, and waits until this broker has heard of them. One result each.
-pub(crate) async fn make(
+/// Sends CreateTopics to the controller, and waits until this broker has applied the result.
+/// Returns one result per topic; an existing topic counts as a success.
+pub(crate) async fn send_create_topics(
     shard: &Rc<Shard>,
     topics: Vec<CreatableTopic>,
     client: Option<&Requester>,
@@ -248,19 +253,19 @@ pub(crate) async fn make(
         let version = connection.version(ApiKey::CreateTopics, 7)?;
         let answer: CreateTopicsResponse = match client {
             Some(client) => create_as(client, connection, &request, version).await?,
-            None => connection.ask_within(&request, version, WITHIN).await?,
+            None => connection.request_in_version(&request, version, FORWARD_TIMEOUT).await?,
         };
-        // One that is not active any more says so of each topic.
+        // An inactive controller returns NOT_CONTROLLER for each topic.
         let is_active =
-            |told: &CreatableTopicResult| told.error_code != ErrorCode::NotController.code();
+            |topic: &CreatableTopicResult| topic.error_code != ErrorCode::NotController.code();
         if !answer.topics.iter().all(is_active) {
             return Err(ErrorKind::Broker(ErrorCode::NotController)
                 .with("the controller is no longer active"));
         }
-        hear_of_it(shard, connection).await;
+        await_committed_metadata(shard, connection).await;
         Ok(answer)
     };
-    let answer = match patiently(shard, ask).await {
+    let answer = match with_retries(shard, ask).await {
         Ok(answer) => answer,
         Err(why) => {
             return vec![Err((ErrorCode::RequestTimedOut, why.into())); request.topics.len()];

@@ -1,4 +1,5 @@
-//! Changes of settings on their way to controllers: wrong values of those that are known here are refused first.
+//! Forwards config changes to the controller, after rejecting invalid values of the settings that
+//! this broker knows.
 
 use crate::cluster::forward::forward;
 use crate::cluster::forwarded_errors;
@@ -15,7 +16,8 @@ use wire::messages::{
 };
 use wire::{ApiKey, WireError};
 
-/// Hands on the resources whose changes may be, and adds the refusals of the others to the answer.
+/// Defines a handler that forwards the valid resources, and adds the errors of the others to the
+/// response.
 macro_rules! checked {
     ($name:ident: $request:ident => $response:ident, $key:ident, $changes:expr) => {
         pub(crate) async fn $name(
@@ -74,7 +76,7 @@ pub(crate) fn decode_response<M: Message>(
     M::decode(&mut body, version)
 }
 
-/// The same request with another body.
+/// Returns a request with the same header and another body.
 pub(crate) fn with_body(request: &Request, body: &impl Message) -> Request {
     let mut payload = request.payload[..request.body_at as usize].to_vec();
     body.encode(&mut payload, request.version);

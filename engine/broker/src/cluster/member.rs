@@ -1,48 +1,51 @@
-//! How far a node's membership is, on its first shard.
+//! The lifecycle state of a broker in a KRaft cluster.
 
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-/// What the first shard knows of its node's membership.
+/// The state that registration, heartbeats and the metadata listener share. It lives on shard 0.
 #[derive(Default)]
 pub(crate) struct Member {
-    /// Offset behind the last record of the metadata that holds here.
+    /// The offset after the last applied metadata record.
     pub(crate) applied: Cell<i64>,
-    /// All shards have seen the metadata with this broker in it.
+    /// Set once all shards have applied metadata that contains this broker's current registration.
     pub(crate) is_caught_up: Cell<bool>,
-    /// It may lead.
+    /// Whether the last heartbeat response left the broker unfenced, so that it can lead.
     pub(crate) is_unfenced: Cell<bool>,
-    /// It asks to be let go.
-    pub(crate) wants_to_leave: Cell<bool>,
-    pub(crate) may_leave: Cell<bool>,
-    /// Of the controller that its metadata comes from.
+    /// Set when the controlled shutdown starts. The controller confirms it through `may_shut_down`.
+    pub(crate) wants_shutdown: Cell<bool>,
+    pub(crate) may_shut_down: Cell<bool>,
+    /// The epoch of the controller with which the metadata listener last caught up.
     pub(crate) controller_epoch: Cell<i32>,
-    /// When the controller answered last.
-    pub(crate) heard_at: Cell<Nanos>,
-    /// When a heartbeat failed last.
-    pub(crate) unheard_at: Cell<Nanos>,
-    /// When it answered again after a session had run out.
-    back_at: Cell<Nanos>,
-    /// All that was decided before then holds here.
-    pub(crate) known_as_of: Cell<Nanos>,
-    /// Since its start there was a topic whose `acks=all` does not wait for the leader's sync.
-    pub(crate) answers_unsynced: Cell<bool>,
-    /// Why it cannot go on.
+    /// The arrival time of the last successful heartbeat response.
+    pub(crate) heartbeat_ok_at: Cell<Nanos>,
+    /// The time of the last failed heartbeat.
+    pub(crate) heartbeat_failed_at: Cell<Nanos>,
+    /// The time of the first successful heartbeat after the last gap of at least the session
+    /// timeout.
+    session_resumed_at: Cell<Nanos>,
+    /// The broker has applied all metadata that was committed before this time. It advances with
+    /// each metadata fetch that reaches the high watermark.
+    pub(crate) metadata_as_of: Cell<Nanos>,
+    /// Set, for the rest of this run, once any topic acknowledges `acks=all` before the leader's
+    /// fsync.
+    pub(crate) acks_before_fsync: Cell<bool>,
+    /// The first fatal error, which stops the broker.
     pub(crate) failure: RefCell<Option<String>>,
     pub(crate) changed: Notify,
 }
 
 impl Member {
-    /// The controller has answered a heartbeat. Whether the broker may go by its metadata: after a session that ran out it
-    /// must hear first what was decided meanwhile.
-    pub(crate) fn on_heard(&self, now: Nanos, session: Duration) -> bool {
-        let before = self.heard_at.replace(now);
+    /// Records a successful heartbeat, and returns whether the broker may trust its metadata. After
+    /// a session timeout it must first catch up, because its partitions may have new leaders.
+    pub(crate) fn on_heartbeat(&self, now: Nanos, session: Duration) -> bool {
+        let before = self.heartbeat_ok_at.replace(now);
         if before != Nanos(0) && now >= before + session {
-            self.back_at.set(now);
+            self.session_resumed_at.set(now);
         }
-        self.known_as_of.get() >= self.back_at.get()
+        self.metadata_as_of.get() >= self.session_resumed_at.get()
     }
 
     pub(crate) fn fail(&self, why: impl Into<String>) {
@@ -51,7 +54,7 @@ impl Member {
         self.changed.notify();
     }
 
-    /// Waits until the broker cannot go on, and says why.
+    /// Waits for a fatal error, and returns it.
     pub(crate) async fn until_failed(&self) -> String {
         self.changed.until(|| self.failure.borrow().clone()).await
     }
@@ -70,13 +73,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_cut_off_hears_what_was_decided_before_it_goes_on() {
+    fn broker_after_session_timeout_trusts_metadata_only_after_catching_up() {
         let member = Member::default();
-        let heard = |now| member.on_heard(Nanos(now), Duration::from_nanos(9));
+        let heard = |now| member.on_heartbeat(Nanos(now), Duration::from_nanos(9));
         assert!(heard(100) && heard(108));
-        member.known_as_of.set(Nanos(109));
+        member.metadata_as_of.set(Nanos(109));
         assert!(!heard(120) && !heard(122));
-        member.known_as_of.set(Nanos(121));
+        member.metadata_as_of.set(Nanos(121));
         assert!(heard(124));
     }
 }

@@ -89,7 +89,7 @@ async fn set_min_isr(shard: &Shard, value: i32) -> Result<(), ClientError> {
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
     let response: IncrementalAlterConfigsResponse =
-        controllers::open(shard).await?.ask(&request).await?;
+        controllers::open(shard).await?.request(&request).await?;
     match response.responses.first().map(|result| ErrorCode::from_code(result.error_code)) {
         Some(ErrorCode::None) => Ok(()),
         error => Err(error.unwrap_or(ErrorCode::UnknownServerError).into()),
@@ -100,7 +100,7 @@ async fn set_min_isr(shard: &Shard, value: i32) -> Result<(), ClientError> {
 /// standalone broker it also covers the default of all brokers, which `reconcile` does in a cluster.
 pub(crate) fn report_own(shard: &Shard) {
     for (name, dynamic) in &shard.image().dynamic {
-        if (dynamic.is_own || !shard.node.is_member())
+        if (dynamic.is_own || !shard.node.is_in_cluster())
             && setting_of(RESOURCE_BROKER, name).is_ok()
             && let Some(value) =
                 shard.node.config.set.get(name).filter(|set| **set != dynamic.value)

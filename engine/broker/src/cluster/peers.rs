@@ -1,16 +1,16 @@
-//! The other brokers of the cluster, asked for what they lead.
+//! Sends requests to other brokers of the cluster, over the inter-broker listener.
 
 use crate::cluster::controllers::settings_by;
 use crate::shard::shard::Shard;
 use client::{ClientError, ErrorKind};
 use client::{Connection, within};
-use metadata::image::NOBODY;
+use metadata::image::NO_LEADER;
 use model::{BrokerId, ErrorCode, Offset, TopicId, TopicName, TopicPartition, TopicRef};
 use runtime::buffer::SharedBytes;
 use runtime::clock;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use wire::fetch::{self, FetchAsk, FetchLimits, FetchPartition};
+use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition};
 use wire::header::{finish_frame, read_response_header};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Message,
@@ -18,20 +18,19 @@ use wire::messages::{
 };
 use wire::{ApiKey, produce};
 
-/// Connections to a broker that are kept while nobody uses them.
+/// The maximum number of idle connections that a shard keeps to each broker.
 const SPARE_MAX: usize = 4;
-/// One that has not answered by then is asked no more.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Asks for the end of a partition (ListOffsets).
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The special timestamps of ListOffsets.
 const LATEST: i64 = -1;
 const EARLIEST_LOCAL: i64 = -4;
 /// The replica id of a consumer, and Kafka's id for debugging, which followers answer too.
 const CONSUMER: i32 = -1;
 pub(crate) const ANY_REPLICA: i32 = -2;
-/// Versions that name topics, as every broker of a cluster speaks them.
+/// Versions that identify topics by name, and that every broker of a cluster supports.
 const LIST_OFFSETS_VERSION: i16 = 8;
 const PRODUCE_VERSION: i16 = 9;
-/// What is there at once.
+/// Limits for a fetch that returns at once.
 const FETCH_LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 0,
     min_bytes: 0,
@@ -40,32 +39,33 @@ const FETCH_LIMITS: FetchLimits = FetchLimits {
     read_committed: false,
 };
 
-/// Who leads a partition, if that is another broker; `NOBODY` if nobody does.
-pub(crate) fn leader_elsewhere(shard: &Shard, id: TopicPartition) -> Option<BrokerId> {
-    if !shard.node.is_member() {
+/// The partition's leader, unless it is this broker. Returns `NO_LEADER` if the partition has no
+/// leader.
+pub(crate) fn remote_leader(shard: &Shard, id: TopicPartition) -> Option<BrokerId> {
+    if !shard.node.is_in_cluster() {
         return None;
     }
     let image = shard.image();
     let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
-    let leader = placed.map_or(NOBODY, |placed| placed.leader);
+    let leader = placed.map_or(NO_LEADER, |placed| placed.leader);
     (leader != shard.node.id()).then_some(leader)
 }
 
-/// Asks a broker, in the newest version up to `version_max` that it speaks.
+/// Sends a request to a broker, in the newest version up to `version_max` that the broker supports.
 ///
 /// # Errors
-/// It is not there, or does not answer.
-pub(crate) async fn ask<Q: Message, A: Message>(
+/// The broker is unavailable or does not respond.
+pub(crate) async fn send<Q: Message, A: Message>(
     shard: &Shard,
     broker: BrokerId,
     request: &Q,
     version_max: i16,
 ) -> Result<A, ClientError> {
-    // Produces seldom come here, and each has the memory for all that it may have to do.
-    Box::pin(ask_now(shard, broker, request, version_max)).await
+    // The future is boxed, because it would otherwise enlarge the future of every Produce request.
+    Box::pin(send_unboxed(shard, broker, request, version_max)).await
 }
 
-async fn ask_now<Q: Message, A: Message>(
+async fn send_unboxed<Q: Message, A: Message>(
     shard: &Shard,
     broker: BrokerId,
     request: &Q,
@@ -73,23 +73,23 @@ async fn ask_now<Q: Message, A: Message>(
 ) -> Result<A, ClientError> {
     let address = address_of(shard, broker)?;
     let spare = shard.membership.peers.borrow_mut().get_mut(&broker).and_then(Vec::pop);
-    // Another broker may be where this one was.
+    // The broker's address may have changed, and another broker may have the old one.
     if let Some(connection) = spare.filter(|(to, _)| *to == address) {
         let began = clock::now();
-        match ask_on(shard, connection, broker, request, version_max).await {
-            // It may have ended while nobody used it, and so may the others.
-            Err(_) if clock::now() < began + PATIENCE => {
+        match send_on(shard, connection, broker, request, version_max).await {
+            // The connection may have closed while idle, and so may the other pooled ones.
+            Err(_) if clock::now() < began + REQUEST_TIMEOUT => {
                 shard.membership.peers.borrow_mut().remove(&broker);
             }
             answered => return answered,
         }
     }
     let connection = connect_to(shard, &address).await?;
-    ask_on(shard, (address, connection), broker, request, version_max).await
+    send_on(shard, (address, connection), broker, request, version_max).await
 }
 
 fn address_of(shard: &Shard, broker: BrokerId) -> Result<String, ClientError> {
-    let member = shard.node.config.member.as_ref().expect("only members have peers");
+    let member = shard.node.config.member.as_ref().expect("only a broker in a cluster has peers");
     let image = shard.image();
     let known = image.brokers.get(&broker).filter(|known| !known.is_fenced);
     let at = known.and_then(|known| known.endpoints.get(&member.listener));
@@ -103,17 +103,18 @@ async fn connect(shard: &Shard, broker: BrokerId) -> Result<Connection, ClientEr
 }
 
 async fn connect_to(shard: &Shard, address: &str) -> Result<Connection, ClientError> {
-    let member = shard.node.config.member.as_ref().expect("only members have peers");
+    let member = shard.node.config.member.as_ref().expect("only a broker in a cluster has peers");
     let mut connection = Connection::open(address, &settings_by(shard, &member.to_brokers)).await?;
-    // Markers name topics, not their ids: another cluster would write them into its own.
+    // This checks the cluster ID. Transaction markers identify topics by name, so another cluster
+    // would write them into its own topics.
     topic_ids(&mut connection, shard.node.cluster_id(), &[]).await?;
     Ok(connection)
 }
 
-/// The ids that topics of these names have for the broker at the other end.
+/// Checks the peer's cluster ID, and returns the IDs that it has for these topic names.
 ///
 /// # Errors
-/// It is of another cluster, or does not answer.
+/// The peer belongs to another cluster, or does not respond.
 pub(crate) async fn topic_ids(
     connection: &mut Connection,
     cluster_id: &str,
@@ -128,17 +129,19 @@ pub(crate) async fn topic_ids(
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let told: MetadataResponse = connection.ask(&request).await?;
-    match told.cluster_id.unwrap_or_default() {
-        there if there == cluster_id => Ok(told.topics.iter().map(|one| one.topic_id).collect()),
+    let response: MetadataResponse = connection.request(&request).await?;
+    match response.cluster_id.unwrap_or_default() {
+        there if there == cluster_id => {
+            Ok(response.topics.iter().map(|one| one.topic_id).collect())
+        }
         there => Err(ErrorKind::WrongNode.with(format!(
             "the broker at this address belongs to cluster {there}, not to {cluster_id}"
         ))),
     }
 }
 
-/// Asks on this connection, and keeps it for others.
-async fn ask_on<Q: Message, A: Message>(
+/// Sends a request on this connection, and returns the connection to the pool after a response.
+async fn send_on<Q: Message, A: Message>(
     shard: &Shard,
     (address, mut connection): (String, Connection),
     broker: BrokerId,
@@ -146,7 +149,7 @@ async fn ask_on<Q: Message, A: Message>(
     version_max: i16,
 ) -> Result<A, ClientError> {
     let version = connection.version(Q::KEY, version_max)?;
-    let answer = connection.ask_within(request, version, PATIENCE).await?;
+    let answer = connection.request_in_version(request, version, REQUEST_TIMEOUT).await?;
     let mut peers = shard.membership.peers.borrow_mut();
     let spare = peers.entry(broker).or_default();
     if spare.len() < SPARE_MAX {
@@ -155,11 +158,11 @@ async fn ask_on<Q: Message, A: Message>(
     Ok(answer)
 }
 
-/// Where a partition ends for consumers, as the broker says that leads it.
+/// Gets a partition's high watermark from its leader.
 ///
 /// # Errors
-/// It does not lead it, or does not answer.
-pub(crate) async fn end_of(
+/// The broker is not the leader, or does not respond.
+pub(crate) async fn high_watermark_of(
     shard: &Shard,
     broker: BrokerId,
     id: TopicPartition,
@@ -192,7 +195,7 @@ async fn list_offset(
     let topics = vec![ListOffsetsTopic { name: topic.name.to_string(), partitions: vec![latest] }];
     let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
     let answer: Result<ListOffsetsResponse, _> =
-        ask(shard, broker, &request, LIST_OFFSETS_VERSION).await;
+        send(shard, broker, &request, LIST_OFFSETS_VERSION).await;
     let answer = answer.map_err(|_| ErrorCode::LeaderNotAvailable)?;
     let told = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let told = told.ok_or(ErrorCode::UnknownServerError)?;
@@ -202,10 +205,10 @@ async fn list_offset(
     }
 }
 
-/// Appends a batch to a partition that a broker leads, as a producer does that waits for all who are in sync.
+/// Produces a batch to the partition's leader with `acks=all`.
 ///
 /// # Errors
-/// It does not take it, or does not answer: then the batch may be there.
+/// The leader rejects the batch or does not respond. The batch may still have been appended.
 pub(crate) async fn produce(
     shard: &Shard,
     broker: BrokerId,
@@ -220,20 +223,20 @@ pub(crate) async fn produce(
     let mut frame = Vec::new();
     connection.begin(&mut frame, ApiKey::Produce, version);
     let part = [(id.partition.0, batch)].into_iter();
-    let (acks, timeout_ms) = (-1, PATIENCE.as_millis() as i32);
+    let (acks, timeout_ms) = (-1, REQUEST_TIMEOUT.as_millis() as i32);
     produce::put_request(&mut frame, version, acks, timeout_ms, TopicRef::Name(&topic.name), part);
     let answer = exchange(&mut connection, frame).await?;
     let malformed = |_| ErrorCode::UnknownServerError;
     let (_, body) = read_response_header(&answer, ApiKey::Produce, version).map_err(malformed)?;
-    let mut told = ErrorCode::UnknownServerError;
-    produce::read_response(body, version, |_, _, error, _| told = error).map_err(malformed)?;
-    if told == ErrorCode::None { Ok(()) } else { Err(told) }
+    let mut code = ErrorCode::UnknownServerError;
+    produce::read_response(body, version, |_, _, error, _| code = error).map_err(malformed)?;
+    if code == ErrorCode::None { Ok(()) } else { Err(code) }
 }
 
-/// Committed batches of a replica from an offset on, as a consumer gets them, also of a follower.
+/// Fetches committed batches from a leader or follower, as a consumer does.
 ///
 /// # Errors
-/// It refuses, or does not answer.
+/// The broker rejects the fetch or does not respond.
 pub(crate) async fn fetch(
     shard: &Shard,
     broker: BrokerId,
@@ -243,19 +246,19 @@ pub(crate) async fn fetch(
     let mut connection = connect(shard, broker).await.map_err(|_| ErrorCode::BrokerNotAvailable)?;
     let (version, mut frame) = (fetch::BY_ID, Vec::new());
     connection.begin(&mut frame, ApiKey::Fetch, version);
-    let ask = FetchAsk { partition: id.partition.0, offset: from.0 };
+    let ask = FetchPosition { partition: id.partition.0, offset: from.0 };
     let part = FetchPartition::of_consumer(TopicRef::Id(id.topic_id), ask, FETCH_LIMITS.max_bytes);
     fetch::put_partitions_request(&mut frame, version, FETCH_LIMITS, None, [part].into_iter());
     let answer = exchange(&mut connection, frame).await?;
     let malformed = |_| ErrorCode::UnknownServerError;
     let (_, body) = read_response_header(&answer, ApiKey::Fetch, version).map_err(malformed)?;
-    let mut told = (ErrorCode::UnknownServerError, Vec::new());
-    fetch::read_response(body, version, |part| told = (part.error, part.records.to_vec()))
+    let mut result = (ErrorCode::UnknownServerError, Vec::new());
+    fetch::read_response(body, version, |part| result = (part.error, part.records.to_vec()))
         .map_err(malformed)?;
-    if told.0 == ErrorCode::None { Ok(told.1) } else { Err(told.0) }
+    if result.0 == ErrorCode::None { Ok(result.1) } else { Err(result.0) }
 }
 
-/// Sends a frame that was begun; its answer.
+/// Finishes and sends a request frame, and returns the response frame.
 async fn exchange(
     connection: &mut Connection,
     mut frame: Vec<u8>,
@@ -263,6 +266,6 @@ async fn exchange(
     finish_frame(&mut frame, 0, 0);
     let sent = connection.socket.send(&mut vec![SharedBytes::copy_of(&frame)]).await;
     sent.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
-    let answer = within(PATIENCE * 2, connection.receive()).await;
+    let answer = within(REQUEST_TIMEOUT * 2, connection.receive()).await;
     answer.ok_or(ErrorCode::RequestTimedOut)?.map_err(|_| ErrorCode::NotLeaderOrFollower)
 }

@@ -1,4 +1,4 @@
-//! Producer ids of the cluster: the controllers give them out in blocks (KIP-730), one ahead of what is used.
+//! Allocates blocks of producer IDs from the controller (KIP-730), one block ahead of use.
 
 use crate::cluster::controllers;
 use crate::shard::shard::Shard;
@@ -13,12 +13,12 @@ use wire::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Asks for a block whenever there is none ahead, for ever.
-pub(crate) async fn ask_for_ever(shard: Rc<Shard>) {
+/// Requests a block whenever the shard has no spare one.
+pub(crate) async fn prefetch_blocks(shard: Rc<Shard>) {
     loop {
         let ids = &shard.producer_ids;
         ids.changed.until(|| ids.wants_more().then_some(())).await;
-        match ask(&shard).await {
+        match allocate_block(&shard).await {
             Ok(block) => ids.give(block),
             Err(why) => {
                 warning!(
@@ -32,13 +32,13 @@ pub(crate) async fn ask_for_ever(shard: Rc<Shard>) {
     }
 }
 
-async fn ask(shard: &Shard) -> Result<Range<i64>, ClientError> {
+async fn allocate_block(shard: &Shard) -> Result<Range<i64>, ClientError> {
     let (broker_id, broker_epoch) = (shard.node.id().0, shard.node.broker_epoch());
     let request = AllocateProducerIdsRequest { broker_id, broker_epoch };
     let mut connection = controllers::open(shard).await?;
-    let answer: AllocateProducerIdsResponse = connection.ask(&request).await?;
-    let (first, count) = (answer.producer_id_start, i64::from(answer.producer_id_len));
-    match ErrorCode::from_code(answer.error_code) {
+    let response: AllocateProducerIdsResponse = connection.request(&request).await?;
+    let (first, count) = (response.producer_id_start, i64::from(response.producer_id_len));
+    match ErrorCode::from_code(response.error_code) {
         ErrorCode::None if count > 0 && first >= 0 => Ok(first..first.saturating_add(count)),
         error => Err(error.into()),
     }

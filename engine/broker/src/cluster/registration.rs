@@ -1,4 +1,4 @@
-//! Being known to the controllers: registration, heartbeats, and leaving in order (KIP-631).
+//! Broker registration, heartbeats and controlled shutdown (KIP-631).
 
 use crate::cluster::member::Member;
 use crate::cluster::{controllers, directories};
@@ -23,38 +23,44 @@ use wire::messages::{
     BrokerRegistrationResponse, RegisteredFeature, RegisteredListener,
 };
 
-/// A registration that the controllers do not take yet is tried again so often, and told so often.
+/// The intervals at which a failed registration is retried and logged.
 const RETRY: Duration = Duration::from_millis(500);
-const TELL_EVERY: Duration = Duration::from_secs(10);
-/// Who finds its id taken for so long gives up, as Apache Kafka's brokers do: else it would take the id at the other's next start.
-const TAKEN_FOR: Duration = Duration::from_secs(60);
-/// A controller that has not answered a heartbeat by then is asked no more.
-const HEARTBEAT_WITHIN: Duration = Duration::from_secs(3);
-/// While something is to change soon, heartbeats come so often.
-const SOON: Duration = Duration::from_millis(50);
-/// Who asks to be let go stops after so long in any case.
-const LEAVES_WITHIN: Duration = Duration::from_secs(30);
-/// Or after so long without a word from a controller: the next one needs a while to take over.
-const HEARS_WITHIN: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// A broker whose ID stays in use for this time, and for three session timeouts, exits as in Kafka.
+/// Otherwise it would take over the ID when the other broker restarts.
+const DUPLICATE_ID_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of a heartbeat, after which the broker finds the active controller again.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The heartbeat interval while the broker waits to be unfenced or to shut down.
+const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum duration of a controlled shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
+/// A controlled shutdown also ends after this time without a heartbeat response. It allows for a
+/// controller failover.
+const SHUTDOWN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Registers this start of the broker.
+/// Registers this incarnation of the broker, and retries after transient errors.
 ///
 /// # Errors
-/// The controllers refuse it for good.
+/// The registration is rejected permanently, or the log directories cannot be read or written.
 pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let incarnation = incarnation();
     let previous_epoch = previous_epoch(shard).await?;
-    let (mut told_at, mut taken_since) = (Nanos(0), None);
+    let (mut log_at, mut taken_since) = (Nanos(0), None);
     loop {
         match try_to_register(shard, incarnation, previous_epoch, &mut taken_since).await {
             Ok(Ok(epoch)) => {
-                // Before anything comes into the directories, and no sooner: a node that brings its topics into a cluster
-                // brings them again at each start until that has committed them.
+                // The cluster ID is stored before any replica is created, but not before the
+                // registration. A standalone broker that converts to a cluster must offer its
+                // topics at each start until the cluster has committed them.
                 let put = notes::put(&dirs(shard), MEMBER_OF, shard.node.cluster_id()).await;
                 put?;
-                // Only now: the controllers have heard of what was lost before. It holds after a crash, too, for a replica
-                // counts with what it has synced; `see_durability` takes it back.
-                // Without a journal a start cannot tell rot from an end that was torn.
+                // The new epoch is stored only now, when the controller has learned of any earlier
+                // data loss. It stays valid after a crash, because a replica counts only with its
+                // fsynced records; `check_durability` removes it if that changes.
+                //
+                // Without a journal, recovery cannot distinguish corruption from a torn write, so
+                // -1 is stored.
                 let noted = if shard.node.config.journal_bytes > 0 { epoch } else { -1 };
                 note_synced_epoch(shard, noted).await?;
                 shard.node.broker_epoch.store(epoch, Ordering::Relaxed);
@@ -67,8 +73,8 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), BrokerError> {
             }
             Ok(Err(why)) => return Err(why),
             Err(why) => {
-                if clock::now() >= told_at {
-                    told_at = clock::now() + TELL_EVERY;
+                if clock::now() >= log_at {
+                    log_at = clock::now() + LOG_INTERVAL;
                     warning!("The broker is not registered yet; retrying.", error = why);
                 }
                 controllers::forget(shard);
@@ -85,17 +91,18 @@ fn incarnation() -> TopicId {
     TopicId::from_random(bytes)
 }
 
-/// The data directories that are there.
+/// The paths of the online log directories.
 pub(crate) fn dirs(shard: &Shard) -> Vec<&Path> {
     let online = shard.node.dirs.iter().filter(|dir| !dir.health.is_offline());
     online.map(|dir| dir.path.as_path()).collect()
 }
 
-/// The epoch of the last run, if everything that it ever said to have is on the disks: else controllers must not count on
-/// it.
+/// The previous broker epoch to register with (KIP-966). It is -1 unless all online directories
+/// have the same epoch and recovery found no loss. The controller then assumes an unclean shutdown,
+/// and does not rely on this broker's replicas.
 async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, BrokerError> {
     for to in 0..shard.mailbox.shards() {
-        if shard.call(to, async |shard| is_damaged(&shard)).await {
+        if shard.call(to, async |shard| has_lost_data(&shard)).await {
             return Ok(-1);
         }
     }
@@ -111,18 +118,19 @@ async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, BrokerError> {
     Ok(first.filter(|_| epochs.iter().all(|epoch| epoch == first)).unwrap_or(-1))
 }
 
-/// Whether the start has found something missing or rotten.
-fn is_damaged(shard: &Shard) -> bool {
-    shard.logs.refusals().iter().any(|refusal| !refusal.error.is_passing())
+/// Whether recovery found missing or corrupt data on this shard.
+fn has_lost_data(shard: &Shard) -> bool {
+    shard.logs.refusals().iter().any(|refusal| !refusal.error.is_transient())
         || shard.all_hosted().iter().any(|hosted| hosted.producers.in_doubt.get())
 }
 
-/// To be called before an image holds. Once the leader of some topic may answer `acks=all` before it has synced, only a stop
-/// in order says that everything is on the disks.
+/// Removes the stored broker epoch once any topic can acknowledge `acks=all` before the leader's
+/// fsync. From then on, only a clean shutdown proves that all acknowledged records are on disk.
+/// This must run before the image is applied.
 ///
 /// # Errors
-/// No disk takes that.
-pub(crate) async fn see_durability(
+/// The epoch could not be removed from any directory.
+pub(crate) async fn check_durability(
     shard: &Shard,
     member: &Member,
     image: &MetadataImage,
@@ -131,10 +139,10 @@ pub(crate) async fn see_durability(
     let before = shard.image();
     let mut changed = image.changed_topics(&before).into_iter().filter_map(|(_, new)| new);
     let all_sync = changed.all(|topic| syncs(topic.flushing.durability));
-    if all_sync || member.answers_unsynced.replace(true) {
+    if all_sync || member.acks_before_fsync.replace(true) {
         return Ok(());
     }
-    // A start asks all of them, so one is enough.
+    // Startup requires the epoch in every online directory, so one removal is enough.
     let mut removed = Err(BrokerError::Unavailable("all log directories are offline".to_owned()));
     for dir in dirs(shard) {
         let here = notes::remove(dir, STOPPED_IN_EPOCH).await;
@@ -143,14 +151,14 @@ pub(crate) async fn see_durability(
     removed
 }
 
-/// Notes that everything is on the disks, once it is.
+/// Records a clean shutdown. All logs must be durable before the call.
 ///
 /// # Errors
-/// The disk's: the next start is taken for one after a crash.
+/// The write fails, so the next start may count as one after an unclean shutdown.
 pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), BrokerError> {
     let epoch = shard.node.broker_epoch();
     if epoch < 0 {
-        // It was never registered: what the run before has noted still holds.
+        // The broker never registered, so the record of the previous run still applies.
         return Ok(());
     }
     note_synced_epoch(shard, epoch).await
@@ -186,7 +194,8 @@ fn check_cluster_id(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> 
     Ok(())
 }
 
-/// The outer error passes, perhaps; the inner one does not. `taken_since`: each try since then has found the id taken.
+/// Makes one registration attempt. The outer error is retriable, and the inner one is fatal.
+/// `taken_since` is the start of an unbroken series of DUPLICATE_BROKER_REGISTRATION errors.
 async fn try_to_register(
     shard: &Rc<Shard>,
     incarnation_id: TopicId,
@@ -210,7 +219,7 @@ async fn try_to_register(
         max_supported_version: *max,
     };
     let online = node.dirs.iter().filter(|dir| !dir.health.is_offline());
-    let member = node.config.member.as_ref().expect("only members register");
+    let member = node.config.member.as_ref().expect("only a broker in a cluster registers");
     let request = BrokerRegistrationRequest {
         broker_id: node.id().0,
         cluster_id: cluster_id.clone(),
@@ -223,10 +232,10 @@ async fn try_to_register(
         previous_broker_epoch,
     };
     let mut connection = controllers::open(shard).await?;
-    let answer: BrokerRegistrationResponse = connection.ask(&request).await?;
+    let response: BrokerRegistrationResponse = connection.request(&request).await?;
     let id = node.id();
-    match ErrorCode::from_code(answer.error_code) {
-        ErrorCode::None => Ok(Ok(answer.broker_epoch)),
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::None => Ok(Ok(response.broker_epoch)),
         ErrorCode::DuplicateBrokerRegistration => {
             let why = format!(
                 "broker {id} already has an active session (DUPLICATE_BROKER_REGISTRATION); if \
@@ -234,7 +243,7 @@ async fn try_to_register(
                  this one is a clone; after a restart, wait for broker.session.timeout.ms"
             );
             *taken_since = Some(since);
-            let has_waited = clock::now() >= since + TAKEN_FOR.max(3 * member.session);
+            let has_waited = clock::now() >= since + DUPLICATE_ID_TIMEOUT.max(3 * member.session);
             match has_waited {
                 true => Ok(Err(BrokerError::Configuration(why))),
                 false => Err(BrokerError::Unavailable(why)),
@@ -260,14 +269,20 @@ async fn try_to_register(
     }
 }
 
-/// Tells the controller that the broker lives, for ever, and does what it says.
-pub(crate) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
-    let every = shard.node.config.member.as_ref().map_or(SOON, |member| member.heartbeat_every);
-    let (mut connection, mut waits) = (None, SOON);
+/// Sends heartbeats and applies their responses, until a fatal error.
+pub(crate) async fn send_heartbeats(shard: Rc<Shard>, member: Rc<Member>) {
+    let every = shard
+        .node
+        .config
+        .member
+        .as_ref()
+        .map_or(FAST_HEARTBEAT_INTERVAL, |member| member.heartbeat_every);
+    let (mut connection, mut waits) = (None, FAST_HEARTBEAT_INTERVAL);
     loop {
         let offline = shard.node.dirs.iter().find(|dir| dir.health.is_offline());
-        if let Some(dir) = offline.filter(|_| !directories::are_known(&shard.image())) {
-            // The controllers do not know which partitions are where: others lead all of them then.
+        if let Some(dir) = offline.filter(|_| !directories::are_supported(&shard.image())) {
+            // Without directory assignments, the controller cannot move only the affected
+            // leaderships. The whole broker must stop.
             let path = dir.path.display();
             return member.fail(format!(
                 "the log directory {path} is offline, so this broker stops and leaves its \
@@ -275,7 +290,7 @@ pub(crate) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
             ));
         }
         match heartbeat(&shard, &member, &mut connection).await {
-            Ok(Ok(())) => waits = SOON,
+            Ok(Ok(())) => waits = FAST_HEARTBEAT_INTERVAL,
             Ok(Err(why)) => return member.fail(why),
             Err(why) => {
                 warning!(
@@ -284,7 +299,7 @@ pub(crate) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
                     error = why
                 );
                 connection = None;
-                member.unheard_at.set(clock::now());
+                member.heartbeat_failed_at.set(clock::now());
                 controllers::forget(&shard);
                 waits = (waits * 2).min(every);
                 timer::sleep(waits).await;
@@ -292,18 +307,20 @@ pub(crate) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
             }
         }
         let has_its_place = member.is_unfenced.get() || shard.node.stays_fenced();
-        let is_settled = has_its_place && !member.wants_to_leave.get();
-        // A new controller is told at once: by this connection it will notice if the process ends.
+        let is_settled = has_its_place && !member.wants_shutdown.get();
+        // A new controller gets a heartbeat at once, because it detects a process exit by the close
+        // of this connection.
         let now = || {
-            (member.is_caught_up.get(), member.wants_to_leave.get(), member.controller_epoch.get())
+            (member.is_caught_up.get(), member.wants_shutdown.get(), member.controller_epoch.get())
         };
-        let (seen, next) = (now(), if is_settled { every } else { SOON.min(every) });
+        let (seen, next) =
+            (now(), if is_settled { every } else { FAST_HEARTBEAT_INTERVAL.min(every) });
         let moved = || (now() != seen).then_some(());
         timer::before(Some(clock::now() + next), member.changed.until(moved)).await;
     }
 }
 
-/// The outer error passes, perhaps; the inner one does not.
+/// Sends one heartbeat. The outer error is retriable, and the inner one is fatal.
 async fn heartbeat(
     shard: &Shard,
     member: &Member,
@@ -319,26 +336,31 @@ async fn heartbeat(
         broker_epoch: shard.node.broker_epoch(),
         current_metadata_offset: member.applied.get() - 1,
         want_fence: !member.is_caught_up.get() || shard.node.stays_fenced(),
-        want_shut_down: member.wants_to_leave.get(),
-        // Others lead what is there.
+        want_shut_down: member.wants_shutdown.get(),
+        // The controller moves the leaderships out of these directories.
         offline_log_dirs: offline.map(|dir| dir.id).collect(),
     };
     let version = connection.version(ApiKey::BrokerHeartbeat, 1)?;
     let sent_at = clock::now();
-    let answer: BrokerHeartbeatResponse =
-        connection.ask_within(&request, version, HEARTBEAT_WITHIN).await?;
-    match ErrorCode::from_code(answer.error_code) {
+    let response: BrokerHeartbeatResponse =
+        connection.request_in_version(&request, version, HEARTBEAT_TIMEOUT).await?;
+    match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {
-            let of = shard.node.config.member.as_ref().expect("only members are heard");
-            if member.on_heard(clock::now(), of.session) {
-                shard.node.heard_at_ns.store(sent_at.0, Ordering::Relaxed);
+            let of = shard
+                .node
+                .config
+                .member
+                .as_ref()
+                .expect("only a broker in a cluster sends heartbeats");
+            if member.on_heartbeat(clock::now(), of.session) {
+                shard.node.session_renewed_at_ns.store(sent_at.0, Ordering::Relaxed);
             }
-            shard.node.cluster.is_unfenced.store(!answer.is_fenced, Ordering::Relaxed);
-            let was_unfenced = member.is_unfenced.replace(!answer.is_fenced);
-            if was_unfenced && answer.is_fenced && !member.wants_to_leave.get() {
+            shard.node.cluster.is_unfenced.store(!response.is_fenced, Ordering::Relaxed);
+            let was_unfenced = member.is_unfenced.replace(!response.is_fenced);
+            if was_unfenced && response.is_fenced && !member.wants_shutdown.get() {
                 warning!("The controller fenced this broker because its session timed out.");
             }
-            member.may_leave.set(answer.should_shut_down);
+            member.may_shut_down.set(response.should_shut_down);
             member.changed.notify();
             Ok(Ok(()))
         }
@@ -351,20 +373,21 @@ async fn heartbeat(
     }
 }
 
-/// Asks to be let go, and waits until others lead what this broker led.
-pub(crate) async fn leave(member: &Member) {
-    member.wants_to_leave.set(true);
+/// Requests a controlled shutdown, and waits until the controller has moved this broker's
+/// leaderships, or until a timeout.
+pub(crate) async fn controlled_shutdown(member: &Member) {
+    member.wants_shutdown.set(true);
     member.changed.notify();
-    let over = || (member.may_leave.get() || member.failure.borrow().is_some()).then_some(());
+    let over = || (member.may_shut_down.get() || member.failure.borrow().is_some()).then_some(());
     let began = clock::now();
     loop {
-        let heard_at = member.heard_at.get().max(began);
-        let until = (heard_at + HEARS_WITHIN).min(began + LEAVES_WITHIN);
+        let heard_at = member.heartbeat_ok_at.get().max(began);
+        let until = (heard_at + SHUTDOWN_HEARTBEAT_TIMEOUT).min(began + SHUTDOWN_TIMEOUT);
         if timer::before(Some(until), member.changed.until(over)).await.is_some() {
             return;
         }
-        let is_silent = member.heard_at.get().max(began) == heard_at;
-        if is_silent || clock::now() >= began + LEAVES_WITHIN {
+        let has_timed_out = member.heartbeat_ok_at.get().max(began) == heard_at;
+        if has_timed_out || clock::now() >= began + SHUTDOWN_TIMEOUT {
             warning!("The controller did not confirm the controlled shutdown; stopping anyway.");
             return;
         }

@@ -17,29 +17,32 @@ use std::time::Duration;
 use storage::directory::notes::{self, METADATA_SEEN};
 use wire::messages::LogFetchResponse;
 
-/// It is written no more often than that. A note that is old only sees less.
-const NOTE_EVERY: Duration = Duration::from_secs(1);
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// The minimum time between two writes of the position. A stale position can miss a rollback, but
+/// never reports a false one.
+const PERSIST_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(200);
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const LOST: &str = "lost";
 
 /// The position in the metadata log up to which this broker has applied records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AppliedMetadata {
-    /// Behind the last record.
+    /// The offset after the last applied record.
     pub(crate) offset: i64,
-    /// Of that record.
+    /// The leader epoch of that record.
     pub(crate) epoch: i32,
-    /// Of the controller that had it committed: every one from then on has it.
-    pub(crate) told_in: i32,
-    /// Controllers were found to lack it. Their log may grow to that length with other records, so they are not asked again.
+    /// The epoch of the controller that reported the record as committed. Every controller from
+    /// that epoch on must have it.
+    pub(crate) controller_epoch: i32,
+    /// Set once the controllers were found to lack the record. The check is never repeated, because
+    /// their log may grow to this offset with different records.
     pub(crate) is_lost: bool,
 }
 
 impl AppliedMetadata {
-    /// The latest that a data directory knows of.
-    async fn noted(shard: &Shard) -> Option<Self> {
+    /// Reads the highest position that any online log directory has stored.
+    async fn load(shard: &Shard) -> Option<Self> {
         let mut latest = None;
         for dir in dirs(shard) {
             let noted = notes::noted(&[dir], METADATA_SEEN).await.ok().flatten();
@@ -54,21 +57,21 @@ impl AppliedMetadata {
         Some(Self {
             offset,
             epoch,
-            told_in: words.next()?.parse().ok()?,
+            controller_epoch: words.next()?.parse().ok()?,
             is_lost: words.next() == Some(LOST),
         })
     }
 
-    async fn note(self, shard: &Shard) {
+    async fn store(self, shard: &Shard) {
         let lost = if self.is_lost { LOST } else { "" };
-        let text = format!("{} {} {} {lost}", self.offset, self.epoch, self.told_in);
+        let text = format!("{} {} {} {lost}", self.offset, self.epoch, self.controller_epoch);
         for dir in dirs(shard) {
-            // A disk that refuses is told of by whoever has records for it.
+            // Errors are ignored, because the logs on a failing disk report it.
             let _ = notes::put(&[dir], METADATA_SEEN, text.trim_end()).await;
         }
     }
 
-    /// For whoever reads that the controllers lack it.
+    /// The explanation and remedy for an operator whose controllers lack this position.
     fn explain(self) -> String {
         format!(
             "this broker has applied metadata up to offset {} in epoch {}. If the controllers' \
@@ -76,24 +79,26 @@ impl AppliedMetadata {
              `weir recover-quorum` on a controller. Then run `weir rejoin` on all of log.dirs, \
              which resets {METADATA_SEEN}: the broker continues, and deletes the topics and \
              replicas that the controllers do not know",
-            self.offset, self.told_in
+            self.offset, self.controller_epoch
         )
     }
 
-    /// Whether the active controller lacks it. Of what a snapshot stands for that is known only by its end.
-    async fn is_lacked(self, shard: &Shard) -> Result<bool, BrokerError> {
-        let (mut connection, mut epoch) = (controllers::open_any(shard).await?.0, self.told_in);
+    /// Whether the active controller's log lacks this position. If a snapshot has replaced that
+    /// part of the log, only the snapshot's end offset and epoch can be compared.
+    async fn is_missing_from_controller(self, shard: &Shard) -> Result<bool, BrokerError> {
+        let (mut connection, mut epoch) =
+            (controllers::open_any(shard).await?.0, self.controller_epoch);
         loop {
             let (request, version) =
                 controllers::fetch(shard, &connection, epoch, (self.offset, self.epoch), 0)?;
-            let mut answer: LogFetchResponse =
-                connection.ask_within(&request, version, ANSWER_WITHIN).await?;
-            let error = ErrorCode::from_code(answer.error_code);
+            let mut response: LogFetchResponse =
+                connection.request_in_version(&request, version, REQUEST_TIMEOUT).await?;
+            let error = ErrorCode::from_code(response.error_code);
             if error == ErrorCode::InconsistentClusterId {
-                // Its registration says what to do about that.
+                // The registration reports this error, with its remedy.
                 return Ok(false);
             }
-            let found = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+            let found = response.responses.pop().and_then(|mut topic| topic.partitions.pop());
             let found = found.ok_or(error)?;
             let (now, snapshot) = (found.current_leader.leader_epoch, found.snapshot_id);
             match ErrorCode::from_code(found.error_code) {
@@ -105,7 +110,8 @@ impl AppliedMetadata {
                     );
                 }
                 ErrorCode::FencedLeaderEpoch if now > epoch => epoch = now,
-                // It may also be one that was replaced, and has yet to notice.
+                // This may also be a deposed controller that has not noticed yet, so the check is
+                // retried.
                 ErrorCode::UnknownLeaderEpoch => {
                     return Err(BrokerError::Unavailable(format!(
                         "the controllers are in epoch {now}, and {}",
@@ -118,23 +124,23 @@ impl AppliedMetadata {
     }
 }
 
-/// Waits until the controllers have shown that they have what the run before has seen.
+/// Waits until the active controller proves that it has the metadata that the previous run applied.
 ///
 /// # Errors
-/// They have not.
+/// The controllers have lost committed metadata.
 pub(crate) async fn check(shard: &Shard) -> Result<(), BrokerError> {
-    let Some(mut seen) = AppliedMetadata::noted(shard).await else { return Ok(()) };
-    let mut tell_at = Nanos(0);
+    let Some(mut seen) = AppliedMetadata::load(shard).await else { return Ok(()) };
+    let mut log_at = Nanos(0);
     while !seen.is_lost && shard.node.member_of.get().is_some() {
-        match seen.is_lacked(shard).await {
+        match seen.is_missing_from_controller(shard).await {
             Ok(false) => return Ok(()),
             Ok(true) => {
                 seen.is_lost = true;
-                seen.note(shard).await;
+                seen.store(shard).await;
             }
             Err(why) => {
-                if clock::now() >= tell_at {
-                    tell_at = clock::now() + TELL_EVERY;
+                if clock::now() >= log_at {
+                    log_at = clock::now() + LOG_INTERVAL;
                     warning!("The broker is not registered yet; retrying.", error = why);
                 }
                 controllers::forget(shard);
@@ -153,26 +159,26 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), BrokerError> {
 
 /// The applied metadata position that is waiting to be persisted.
 #[derive(Default)]
-pub(crate) struct Due {
+pub(crate) struct PendingPosition {
     seen: Cell<Option<AppliedMetadata>>,
     changed: Notify,
 }
 
-impl Due {
+impl PendingPosition {
     pub(crate) fn set(&self, seen: AppliedMetadata) {
         self.seen.set(Some(seen));
         self.changed.notify();
     }
 }
 
-/// Notes what is due until the broker stops.
-pub(crate) async fn note_for_ever(shard: Rc<Shard>, due: Rc<Due>) {
+/// Persists the latest applied position until the broker stops.
+pub(crate) async fn persist_positions(shard: Rc<Shard>, due: Rc<PendingPosition>) {
     loop {
         let seen = due.changed.until(|| due.seen.take()).await;
         if shard.stopping.get() {
             return;
         }
-        seen.note(&shard).await;
-        timer::sleep(NOTE_EVERY).await;
+        seen.store(&shard).await;
+        timer::sleep(PERSIST_INTERVAL).await;
     }
 }

@@ -1,11 +1,12 @@
-//! Consumer groups on their shard: the state of `__consumer_offsets`, and joins and syncs that wait.
+//! Connects the group coordinator to its partition of `__consumer_offsets`, and parks JoinGroup and
+//! SyncGroup requests.
 
-use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
+use crate::coordinators::state_log::{self, CommitPoint, Machine, Records, StateLog, StepContext};
 use crate::coordinators::stranded_offsets;
 use crate::shard::shard::{ChangedTopics, Shard};
 use config::logging::{Level, event, line, put_field};
 use coordinator::{
-    Answer, Effects, GroupCoordinator, Now, RebalanceEvent, Ticket, Topics, read_record,
+    DelayedResponse, Effects, GroupCoordinator, Now, RebalanceEvent, Ticket, Topics, read_record,
 };
 use metadata::image::MetadataImage;
 use metadata::topic_settings::OFFSETS_TOPIC;
@@ -17,19 +18,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use wire::WireError;
 
-/// The groups of one partition of `__consumer_offsets`.
+/// The group coordinator of one partition of `__consumer_offsets`.
 pub(crate) type GroupLog = StateLog<GroupCoordinator>;
 
-/// The joins and syncs that wait, by their tickets.
-type Waiting = Answers<Result<(Answer, Written), ErrorCode>>;
+/// The parked JoinGroup and SyncGroup requests, by ticket.
+type Waiting = Answers<Result<(DelayedResponse, CommitPoint), ErrorCode>>;
 
 impl Machine for GroupCoordinator {
     const TOPIC: &'static str = OFFSETS_TOPIC;
-    const WHAT: &'static str = "groups";
-    type Effects = Vec<(Ticket, Answer)>;
-    type EmbeddedController = Waiting;
+    const NAME: &'static str = "groups";
+    type Effects = Vec<(Ticket, DelayedResponse)>;
+    type Transient = Waiting;
 
-    fn begin(shard: &Shard, _: LeaderEpoch, _: i32) -> Self {
+    fn empty(shard: &Shard, _: LeaderEpoch, _: i32) -> Self {
         Self::new(shard.node.config.groups.clone(), random::seed())
     }
 
@@ -51,7 +52,7 @@ impl Machine for GroupCoordinator {
         Self::on_marker(self, marker.producer.id, marker.commit);
     }
 
-    fn on_loaded(&mut self, here: Here<'_>, now: Now) {
+    fn on_loaded(&mut self, here: StepContext<'_>, now: Now) {
         Self::on_loaded(self, now, &here.topics());
     }
 
@@ -63,24 +64,25 @@ impl Machine for GroupCoordinator {
         Self::next_deadline(self)
     }
 
-    fn on_time(&mut self, here: Here<'_>, now: Now) {
+    fn on_time(&mut self, here: StepContext<'_>, now: Now) {
         Self::on_time(self, now, &here.topics());
     }
 
     fn take_effects(&mut self) -> (Records, Self::Effects) {
-        let Effects { records, transactional, answers, rebalances } = Self::take_effects(self);
+        let Effects { records, transactional, responses: answers, rebalances } =
+            Self::take_effects(self);
         rebalances.into_iter().for_each(log_rebalance);
         (Records { plain: records, transactional }, answers)
     }
 
-    fn settle(log: &Rc<GroupLog>, _: &Rc<Shard>, answers: Self::Effects, at: Written) {
+    fn apply_effects(log: &Rc<GroupLog>, _: &Rc<Shard>, answers: Self::Effects, at: CommitPoint) {
         for (ticket, answer) in answers {
-            // Whoever gave up is not there any more.
-            log.beside.give(AnswerId(ticket.0), Ok((answer, at)));
+            // The response is dropped if its request was cancelled.
+            log.transient.deliver(AnswerId(ticket.0), Ok((answer, at)));
         }
     }
 
-    /// Topics may have gone while this was not there to see it.
+    /// Topics may have been deleted while the state was not loaded.
     fn on_reloaded(log: &Rc<GroupLog>, shard: &Rc<Shard>) {
         if log.is_loaded() {
             let _ = log.step(shard, |here, coordinator, _| coordinator.on_topics(&here.topics()));
@@ -88,7 +90,8 @@ impl Machine for GroupCoordinator {
         stranded_offsets::recover_if_any(log, shard);
     }
 
-    /// Groups that want what came or grew assign anew; offsets of topics that are gone are forgotten.
+    /// Reassigns the groups that subscribe to changed topics, and deletes the offsets of deleted
+    /// topics.
     fn on_topics(log: &Rc<GroupLog>, shard: &Rc<Shard>, changed: &ChangedTopics<'_>) {
         if log.is_loaded() {
             let _ = log.step(shard, |here, coordinator, _| {
@@ -98,8 +101,8 @@ impl Machine for GroupCoordinator {
     }
 
     fn on_unloaded(log: &GroupLog) {
-        for id in log.beside.open_ids() {
-            log.beside.give(id, Err(ErrorCode::CoordinatorNotAvailable));
+        for id in log.transient.open_ids() {
+            log.transient.deliver(id, Err(ErrorCode::CoordinatorNotAvailable));
         }
     }
 }
@@ -121,14 +124,14 @@ fn log_rebalance(rebalance: RebalanceEvent) {
     line(Level::Info, module_path!(), &text);
 }
 
-/// The topics that a shard sees, as coordinators ask for them.
+/// Presents a shard's metadata image to the coordinators.
 pub(crate) struct KnownTopics<'a> {
     pub(crate) image: Arc<MetadataImage>,
     pub(crate) sight: Option<&'a dyn Fn(&str) -> bool>,
 }
 
 impl Topics for KnownTopics<'_> {
-    fn sight(&self) -> Option<&dyn Fn(&str) -> bool> {
+    fn describe_authorizer(&self) -> Option<&dyn Fn(&str) -> bool> {
         self.sight
     }
 
@@ -150,19 +153,19 @@ impl Topics for KnownTopics<'_> {
         replicas.filter_map(|id| self.image.brokers.get(id)?.rack.as_deref()).collect()
     }
 
-    fn set_on_group(&self, group: &str, setting: &str) -> Option<i64> {
+    fn group_config(&self, group: &str, setting: &str) -> Option<i64> {
         self.image.on_group(group).get(setting)?.parse().ok()
     }
 }
 
-impl Here<'_> {
-    /// Which topics there are, as coordinators ask for them.
+impl StepContext<'_> {
+    /// This shard's topics, in the form that the coordinators need.
     pub(crate) fn topics(self) -> KnownTopics<'static> {
         KnownTopics { image: self.image(), sight: None }
     }
 }
 
-/// The partition of `__consumer_offsets` that a group lives in; the topic is made if need be.
+/// The group's partition of `__consumer_offsets`. Creates the topic if necessary.
 pub(crate) async fn partition_for_group(
     shard: &Rc<Shard>,
     group: &str,
@@ -171,27 +174,28 @@ pub(crate) async fn partition_for_group(
 }
 
 impl GroupLog {
-    /// As `run`, for a step whose answer may come later, to the ticket it is given.
+    /// Like `run`, for a step whose response may come later, addressed to the ticket that the step
+    /// receives.
     pub(crate) async fn run_parked(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
-        step: impl FnOnce(Here<'_>, &mut GroupCoordinator, Now, Ticket),
-    ) -> Result<Answer, ErrorCode> {
+        step: impl FnOnce(StepContext<'_>, &mut GroupCoordinator, Now, Ticket),
+    ) -> Result<DelayedResponse, ErrorCode> {
         self.until_loaded(shard).await?;
-        let place = self.beside.open();
+        let place = self.transient.open();
         let ticket = Ticket(place.id().0);
         self.step(shard, |here, coordinator, now| step(here, coordinator, now, ticket))?;
         let (answer, written) = place.await?;
-        self.until_answerable(shard, written).await?;
+        self.until_committed_or_timeout(shard, written).await?;
         Ok(answer)
     }
 }
 
-/// Reads every partition's groups, and forgets old offsets from time to time, for ever.
-pub(crate) async fn look_after(shard: Rc<Shard>) {
+/// Loads this shard's group coordinators, and expires their offsets periodically.
+pub(crate) async fn run_maintenance(shard: Rc<Shard>) {
     let every = Duration::from_millis(shard.node.config.offsets_check_ms);
     loop {
-        for log in shard.followers::<GroupLog>() {
+        for log in shard.coordinators::<GroupLog>() {
             let _ = log.run(&shard, |_, coordinator, now| coordinator.expire_offsets(now)).await;
         }
         timer::sleep(every).await;

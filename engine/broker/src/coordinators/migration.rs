@@ -55,7 +55,7 @@ pub(crate) async fn migrate(
     if dirs.iter().all(|dir| dir.superblock().versions.keys_are_placed) {
         return Ok(());
     }
-    if shard.node.is_member() && !forms_cluster {
+    if shard.node.is_in_cluster() && !forms_cluster {
         // In a cluster the leaders restore such keys (`stranded_offsets`), whatever the format says.
         // Format 6 lets the previous release open the directory, and the next start tries again.
         if let Err(why) = set_keys_placed(shard, dirs, true).await {
@@ -302,13 +302,13 @@ async fn append_durably(
         }
         let bytes = builder.finish(Compression::None);
         let (batch, _) = RecordBatch::split_first(bytes).expect("the builder wrote a whole batch");
-        if hosted.role() == Role::Leads {
+        if hosted.role() == Role::Leader {
             hosted.append_own(shard, batch).ok()?;
         } else {
             // The node forms a cluster and leads nothing yet. The cluster's first leader epoch is higher than this one.
             let epoch =
                 hosted.log.latest_epoch().map_or(shard.node.epoch, |at| at.max(shard.node.epoch));
-            hosted.append_copied(shard, batch, epoch).ok()?;
+            hosted.append_as_follower(shard, batch, epoch).ok()?;
         }
     }
     hosted.until_durable(hosted.log.log_end(), failures).await.ok()

@@ -1,4 +1,4 @@
-//! The coordinators there are: which state follows from which internal topic, and who looks after it.
+//! Lists the coordinator types, each with its internal topic and its maintenance task.
 
 use crate::coordinators::groups::{self, GroupLog};
 use crate::coordinators::share_states::{self, ShareStateLog};
@@ -8,26 +8,26 @@ use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, TRANSACTIONS_T
 use runtime::spawn;
 use std::rc::Rc;
 
-/// What follows from the records of internal topics. A new coordinator is one more row.
+/// All coordinator types. A new type needs one more entry.
 pub(crate) const COORDINATORS: &[CoordinatorKind] = &[
     CoordinatorKind {
         topic: OFFSETS_TOPIC,
-        begin: |shard, hosted| GroupLog::new(shard, hosted),
-        look_after: |shard| Box::pin(groups::look_after(shard)),
+        create: |shard, hosted| GroupLog::new(shard, hosted),
+        run_maintenance: |shard| Box::pin(groups::run_maintenance(shard)),
     },
     CoordinatorKind {
         topic: TRANSACTIONS_TOPIC,
-        begin: |shard, hosted| TransactionLog::new(shard, hosted),
-        look_after: |shard| Box::pin(transactions::look_after(shard)),
+        create: |shard, hosted| TransactionLog::new(shard, hosted),
+        run_maintenance: |shard| Box::pin(transactions::run_maintenance(shard)),
     },
     CoordinatorKind {
         topic: SHARE_STATES_TOPIC,
-        begin: |shard, hosted| ShareStateLog::new(shard, hosted),
-        look_after: |shard| Box::pin(share_states::look_after(shard)),
+        create: |shard, hosted| ShareStateLog::new(shard, hosted),
+        run_maintenance: |shard| Box::pin(share_states::run_maintenance(shard)),
     },
 ];
 
-/// Does for each what is done from time to time, for ever.
-pub(crate) fn look_after(shard: &Rc<Shard>) {
-    COORDINATORS.iter().for_each(|kind| spawn((kind.look_after)(Rc::clone(shard))));
+/// Spawns the periodic maintenance task of each coordinator type.
+pub(crate) fn spawn_maintenance(shard: &Rc<Shard>) {
+    COORDINATORS.iter().for_each(|kind| spawn((kind.run_maintenance)(Rc::clone(shard))));
 }

@@ -1,11 +1,10 @@
-//! The share coordinator of a group's partition, wherever it is: on this node, or on the broker that leads its state
-//! (KIP-932).
+//! The client of the share coordinator (KIP-932), which may run on this broker or on another.
 
-use crate::cluster::peers::{self, leader_elsewhere};
-use crate::coordinators::state_log::{Here, partition_for, step_at};
+use crate::cluster::peers::{self, remote_leader};
+use crate::coordinators::state_log::{StepContext, partition_for, step_at};
 use crate::shard::shard::Shard;
 use coordinator::{DeliveryBatch, SharePartitionKey, ShareState, ShareStateUpdate, ShareStates};
-use metadata::image::NOBODY;
+use metadata::image::NO_LEADER;
 use model::{BrokerId, ErrorCode};
 use runtime::timer;
 use std::cell::{Cell, RefCell};
@@ -21,13 +20,14 @@ use wire::messages::{
     WriteStatePartition, WriteStateTopic,
 };
 
-/// A coordinator that is on its way to another broker is asked again so often, each time after twice as long.
+/// The number of attempts while the coordinator is moving or loading. The backoff doubles after
+/// each.
 const TRIES: u32 = 7;
-const FIRST_REST: Duration = Duration::from_millis(25);
-/// States that are begun at a time.
-const AT_A_TIME: usize = 8;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
+/// The number of share partitions that are initialized concurrently.
+const CONCURRENT_INITIALIZATIONS: usize = 8;
 
-/// What is known of a partition, for the broker that leads it in this epoch.
+/// Reads a share partition's state for its leader in `leader_epoch`.
 pub(crate) async fn read(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
@@ -37,11 +37,11 @@ pub(crate) async fn read(
         let partitions = vec![ReadStatePartition { partition: key.partition, leader_epoch }];
         let topics = vec![ReadStateTopic { topic_id: key.topic, partitions }];
         let request = ReadShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: ReadShareGroupStateResponse = ask(shard, broker, &request, 0).await?;
+        let answer: ReadShareGroupStateResponse = send(shard, broker, &request, 0).await?;
         let found = answer.results.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.ok_or(ErrorCode::UnknownServerError)?;
         if found.error_code == ErrorCode::InvalidRequest.code() {
-            // So a coordinator says that none was begun.
+            // The coordinator returns this error for an uninitialized share partition.
             return Ok(None);
         }
         check(found.error_code)?;
@@ -59,16 +59,16 @@ pub(crate) async fn read(
         }))
     };
     let local = async || {
-        let asked = key.clone();
-        let read = move |_: Here<'_>, states: &mut ShareStates, now| {
-            states.read_for(now, &asked, leader_epoch)
+        let owned_key = key.clone();
+        let read = move |_: StepContext<'_>, states: &mut ShareStates, now| {
+            states.read_and_fence(now, &owned_key, leader_epoch)
         };
         step_at::<ShareStates, _>(shard, &key.to_string(), read).await
     };
-    patiently(shard, key, local, there).await
+    with_retries(shard, key, local, there).await
 }
 
-/// Where a group is in a partition, without what it has in work there.
+/// Reads a share partition's start offset and epochs. A remote coordinator omits the state batches.
 pub(crate) async fn summary(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
@@ -77,7 +77,7 @@ pub(crate) async fn summary(
         let partitions = vec![ReadStatePartition { partition: key.partition, leader_epoch: -1 }];
         let topics = vec![ReadStateTopic { topic_id: key.topic, partitions }];
         let request = ReadShareGroupStateSummaryRequest { group_id: key.group.clone(), topics };
-        let answer: ReadShareGroupStateSummaryResponse = ask(shard, broker, &request, 1).await?;
+        let answer: ReadShareGroupStateSummaryResponse = send(shard, broker, &request, 1).await?;
         let found = answer.results.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.ok_or(ErrorCode::UnknownServerError)?;
         check(found.error_code)?;
@@ -89,22 +89,23 @@ pub(crate) async fn summary(
             ..Default::default()
         }))
     };
-    patiently(shard, key, async || known_here(shard, key).await, there).await
+    with_retries(shard, key, async || read_local(shard, key).await, there).await
 }
 
-/// Keeps the whole state of a partition.
+/// Persists the whole state of a share partition.
 ///
 /// # Errors
-/// Somebody else leads the partition by now, or the group begins elsewhere; or the coordinator cannot be reached.
-pub(crate) async fn keep(
+/// The leader epoch or the state epoch is fenced, or the coordinator is unavailable.
+pub(crate) async fn write(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
     update: &ShareStateUpdate,
 ) -> Result<(), ErrorCode> {
     let local = async || {
-        let (asked, update) = (key.clone(), update.clone());
-        let replace =
-            move |_: Here<'_>, states: &mut ShareStates, now| states.replace(now, &asked, update);
+        let (owned_key, update) = (key.clone(), update.clone());
+        let replace = move |_: StepContext<'_>, states: &mut ShareStates, now| {
+            states.replace(now, &owned_key, update)
+        };
         step_at::<ShareStates, _>(shard, &key.to_string(), replace).await.flatten()
     };
     let there = async |broker| {
@@ -124,14 +125,15 @@ pub(crate) async fn keep(
         }];
         let topics = vec![WriteStateTopic { topic_id: key.topic, partitions }];
         let request = WriteShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: WriteShareGroupStateResponse = ask(shard, broker, &request, 1).await?;
+        let answer: WriteShareGroupStateResponse = send(shard, broker, &request, 1).await?;
         check_first(answer.results)
     };
-    patiently(shard, key, local, there).await
+    with_retries(shard, key, local, there).await
 }
 
-/// A group begins a partition at an offset, whatever it has done there.
-pub(crate) async fn begin_at(
+/// Initializes a share partition at an offset with a new state epoch, which discards its previous
+/// state.
+pub(crate) async fn initialize(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
     start_offset: i64,
@@ -139,9 +141,9 @@ pub(crate) async fn begin_at(
     let known = summary(shard, key).await?;
     let state_epoch = known.map_or(0, |state| state.state_epoch.saturating_add(1));
     let local = async || {
-        let asked = key.clone();
-        let initialize = move |_: Here<'_>, states: &mut ShareStates, now| {
-            states.initialize(now, &asked, state_epoch, start_offset);
+        let owned_key = key.clone();
+        let initialize = move |_: StepContext<'_>, states: &mut ShareStates, now| {
+            states.initialize(now, &owned_key, state_epoch, start_offset);
         };
         step_at::<ShareStates, _>(shard, &key.to_string(), initialize).await
     };
@@ -150,32 +152,33 @@ pub(crate) async fn begin_at(
         let partitions = vec![InitializeStatePartition { partition, state_epoch, start_offset }];
         let topics = vec![InitializeStateTopic { topic_id: key.topic, partitions }];
         let request = InitializeShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: InitializeShareGroupStateResponse = ask(shard, broker, &request, 0).await?;
+        let answer: InitializeShareGroupStateResponse = send(shard, broker, &request, 0).await?;
         check_first(answer.results)
     };
-    patiently(shard, key, local, there).await
+    with_retries(shard, key, local, there).await
 }
 
-/// Begins states, each at an offset, many at a time. `keeps`: one that has begun somewhere stays.
+/// Initializes share partitions concurrently, each at its offset. With `keep_existing`, a partition
+/// that already has a start offset is left unchanged.
 ///
 /// # Errors
-/// Not all of them are begun.
-pub(crate) async fn begin_all(
+/// An initialization failed, and later ones were skipped.
+pub(crate) async fn initialize_all(
     shard: &Rc<Shard>,
     new: Vec<(SharePartitionKey, i64)>,
-    keeps: bool,
+    keep_existing: bool,
 ) -> Result<(), ErrorCode> {
-    let at_a_time = new.len().min(AT_A_TIME);
+    let at_a_time = new.len().min(CONCURRENT_INITIALIZATIONS);
     let (queue, failure) = (RefCell::new(new), Cell::new(None));
     let begin = || async {
         while failure.get().is_none() {
             let next = queue.borrow_mut().pop();
             let Some((key, start_offset)) = next else { break };
             let begun = async {
-                let known = if keeps { summary(shard, &key).await? } else { None };
+                let known = if keep_existing { summary(shard, &key).await? } else { None };
                 match known.is_some_and(|known| known.start_offset >= 0) {
                     true => Ok(()),
-                    false => begin_at(shard, &key, start_offset).await,
+                    false => initialize(shard, &key, start_offset).await,
                 }
             };
             if let Err(error) = begun.await {
@@ -187,20 +190,25 @@ pub(crate) async fn begin_all(
     failure.get().map_or(Ok(()), Err)
 }
 
-/// Forgets what a group has done with a partition.
-pub(crate) async fn forget(shard: &Rc<Shard>, key: &SharePartitionKey) -> Result<(), ErrorCode> {
+/// Deletes a share partition's state.
+pub(crate) async fn delete(shard: &Rc<Shard>, key: &SharePartitionKey) -> Result<(), ErrorCode> {
     let there = async |broker| {
         let partitions = vec![DeleteStatePartition { partition: key.partition }];
         let topics = vec![DeleteStateTopic { topic_id: key.topic, partitions }];
         let request = DeleteShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: DeleteShareGroupStateResponse = ask(shard, broker, &request, 0).await?;
+        let answer: DeleteShareGroupStateResponse = send(shard, broker, &request, 0).await?;
         check_first(answer.results)
     };
-    patiently(shard, key, async || here(shard, key, |states, key| states.delete(key)).await, there)
-        .await
+    with_retries(
+        shard,
+        key,
+        async || here(shard, key, |states, key| states.delete(key)).await,
+        there,
+    )
+    .await
 }
 
-async fn known_here(
+async fn read_local(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
 ) -> Result<Option<ShareState>, ErrorCode> {
@@ -212,52 +220,54 @@ async fn here<T: Send + 'static>(
     key: &SharePartitionKey,
     step: impl FnOnce(&mut ShareStates, &SharePartitionKey) -> T + Send + 'static,
 ) -> Result<T, ErrorCode> {
-    let asked = key.clone();
-    step_at::<ShareStates, _>(shard, &key.to_string(), move |_, states, _| step(states, &asked))
+    let owned_key = key.clone();
+    step_at::<ShareStates, _>(shard, &key.to_string(), move |_, states, _| step(states, &owned_key))
         .await
 }
 
-/// Asks here or there, wherever the coordinator is; again if it has just gone from there.
-async fn patiently<T>(
+/// Runs `here` or `there`, depending on which broker is the coordinator. In a cluster, it retries
+/// while the coordinator is moving or loading.
+async fn with_retries<T>(
     shard: &Rc<Shard>,
     key: &SharePartitionKey,
     here: impl AsyncFn() -> Result<T, ErrorCode>,
     there: impl AsyncFn(BrokerId) -> Result<T, ErrorCode>,
 ) -> Result<T, ErrorCode> {
-    let mut rest = FIRST_REST;
+    let mut backoff = INITIAL_BACKOFF;
     for tries in 1.. {
         let home = partition_for::<ShareStates>(shard, &key.to_string()).await?;
-        let answered = match leader_elsewhere(shard, home) {
+        let answered = match remote_leader(shard, home) {
             None => here().await,
-            Some(NOBODY) => Err(ErrorCode::CoordinatorNotAvailable),
+            Some(NO_LEADER) => Err(ErrorCode::CoordinatorNotAvailable),
             Some(broker) => there(broker).await.map_err(|error| match error {
-                // So one of Apache Kafka says that it has not heard of the partition yet. A consumer that heard it would end.
+                // Kafka's coordinator returns this for a partition that it does not know yet. The
+                // error would be fatal to a consumer.
                 ErrorCode::UnknownTopicOrPartition => ErrorCode::CoordinatorLoadInProgress,
                 other => other,
             }),
         };
-        let passes = matches!(
+        let is_retriable = matches!(
             answered,
             Err(ErrorCode::NotCoordinator
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::CoordinatorLoadInProgress)
         );
-        if !passes || tries == TRIES || !shard.node.is_member() || shard.stopping.get() {
+        if !is_retriable || tries == TRIES || !shard.node.is_in_cluster() || shard.stopping.get() {
             return answered;
         }
-        timer::sleep(rest).await;
-        rest *= 2;
+        timer::sleep(backoff).await;
+        backoff *= 2;
     }
     unreachable!("the last try returns")
 }
 
-async fn ask<Q: Message, A: Message>(
+async fn send<Q: Message, A: Message>(
     shard: &Shard,
     broker: BrokerId,
     request: &Q,
     version_max: i16,
 ) -> Result<A, ErrorCode> {
-    let answer = peers::ask(shard, broker, request, version_max).await;
+    let answer = peers::send(shard, broker, request, version_max).await;
     answer.map_err(|_| ErrorCode::CoordinatorNotAvailable)
 }
 
@@ -269,6 +279,6 @@ fn check(error_code: i16) -> Result<(), ErrorCode> {
 }
 
 fn check_first(results: Vec<ShareStateTopicResult>) -> Result<(), ErrorCode> {
-    let told = results.into_iter().flat_map(|topic| topic.partitions).next();
-    check(told.ok_or(ErrorCode::UnknownServerError)?.error_code)
+    let first = results.into_iter().flat_map(|topic| topic.partitions).next();
+    check(first.ok_or(ErrorCode::UnknownServerError)?.error_code)
 }

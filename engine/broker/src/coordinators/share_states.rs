@@ -1,6 +1,6 @@
-//! The share coordinator on its shard: the states of `__share_group_state`.
+//! Connects the share coordinator to its partition of `__share_group_state`.
 
-use crate::coordinators::state_log::{Here, Machine, Records, StateLog, Written};
+use crate::coordinators::state_log::{CommitPoint, Machine, Records, StateLog, StepContext};
 use crate::shard::shard::{ChangedTopics, Shard};
 use coordinator::{Now, ShareStateRecord, ShareStates, read_share_state_record};
 use metadata::topic_settings::SHARE_STATES_TOPIC;
@@ -15,11 +15,11 @@ pub(crate) type ShareStateLog = StateLog<ShareStates>;
 
 impl Machine for ShareStates {
     const TOPIC: &'static str = SHARE_STATES_TOPIC;
-    const WHAT: &'static str = "share-groups";
+    const NAME: &'static str = "share-groups";
     type Effects = ();
-    type EmbeddedController = ();
+    type Transient = ();
 
-    fn begin(_: &Shard, _: LeaderEpoch, _: i32) -> Self {
+    fn empty(_: &Shard, _: LeaderEpoch, _: i32) -> Self {
         Self::default()
     }
 
@@ -43,7 +43,7 @@ impl Machine for ShareStates {
 
     fn on_marker(&mut self, _: Marker) {}
 
-    fn on_loaded(&mut self, _: Here<'_>, _: Now) {}
+    fn on_loaded(&mut self, _: StepContext<'_>, _: Now) {}
 
     fn count(&self) -> usize {
         Self::count(self)
@@ -53,15 +53,15 @@ impl Machine for ShareStates {
         None
     }
 
-    fn on_time(&mut self, _: Here<'_>, _: Now) {}
+    fn on_time(&mut self, _: StepContext<'_>, _: Now) {}
 
     fn take_effects(&mut self) -> (Records, ()) {
         (Records { plain: self.take_records(), transactional: Vec::new() }, ())
     }
 
-    fn settle(_: &Rc<ShareStateLog>, _: &Rc<Shard>, (): (), _: Written) {}
+    fn apply_effects(_: &Rc<ShareStateLog>, _: &Rc<Shard>, (): (), _: CommitPoint) {}
 
-    /// Topics may have gone while this was not there to see it.
+    /// Topics may have been deleted while the state was not loaded.
     fn on_reloaded(log: &Rc<ShareStateLog>, shard: &Rc<Shard>) {
         <Self as Machine>::on_topics(
             log,
@@ -70,7 +70,7 @@ impl Machine for ShareStates {
         );
     }
 
-    /// Forgets states of topics that are gone.
+    /// Deletes the state of deleted topics.
     fn on_topics(log: &Rc<ShareStateLog>, shard: &Rc<Shard>, changed: &ChangedTopics<'_>) {
         if log.is_loaded() && changed.has_deleted {
             let _ = log.step(shard, |here, states, _| states.on_topics(&here.topics()));
@@ -80,12 +80,13 @@ impl Machine for ShareStates {
     fn on_unloaded(_: &ShareStateLog) {}
 }
 
-/// Where the topic is not compacted, as in a cluster: writes all states once more from time to time, and deletes what is before.
-pub(crate) async fn look_after(shard: Rc<Shard>) {
+/// Prunes `__share_group_state` if it is not compacted, as in a cluster. The task periodically
+/// rewrites all states and deletes the older records.
+pub(crate) async fn run_maintenance(shard: Rc<Shard>) {
     let every = Duration::from_millis(shard.node.config.share_states_prune_ms);
     loop {
         timer::sleep(every).await;
-        for log in shard.followers::<ShareStateLog>() {
+        for log in shard.coordinators::<ShareStateLog>() {
             let hosted = log.hosted();
             let topic = shard.image().by_id.get(&hosted.id.topic_id).cloned();
             if topic.is_none_or(|topic| topic.compaction.is_some()) {
@@ -94,14 +95,15 @@ pub(crate) async fn look_after(shard: Rc<Shard>) {
             let restated = log.run(&shard, |_, states, now| {
                 let (start, end) = (hosted.log.log_start(), hosted.log.log_end());
                 let is_long = end.since(start) > 2 * states.count() as i64;
-                (is_long && states.restate(now)).then_some(end)
+                (is_long && states.snapshot_all(now)).then_some(end)
             });
-            // Only once that is committed. What fails is told, and done the next time.
+            // The old records are deleted only after the rewritten states are committed. A failure
+            // is retried in the next round.
             if let Ok(Some(end)) = restated.await
                 && log.is_loaded()
                 && hosted.delete_records(Some(end)).await.is_ok()
             {
-                hosted.wake_copies(&*shard);
+                hosted.wake_followers(&*shard);
             }
         }
     }

@@ -1,13 +1,13 @@
-//! A coordinator's hands: reads its state from an internal topic, appends its records there, holds
-//! every answer until they are durable, and tells it the time.
+//! Runs a coordinator's state machine: loads it from an internal topic, appends its records, holds
+//! each response until they are committed, and fires its timers.
 //!
-//! One `StateLog` per partition of that topic, on the shard that owns it. A record that could not be
-//! made durable throws the state away: it is read again from the log, and clients find out by an
-//! error that makes them look for their coordinator anew.
+//! Each partition of the topic has one `StateLog`, on the owning shard. If an append fails or is
+//! lost, the state is discarded and reloaded from the log. Clients get an error that makes them
+//! find the coordinator again.
 
 use crate::metadata::topics;
 use crate::observe::partition_log::with_remedy;
-use crate::partitions::hosted_partition::{Host, HostedPartition, Writer};
+use crate::partitions::hosted_partition::{Host, HostedPartition, MarkerOrigin};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::{ChangedTopics, CoordinatorState, Shard};
 use config::logging::{error, event, info, warning, warning_of};
@@ -29,114 +29,125 @@ use std::time::Duration;
 use storage::StorageError;
 use wire::WireError;
 
-/// One batch of the coordinator's records holds about so many bytes at most, if it holds several.
+/// A batch of coordinator records is closed once it reaches this size.
 const BATCH_BYTES: usize = 256 * 1024;
-/// A log that could not be read is tried again after so long.
+/// The backoff after a failed load.
 const RETRY: Duration = Duration::from_secs(5);
-/// In a cluster a request waits so long for a log that is being read: others behind it may be for coordinators that are there.
-const LOADS_WITHIN: Duration = Duration::from_millis(200);
+/// The time for which a request in a cluster waits for a loading coordinator. It is short because
+/// later requests on the connection may address loaded coordinators.
+const LOAD_WAIT: Duration = Duration::from_millis(200);
 /// Kafka's `offsets.commit.timeout.ms`.
-const COMMITS_WITHIN: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a step wants appended.
+/// The records that a step appends.
 #[derive(Default)]
 pub(crate) struct Records {
     pub(crate) plain: Vec<LogRecord>,
-    /// Parts of that producer's transaction, which the caller has made sure of.
+    /// Records in a producer's transaction, which the caller has verified.
     pub(crate) transactional: Vec<(Producer, LogRecord)>,
 }
 
-/// State that follows from the records of an internal topic.
+/// A coordinator state machine, whose state derives from the records of an internal topic.
 pub(crate) trait Machine: Sized + 'static {
-    /// Where its records are.
+    /// The name of the internal topic.
     const TOPIC: &'static str;
-    /// What it holds, in one word.
-    const WHAT: &'static str;
-    /// What a step brings about besides records, once those are durable.
+    /// The name of the state in log lines.
+    const NAME: &'static str;
+    /// The effects of a step other than its records. They must not become visible before the
+    /// records are committed.
     type Effects;
-    /// What belongs to the log here and is not read from it.
-    type EmbeddedController: Default;
+    /// In-memory state that is not derived from the log, and that survives a reload.
+    type Transient: Default;
 
-    /// A machine that knows nothing yet; its log, led in this epoch, is about to be read for the `loads`th time.
-    fn begin(shard: &Shard, epoch: LeaderEpoch, loads: i32) -> Self;
-    /// How many partitions its topic is made with.
+    /// Creates an empty state machine for the `loads`th load of a log that this broker leads in
+    /// `epoch`.
+    fn empty(shard: &Shard, epoch: LeaderEpoch, loads: i32) -> Self;
+    /// The number of partitions with which the internal topic is created.
     fn partitions(shard: &Shard) -> i32;
-    /// Takes in a record; `in_transaction` is its producer, if it was written with a transaction.
+    /// Applies a record from the log. `in_transaction` is its producer, if the record is
+    /// transactional.
     fn replay(
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,
         in_transaction: Option<ProducerId>,
     ) -> Result<(), WireError>;
-    /// Takes in a marker.
+    /// Applies a transaction marker.
     fn on_marker(&mut self, marker: Marker);
-    fn on_loaded(&mut self, here: Here<'_>, now: Now);
-    /// How many it holds.
+    fn on_loaded(&mut self, here: StepContext<'_>, now: Now);
+    /// The number of entries in the state.
     fn count(&self) -> usize;
     fn next_deadline(&self) -> Option<u64>;
-    fn on_time(&mut self, here: Here<'_>, now: Now);
+    fn on_time(&mut self, here: StepContext<'_>, now: Now);
     fn take_effects(&mut self) -> (Records, Self::Effects);
-    /// Brings about what a step does besides its records.
-    fn settle(log: &Rc<StateLog<Self>>, shard: &Rc<Shard>, effects: Self::Effects, at: Written);
-    /// The state is read anew from the log.
+    /// Starts the effects of a step. They must wait until the log is committed up to `at`.
+    fn apply_effects(
+        log: &Rc<StateLog<Self>>,
+        shard: &Rc<Shard>,
+        effects: Self::Effects,
+        at: CommitPoint,
+    );
+    /// Called after each successful load.
     fn on_reloaded(log: &Rc<StateLog<Self>>, shard: &Rc<Shard>);
-    /// Topics came, went or grew.
+    /// Called when topics are created, deleted or given more partitions.
     fn on_topics(_: &Rc<StateLog<Self>>, _: &Rc<Shard>, _: &ChangedTopics<'_>) {}
-    /// The state was thrown away.
+    /// Called when the state is discarded.
     fn on_unloaded(log: &StateLog<Self>);
 }
 
-/// What a step may ask of the shard that it runs on.
+/// A step's view of the shard on which it runs.
 #[derive(Clone, Copy)]
-pub(crate) struct Here<'a>(&'a Shard);
+pub(crate) struct StepContext<'a>(&'a Shard);
 
-impl Here<'_> {
-    /// Which topics there are.
+impl StepContext<'_> {
+    /// This shard's current metadata image.
     pub(crate) fn image(self) -> Arc<MetadataImage> {
         self.0.image()
     }
 
-    /// A producer id that nobody has yet.
+    /// Allocates an unused producer ID.
     ///
     /// # Errors
-    /// There are none left.
+    /// No ID is available.
     pub(crate) fn take_producer_id(self) -> Result<ProducerId, ErrorCode> {
         self.0.take_producer_id()
     }
 }
 
-/// Whether the coordinator knows what its log says.
+/// Whether the coordinator's state has been loaded from its log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Loading {
+enum LoadState {
     Unloaded { retry_at: Nanos },
-    Runs,
+    Loading,
     Loaded,
 }
 
-/// Where the log ended after a step, and how often it had failed by then: what the step's answers
-/// wait for.
+/// The log end offset after a step, and the partition's failure count at that time. The step's
+/// responses wait until this offset is committed, and fail if the count changes first.
 #[derive(Clone, Copy)]
-pub(crate) struct Written {
+pub(crate) struct CommitPoint {
     end: Offset,
     failures: u64,
 }
 
-/// One partition of an internal topic, and the state that it holds.
+/// One partition of an internal topic with its coordinator state, for one period of leadership. The
+/// state includes uncommitted records, so responses must wait for the commit.
 pub(crate) struct StateLog<M: Machine> {
     hosted: Rc<HostedPartition>,
-    state: Cell<Loading>,
+    state: Cell<LoadState>,
     machine: RefCell<M>,
-    pub(crate) beside: M::EmbeddedController,
-    /// The state or the next deadline changed.
+    pub(crate) transient: M::Transient,
+    /// Notified when the load state or the next deadline changes.
     changed: Notify,
-    /// How often the state was read.
+    /// The number of loads that have started.
     loads: Cell<i32>,
-    /// What `hosted.failures()` was when the state was read.
+    /// The value of `hosted.failures()` at the start of the last load. If they differ, the log may
+    /// have lost records that the state includes.
     failures: Cell<u64>,
-    /// What the keeper of time waits for.
+    /// The deadline for which the timer task is waiting.
     armed_for: Cell<Option<u64>>,
-    keeper_runs: Cell<bool>,
-    /// Which of the partition's leaderships here it belongs to.
+    timer_runs: Cell<bool>,
+    /// The value of `hosted.term()` at creation. If they differ, this leadership has ended.
     term: u64,
     builder: RefCell<BatchBuilder>,
 }
@@ -149,18 +160,18 @@ pub(crate) fn now() -> Now {
 /// It must not be 16777216: a broker of data format 5 in the same cluster takes that size as a sign of the legacy placement.
 const SEGMENT_BYTES: &str = "16781312";
 
-/// Makes the machine's topic if it is not there. Returns its id for a name's partition.
+/// The partition of the machine's internal topic for a key. Creates the topic if necessary.
 pub(crate) async fn partition_for<M: Machine>(
     shard: &Rc<Shard>,
     name: &str,
 ) -> Result<TopicPartition, ErrorCode> {
     if shard.node.is_shadow() {
-        // What it would know follows from a log that is only copied.
+        // A shadow only mirrors the internal topics, and runs no coordinators.
         return Err(ErrorCode::PolicyViolation);
     }
     if shard.image().topic(M::TOPIC).is_none() {
-        let kept: &[_] = match M::TOPIC == SHARE_STATES_TOPIC && shard.node.is_member() {
-            // Apache Kafka's coordinators write only what changed, under one key: compaction would lose it.
+        let kept: &[_] = match M::TOPIC == SHARE_STATES_TOPIC && shard.node.is_in_cluster() {
+            // Kafka's share coordinators write deltas under one key, which compaction would lose.
             true => {
                 &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")]
             }
@@ -174,7 +185,8 @@ pub(crate) async fn partition_for<M: Machine>(
             partitions: M::partitions(shard),
             settings: settings.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
         };
-        // Someone else may have made it meanwhile: only what is there then counts.
+        // Another task may create the topic concurrently, so an error matters only if the topic is
+        // still missing.
         let made = topics::create(shard, vec![topic]).await;
         if let Some(Err((error, why))) = made.into_iter().next()
             && shard.image().topic(M::TOPIC).is_none()
@@ -191,7 +203,8 @@ pub(crate) async fn partition_for<M: Machine>(
     known_partition_for::<M>(shard, name).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
-/// The same, if the topic exists and an incomplete migration cannot have left the name in another partition.
+/// Like `partition_for`, but returns `None` if the topic does not exist, or if an incomplete
+/// migration may have left the key in another partition.
 pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Option<TopicPartition> {
     let image = shard.image();
     let topic = image.topic(M::TOPIC)?;
@@ -204,11 +217,12 @@ pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Opti
     topic.partition(partition_of_name(name, topic.count()))
 }
 
-/// Runs `body` with the partition that a name lives in, on the shard that owns it.
+/// Runs `body` with the key's `StateLog`, on the shard that owns it.
 ///
-/// A broker that hears no controller may have been replaced, and its state be old. Its answer, a refusal too, leaves only once
-/// its followers have shown that it still leads.
-pub(crate) async fn at_home<M: Machine, T: Send + 'static, F>(
+/// A broker whose session has expired may have been replaced as coordinator, so its state may be
+/// stale. It returns a result or a non-retriable error only after a new commit has proved that it
+/// still leads.
+pub(crate) async fn with_coordinator<M: Machine, T: Send + 'static, F>(
     shard: &Rc<Shard>,
     name: &str,
     body: impl FnOnce(Rc<Shard>, Rc<StateLog<M>>) -> F + Send + 'static,
@@ -219,53 +233,53 @@ where
     let id = partition_for::<M>(shard, name).await?;
     shard
         .call(shard.owner_of(id), move |owner| async move {
-            let log =
-                owner.follower::<StateLog<M>>(id).ok_or_else(|| match owner.node.is_member() {
+            let log = owner.coordinator::<StateLog<M>>(id).ok_or_else(|| {
+                match owner.node.is_in_cluster() {
                     true => ErrorCode::NotCoordinator,
                     false => ErrorCode::CoordinatorNotAvailable,
-                })?;
+                }
+            })?;
             owner.check_leads(id).map_err(|_| ErrorCode::NotCoordinator)?;
-            if owner.node.is_member() && !log.is_loaded() {
-                let late_at = Some(clock::now() + LOADS_WITHIN);
+            if owner.node.is_in_cluster() && !log.is_loaded() {
+                let late_at = Some(clock::now() + LOAD_WAIT);
                 let loaded = timer::before(late_at, log.until_loaded(&owner)).await;
                 loaded.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))?;
             }
-            let may_be_replaced = owner.node.is_cut_off() && log.hosted.has_others();
-            let before = log.written();
+            let may_be_replaced = owner.node.is_session_expired() && log.hosted.has_followers();
+            let before = log.commit_point();
             let answer = body(Rc::clone(&owner), Rc::clone(&log)).await;
             if may_be_replaced && !answer.as_ref().is_err_and(|error| error.is_retriable()) {
-                log.confirm(&owner, before).await?;
+                log.confirm_leadership(&owner, before).await?;
             }
             answer
         })
         .await
 }
 
-/// One step where a name lives; returns once all it rests on is durable.
+/// Runs `step` on the key's coordinator. Returns once its records and all earlier ones are
+/// committed.
 pub(crate) async fn step_at<M: Machine, T: Send + 'static>(
     shard: &Rc<Shard>,
     name: &str,
-    step: impl FnOnce(Here<'_>, &mut M, Now) -> T + Send + 'static,
+    step: impl FnOnce(StepContext<'_>, &mut M, Now) -> T + Send + 'static,
 ) -> Result<T, ErrorCode> {
-    at_home(
-        shard,
-        name,
-        move |shard, log: Rc<StateLog<M>>| async move { log.run(&shard, step).await },
-    )
+    with_coordinator(shard, name, move |shard, log: Rc<StateLog<M>>| async move {
+        log.run(&shard, step).await
+    })
     .await
 }
 
-/// Runs `step` on every partition, on all shards that this broker speaks for.
+/// Runs `step` on every coordinator of the shards that this advertised broker represents.
 pub(crate) async fn step_at_all<M: Machine, T: Send + 'static>(
     shard: &Rc<Shard>,
-    step: impl Fn(Here<'_>, &mut M, Now) -> T + Send + Clone + 'static,
+    step: impl Fn(StepContext<'_>, &mut M, Now) -> T + Send + Clone + 'static,
 ) -> Vec<Result<T, ErrorCode>> {
     let mut all = Vec::new();
-    for to in shard.node.spoken_for(shard.id()) {
+    for to in shard.node.represented_shards(shard.id()) {
         let step = step.clone();
         let theirs = shard.call(to, move |owner| async move {
             let mut results = Vec::new();
-            for log in owner.followers::<StateLog<M>>() {
+            for log in owner.coordinators::<StateLog<M>>() {
                 results.push(log.run(&owner, step.clone()).await);
             }
             results
@@ -280,12 +294,13 @@ impl<M: Machine> CoordinatorState for StateLog<M> {
         M::on_topics(&self, shard, changed);
     }
 
-    fn on_lost(self: Rc<Self>, shard: &Rc<Shard>) {
+    fn reload(self: Rc<Self>, shard: &Rc<Shard>) {
         let shard = Rc::clone(shard);
         runtime::spawn(async move {
-            // Also if nobody asks: transactions that are over hold up readers until it is read.
+            // The state loads even without a request, because transactions that await their markers
+            // block `read_committed` consumers until then.
             while self.until_loaded(&shard).await.is_err()
-                && !self.is_over()
+                && !self.has_resigned()
                 && !self.hosted.log.is_offline()
             {
                 timer::sleep(RETRY).await;
@@ -296,86 +311,95 @@ impl<M: Machine> CoordinatorState for StateLog<M> {
 
 impl<M: Machine> StateLog<M> {
     pub(crate) fn new(shard: &Shard, hosted: Rc<HostedPartition>) -> Rc<Self> {
-        let machine = M::begin(shard, hosted.leader.borrow().epoch(), 0);
+        let machine = M::empty(shard, hosted.leader.borrow().epoch(), 0);
         Rc::new(Self {
-            state: Cell::new(Loading::Unloaded { retry_at: Nanos::default() }),
+            state: Cell::new(LoadState::Unloaded { retry_at: Nanos::default() }),
             machine: RefCell::new(machine),
-            beside: M::EmbeddedController::default(),
+            transient: M::Transient::default(),
             changed: Notify::default(),
             loads: Cell::new(0),
             failures: Cell::new(hosted.failures()),
             armed_for: Cell::new(None),
-            keeper_runs: Cell::new(false),
+            timer_runs: Cell::new(false),
             term: hosted.term(),
             builder: RefCell::default(),
             hosted,
         })
     }
 
-    /// The partition that the records are in.
+    /// The partition that holds the records.
     pub(crate) fn hosted(&self) -> &Rc<HostedPartition> {
         &self.hosted
     }
 
-    /// One step; its value is given once what it wrote, and all that was written before, is
-    /// durable.
+    /// Loads the state if necessary and runs one step. Returns its value once its records and all
+    /// earlier ones are committed.
     pub(crate) async fn run<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
-        step: impl FnOnce(Here<'_>, &mut M, Now) -> T,
+        step: impl FnOnce(StepContext<'_>, &mut M, Now) -> T,
     ) -> Result<T, ErrorCode> {
         self.until_loaded(shard).await?;
         let (value, written) = self.step(shard, step)?;
-        self.until_answerable(shard, written).await?;
+        self.until_committed_or_timeout(shard, written).await?;
         Ok(value)
     }
 
-    /// As `until_durable`, for whom a client waits: with too few replicas in sync nothing is committed.
-    pub(crate) async fn until_answerable(
+    /// Like `until_committed`, with a timeout for a waiting client. Nothing commits while the ISR
+    /// is too small.
+    pub(crate) async fn until_committed_or_timeout(
         &self,
         shard: &Shard,
-        written: Written,
+        written: CommitPoint,
     ) -> Result<(), ErrorCode> {
-        let late_at = shard.image().has_peers().then(|| clock::now() + COMMITS_WITHIN);
-        let durable = timer::before(late_at, self.until_durable(written)).await;
+        let late_at = shard.image().has_peers().then(|| clock::now() + COMMIT_TIMEOUT);
+        let durable = timer::before(late_at, self.until_committed(written)).await;
         durable.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
     }
 
-    /// Waits until something behind `before` is committed; if nothing else is appended, an empty batch is.
-    async fn confirm(&self, shard: &Rc<Shard>, before: Written) -> Result<(), ErrorCode> {
+    /// Proves that this broker still leads, by waiting until a record after `before` is committed.
+    /// Appends an empty batch if there is no such record.
+    async fn confirm_leadership(
+        &self,
+        shard: &Rc<Shard>,
+        before: CommitPoint,
+    ) -> Result<(), ErrorCode> {
         let confirmed = async {
-            // So who is cut off for long has one such batch, however often it is asked.
-            self.until_durable(before).await?;
-            if self.written().end == before.end {
+            // Waiting for the earlier records first limits an isolated broker to one empty batch,
+            // however many requests arrive.
+            self.until_committed(before).await?;
+            if self.commit_point().end == before.end {
                 let mut builder = BatchBuilder::default();
-                let (batch, _) = RecordBatch::split_first(builder.gap(1)).expect("built just now");
+                let (batch, _) =
+                    RecordBatch::split_first(builder.gap(1)).expect("the builder's batch is whole");
                 self.hosted.append_own(shard, batch)?;
             }
-            self.until_durable(Written { end: before.end.plus(1), ..before }).await
+            self.until_committed(CommitPoint { end: before.end.plus(1), ..before }).await
         };
-        let confirmed = timer::before(Some(clock::now() + COMMITS_WITHIN), confirmed).await;
+        let confirmed = timer::before(Some(clock::now() + COMMIT_TIMEOUT), confirmed).await;
         confirmed.and_then(Result::ok).ok_or(ErrorCode::NotCoordinator)
     }
 
-    /// Where the log ends now.
-    fn written(&self) -> Written {
-        Written { end: self.hosted.leader.borrow().log_end(), failures: self.hosted.failures() }
+    /// The current log end offset and failure count.
+    fn commit_point(&self) -> CommitPoint {
+        CommitPoint { end: self.hosted.leader.borrow().log_end(), failures: self.hosted.failures() }
     }
 
-    pub(crate) async fn until_durable(&self, written: Written) -> Result<(), ErrorCode> {
+    pub(crate) async fn until_committed(&self, written: CommitPoint) -> Result<(), ErrorCode> {
         let durable = self.hosted.until_committed(written.end, written.failures).await;
         durable.map_err(|_| ErrorCode::CoordinatorNotAvailable)
     }
 
-    /// One step, and what it brings about; returns where the log ends then.
+    /// Runs one step, appends its records and starts its effects, without waiting. A failed append
+    /// unloads the state, which is then ahead of the log.
     pub(crate) fn step<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
-        step: impl FnOnce(Here<'_>, &mut M, Now) -> T,
-    ) -> Result<(T, Written), ErrorCode> {
+        step: impl FnOnce(StepContext<'_>, &mut M, Now) -> T,
+    ) -> Result<(T, CommitPoint), ErrorCode> {
         let (value, (records, effects), deadline) = {
             let mut machine = self.machine.borrow_mut();
-            let value = step(Here(shard), &mut machine, now());
+            let value = step(StepContext(shard), &mut machine, now());
             (value, machine.take_effects(), machine.next_deadline())
         };
         let end = match self.append(shard, &records) {
@@ -385,15 +409,15 @@ impl<M: Machine> StateLog<M> {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
         };
-        let written = Written { end, failures: self.failures.get() };
-        M::settle(self, shard, effects, written);
+        let written = CommitPoint { end, failures: self.failures.get() };
+        M::apply_effects(self, shard, effects, written);
         if deadline != self.armed_for.get() {
             self.changed.notify();
         }
         Ok((value, written))
     }
 
-    /// Appends records; returns where the log ends.
+    /// Appends the records, and returns the new log end offset.
     fn append(self: &Rc<Self>, shard: &Rc<Shard>, records: &Records) -> Result<Offset, ErrorCode> {
         let mut end = self.hosted.leader.borrow().log_end();
         let plain = records.plain.iter().map(|record| (None, record));
@@ -411,23 +435,25 @@ impl<M: Machine> StateLog<M> {
                 builder.push(unix_ms, Some(&record.key), record.value.as_deref(), &[]);
             }
             let bytes = builder.finish(Compression::None);
-            let (batch, _) = RecordBatch::split_first(bytes).expect("built just now");
+            let (batch, _) = RecordBatch::split_first(bytes).expect("the builder's batch is whole");
             end = self.hosted.append_own(shard, batch)?;
         }
         Ok(end)
     }
 
-    /// Writes a marker, and lets the state know of it; returns once it is durable.
-    pub(crate) async fn mark(
+    /// Appends a transaction marker and applies it to the state. Returns once the marker is
+    /// committed.
+    pub(crate) async fn write_marker(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
         (marker, decided_ms): (Marker, i64),
-        writer: Writer,
+        writer: MarkerOrigin,
     ) -> Result<(), ErrorCode> {
-        // A state that cannot be read now will find the marker in the log.
+        // If the state cannot be loaded now, a later load finds the marker in the log.
         let loaded = self.until_loaded(shard).await.is_ok();
-        if self.is_over() {
-            // Another state may follow from the log by now, and would not hear of it.
+        if self.has_resigned() {
+            // A later leadership may already have loaded its own state, which would miss this
+            // marker.
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let (end, failures) = (
@@ -440,41 +466,42 @@ impl<M: Machine> StateLog<M> {
         self.hosted.until_committed(end, failures).await
     }
 
-    /// Throws the state away; it is read again when it is asked for.
+    /// Discards the state. The next request reloads it.
     fn unload(&self, why: &str) {
-        if self.state.get() != Loading::Loaded {
+        if self.state.get() != LoadState::Loaded {
             return;
         }
-        self.hosted.complain(&event!(
+        self.hosted.warn_limited(&event!(
             "Unloaded the coordinator state; it will be reloaded from the log.",
-            state = M::WHAT,
+            state = M::NAME,
             error = why
         ));
-        self.state.set(Loading::Unloaded { retry_at: Nanos::default() });
+        self.state.set(LoadState::Unloaded { retry_at: Nanos::default() });
         M::on_unloaded(self);
         self.changed.notify();
     }
 
-    /// Looks at the state, as it is just now.
+    /// Inspects the current state, which may include uncommitted records.
     pub(crate) fn peek<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         look(&self.machine.borrow())
     }
 
-    /// Whether the partition is closed, or led elsewhere since.
-    fn is_over(&self) -> bool {
+    /// Whether the partition is closing, or this leadership has ended.
+    fn has_resigned(&self) -> bool {
         self.hosted.is_closing() || self.hosted.term() != self.term
     }
 
-    /// Whether the state is what the log says.
+    /// Whether the state is loaded and this leadership continues.
     pub(crate) fn is_loaded(&self) -> bool {
-        self.state.get() == Loading::Loaded && !self.is_over()
+        self.state.get() == LoadState::Loaded && !self.has_resigned()
     }
 
-    /// Waits until the state is what the log says.
+    /// Waits until the state is loaded, and starts the load if necessary. It first discards a state
+    /// whose records the log has lost.
     pub(crate) async fn until_loaded(self: &Rc<Self>, shard: &Rc<Shard>) -> Result<(), ErrorCode> {
         loop {
-            if self.is_over() {
-                self.state.set(Loading::Unloaded { retry_at: Nanos(u64::MAX) });
+            if self.has_resigned() {
+                self.state.set(LoadState::Unloaded { retry_at: Nanos(u64::MAX) });
                 M::on_unloaded(self);
                 self.changed.notify();
                 return Err(ErrorCode::NotCoordinator);
@@ -483,17 +510,17 @@ impl<M: Machine> StateLog<M> {
                 self.unload("records were lost to a full or failed disk");
             }
             match self.state.get() {
-                Loading::Loaded => return Ok(()),
-                Loading::Runs => {
-                    let over = || (self.state.get() != Loading::Runs).then_some(());
+                LoadState::Loaded => return Ok(()),
+                LoadState::Loading => {
+                    let over = || (self.state.get() != LoadState::Loading).then_some(());
                     self.changed.until(over).await;
                 }
-                Loading::Unloaded { retry_at } if clock::now() < retry_at => {
+                LoadState::Unloaded { retry_at } if clock::now() < retry_at => {
                     return Err(ErrorCode::CoordinatorNotAvailable);
                 }
-                Loading::Unloaded { .. } => {
-                    // In a task of its own: who asked may go away.
-                    self.state.set(Loading::Runs);
+                LoadState::Unloaded { .. } => {
+                    // The load has its own task, because the caller may be cancelled.
+                    self.state.set(LoadState::Loading);
                     let (me, shard) = (Rc::clone(self), Rc::clone(shard));
                     runtime::spawn(async move { me.load(&shard).await });
                 }
@@ -504,35 +531,36 @@ impl<M: Machine> StateLog<M> {
     async fn load(self: &Rc<Self>, shard: &Rc<Shard>) {
         self.failures.set(self.hosted.failures());
         self.loads.set(self.loads.get().saturating_add(1));
-        let mut machine = M::begin(shard, self.hosted.leader.borrow().epoch(), self.loads.get());
+        let mut machine = M::empty(shard, self.hosted.leader.borrow().epoch(), self.loads.get());
         let began = clock::now();
         let replayed = self.replay(&mut machine).await;
-        if self.is_over() {
-            // It is led elsewhere by now: what was read counts for nothing.
-            self.state.set(Loading::Unloaded { retry_at: Nanos::default() });
+        if self.has_resigned() {
+            // The leadership ended during the load, so the result is discarded.
+            self.state.set(LoadState::Unloaded { retry_at: Nanos::default() });
             self.changed.notify();
             return;
         }
         match replayed {
             Ok(bytes) => {
-                // Told once: on a full disk it is read again for each step that fails.
-                if machine.count() > 0 && !self.keeper_runs.get() {
+                // Only the first load is logged, because a full disk causes a reload after every
+                // failed step.
+                if machine.count() > 0 && !self.timer_runs.get() {
                     info!(
                         "Loaded the coordinator state.",
                         partition = self.hosted.name,
-                        state = M::WHAT,
+                        state = M::NAME,
                         entries = machine.count(),
                         bytes = bytes,
                         elapsed_ms = clock::now().since(began) / 1_000_000
                     );
                 }
-                machine.on_loaded(Here(shard), now());
+                machine.on_loaded(StepContext(shard), now());
                 *self.machine.borrow_mut() = machine;
-                self.state.set(Loading::Loaded);
+                self.state.set(LoadState::Loaded);
                 self.changed.notify();
                 M::on_reloaded(self, shard);
-                if !self.keeper_runs.replace(true) {
-                    runtime::spawn(Rc::clone(self).keep_time(Rc::clone(shard)));
+                if !self.timer_runs.replace(true) {
+                    runtime::spawn(Rc::clone(self).run_timer(Rc::clone(shard)));
                 }
             }
             Err(why) => {
@@ -541,22 +569,22 @@ impl<M: Machine> StateLog<M> {
                     partition = self.hosted.name,
                     error = with_remedy(&why)
                 );
-                self.state.set(Loading::Unloaded { retry_at: clock::now() + RETRY });
+                self.state.set(LoadState::Unloaded { retry_at: clock::now() + RETRY });
                 self.changed.notify();
             }
         }
     }
 
-    /// Reads the whole log; returns its bytes.
+    /// Replays the whole log into `machine`, and returns the number of bytes read.
     async fn replay(&self, machine: &mut M) -> Result<u64, StorageError> {
-        // What was appended and is not written yet cannot be read yet.
+        // Appended records become readable only once they are written.
         self.hosted.until_written().await?;
         let (start, end) = {
             let leader = self.hosted.leader.borrow();
             (leader.log_start(), leader.log_end())
         };
         let (mut unknown, mut scratch) = (0u64, Vec::new());
-        let damaged = |base: Offset| {
+        let corrupt = |base: Offset| {
             StorageError::Unusable(format!("the batch at offset {base} cannot be read"))
         };
         let total = walk(&self.hosted.log, start, end, |batch| {
@@ -567,8 +595,8 @@ impl<M: Machine> StateLog<M> {
             }
             let producer = batch.producer().filter(|_| batch.is_transactional());
             let in_transaction = producer.map(|producer| producer.id);
-            for record in batch.records(&mut scratch).map_err(|_| damaged(base))? {
-                let record = record.map_err(|_| damaged(base))?;
+            for record in batch.records(&mut scratch).map_err(|_| corrupt(base))? {
+                let record = record.map_err(|_| corrupt(base))?;
                 if base.plus(i64::from(record.offset_delta)) < start {
                     continue;
                 }
@@ -589,22 +617,22 @@ impl<M: Machine> StateLog<M> {
         Ok(total)
     }
 
-    async fn keep_time(self: Rc<Self>, shard: Rc<Shard>) {
+    async fn run_timer(self: Rc<Self>, shard: Rc<Shard>) {
         loop {
             let deadline = match self.state.get() {
-                Loading::Loaded => self.machine.borrow().next_deadline(),
+                LoadState::Loaded => self.machine.borrow().next_deadline(),
                 _ => None,
             };
             self.armed_for.set(deadline);
             let moved = || {
                 let state = self.state.get();
                 let next = self.machine.try_borrow().ok().and_then(|c| c.next_deadline());
-                let is_other = state == Loading::Loaded && next != deadline;
-                (self.is_over() || is_other).then_some(())
+                let is_other = state == LoadState::Loaded && next != deadline;
+                (self.has_resigned() || is_other).then_some(())
             };
             let at = deadline.map(|ms| Nanos(ms * 1_000_000));
             let woken = timer::before(at, self.changed.until(moved)).await;
-            if self.is_over() {
+            if self.has_resigned() {
                 return;
             }
             if woken.is_none() && self.until_loaded(&shard).await.is_ok() {

@@ -32,7 +32,7 @@ type Offsets = Vec<OffsetFetchTopicResponse>;
 
 /// Starts the recovery if the partition that was just loaded holds stranded groups.
 pub(crate) fn recover_if_any(log: &Rc<GroupLog>, shard: &Rc<Shard>) {
-    if shard.node.is_member() && !stranded(log, shard).is_empty() {
+    if shard.node.is_in_cluster() && !stranded(log, shard).is_empty() {
         runtime::spawn(recover_all(Rc::clone(log), Rc::clone(shard)));
     }
 }
@@ -70,14 +70,14 @@ async fn recover(log: &Rc<GroupLog>, shard: &Rc<Shard>, group: &str) -> Result<(
     let stranded = stranded?;
     first_error(stranded.iter().flat_map(|topic| &topic.partitions).map(|one| one.error_code))?;
     let home = partition_for::<GroupCoordinator>(shard, group).await?;
-    let (response, request) = match peers::leader_elsewhere(shard, home) {
+    let (response, request) = match peers::remote_leader(shard, home) {
         Some(leader) => {
             let fetch = OffsetFetchRequest { group_id: group.to_owned(), ..Default::default() };
             let current: OffsetFetchResponse =
-                peers::ask(shard, leader, &fetch, FETCH_VERSION).await?;
+                peers::send(shard, leader, &fetch, FETCH_VERSION).await?;
             first_error([current.error_code].into_iter())?;
             let request = commit_of_missing(group, &stranded, &current.topics);
-            (peers::ask(shard, leader, &request, COMMIT_VERSION).await?, request)
+            (peers::send(shard, leader, &request, COMMIT_VERSION).await?, request)
         }
         None => commit_here(shard, group, stranded.clone()).await?,
     };

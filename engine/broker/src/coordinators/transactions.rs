@@ -1,15 +1,15 @@
-//! Transactions on their shard: the state of `__transaction_state`, the markers that end them, and
-//! the coordinator's word on what a producer may write.
+//! Connects the transaction coordinator to `__transaction_state`, writes transaction markers, and
+//! verifies transactional writes (KIP-890).
 
 use crate::cluster::peers;
 use crate::coordinators::groups::GroupLog;
-use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
-use crate::partitions::hosted_partition::Writer;
+use crate::coordinators::state_log::{self, CommitPoint, Machine, Records, StateLog, StepContext};
+use crate::partitions::hosted_partition::MarkerOrigin;
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::verification::Verifications;
 use config::logging::{event, warning};
-use coordinator::{ClientVersion, Ending, Now, TransactionCoordinator, TransactionEffects};
+use coordinator::{ClientVersion, Now, PendingMarkers, TransactionCoordinator, TransactionEffects};
 use metadata::topic_settings::TRANSACTIONS_TOPIC;
 use model::{BrokerId, ErrorCode, LeaderEpoch, Marker, Producer, ProducerId, TopicPartition};
 use partition::VerificationGuard;
@@ -30,53 +30,56 @@ use wire::messages::{
 /// The transactional ids of one partition of `__transaction_state`.
 pub(crate) type TransactionLog = StateLog<TransactionCoordinator>;
 
-/// Markers that could not be written are tried again after so long.
+/// The backoff after a failed marker write.
 const RETRY: Duration = Duration::from_millis(200);
-/// The versions that are spoken with other brokers.
+/// The highest versions of WriteTxnMarkers and AddPartitionsToTxn that are sent to other brokers.
 const MARKERS_VERSION: i16 = 2;
-const PROOFS_VERSION: i16 = 5;
-/// A marker that other replicas are to have is committed within so long, or tried again: sooner than `peers::ask` gives up.
-const COMMITTED_WITHIN: Duration = Duration::from_millis(2_500);
-/// So long a client that ends its transaction is kept waiting for the markers; what it does next
-/// finds them there then. Its outcome is decided before, whatever happens.
-const MARKERS_WITHIN: Duration = Duration::from_secs(2);
-/// Ids that were not used for long are looked for so often.
-const EXPIRE_EVERY: Duration = Duration::from_secs(600);
-/// Coordinator epochs per start and log: one each time the log is read.
+const VERIFICATION_VERSION: i16 = 5;
+/// The time within which a replicated marker must commit before it is retried. It is shorter than
+/// the timeout of `peers::send`.
+const MARKER_COMMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// The time for which EndTxn waits for the markers, so that the client's next request finds them.
+/// The outcome is already durable, whether or not they arrive in time.
+const END_TXN_WAIT: Duration = Duration::from_secs(2);
+/// The interval at which idle transactional IDs and producer IDs are expired.
+const EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
+/// The number of coordinator epochs that each start of a standalone broker reserves. Every load
+/// uses one.
 const EPOCHS_PER_START: i32 = 4096;
 
-/// The epoch of the coordinator that takes a log over for the `loads`th time in this start: larger than
-/// that of any before it. A log that is read too often has the same epoch again, rather than one of the
+/// A standalone broker's coordinator epoch for the `loads`th load since its start. It exceeds all
+/// earlier epochs. After too many loads the last epoch repeats, so that it stays below those of the
 /// next start.
 fn coordinator_epoch(start: LeaderEpoch, loads: i32) -> i32 {
     start.0.min(i32::MAX / EPOCHS_PER_START - 1) * EPOCHS_PER_START
         + loads.min(EPOCHS_PER_START - 1)
 }
 
-/// The largest epoch of a coordinator in this start of a node that is alone.
+/// The highest coordinator epoch that a standalone broker can use during this start.
 pub(crate) fn last_coordinator_epoch(start: LeaderEpoch) -> i32 {
     coordinator_epoch(start, EPOCHS_PER_START)
 }
 
-/// Whoever ended a transaction and waits for its markers.
+/// The state that the tasks which write markers share with the requests that wait for them.
 #[derive(Default)]
-pub(crate) struct Ended {
+pub(crate) struct MarkerWrites {
     completed: Notify,
-    /// By transactional id: markers from before the state was read anew may be under way still.
-    telling: Rc<Turns<String>>,
+    /// Serializes marker writes by transactional ID, because a write from before a reload may still
+    /// be in progress.
+    turns: Rc<Turns<String>>,
 }
 
 impl Machine for TransactionCoordinator {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
-    const WHAT: &'static str = "transactions";
-    type Effects = Vec<Ending>;
-    type EmbeddedController = Ended;
+    const NAME: &'static str = "transactions";
+    type Effects = Vec<PendingMarkers>;
+    type Transient = MarkerWrites;
 
-    fn begin(shard: &Shard, epoch: LeaderEpoch, loads: i32) -> Self {
-        // In a cluster it is the leader's, as other brokers have it.
-        let is_member = shard.node.is_member();
+    fn empty(shard: &Shard, epoch: LeaderEpoch, loads: i32) -> Self {
+        // In a cluster the coordinator epoch is the leader epoch, as on the other brokers.
+        let is_member = shard.node.is_in_cluster();
         let epoch = if is_member { epoch.0 } else { coordinator_epoch(epoch, loads) };
-        Self::new(shard.node.config.transactions.clone(), epoch).read_again(loads)
+        Self::new(shard.node.config.transactions.clone(), epoch).with_load_generation(loads)
     }
 
     fn partitions(shard: &Shard) -> i32 {
@@ -94,7 +97,7 @@ impl Machine for TransactionCoordinator {
 
     fn on_marker(&mut self, _: Marker) {}
 
-    fn on_loaded(&mut self, _: Here<'_>, now: Now) {
+    fn on_loaded(&mut self, _: StepContext<'_>, now: Now) {
         Self::on_loaded(self, now);
     }
 
@@ -106,73 +109,83 @@ impl Machine for TransactionCoordinator {
         Self::next_deadline(self)
     }
 
-    fn on_time(&mut self, here: Here<'_>, now: Now) {
+    fn on_time(&mut self, here: StepContext<'_>, now: Now) {
         Self::on_time(self, now, || here.take_producer_id().ok());
     }
 
     fn take_effects(&mut self) -> (Records, Self::Effects) {
-        let TransactionEffects { records, endings } = Self::take_effects(self);
+        let TransactionEffects { records, pending_markers: endings } = Self::take_effects(self);
         (Records { plain: records, ..Records::default() }, endings)
     }
 
-    fn settle(log: &Rc<TransactionLog>, shard: &Rc<Shard>, endings: Vec<Ending>, at: Written) {
+    fn apply_effects(
+        log: &Rc<TransactionLog>,
+        shard: &Rc<Shard>,
+        endings: Vec<PendingMarkers>,
+        at: CommitPoint,
+    ) {
         for ending in endings {
-            runtime::spawn(tell(Rc::clone(log), Rc::clone(shard), ending, at));
+            runtime::spawn(complete_transaction(Rc::clone(log), Rc::clone(shard), ending, at));
         }
     }
 
-    /// What was decided before and not told everywhere is told now.
+    /// An empty step resumes the marker writes of transactions that are decided but not complete.
     fn on_reloaded(log: &Rc<TransactionLog>, shard: &Rc<Shard>) {
         let _ = log.step(shard, |_, _, _| ());
     }
 
     fn on_unloaded(log: &TransactionLog) {
-        log.beside.completed.notify();
+        log.transient.completed.notify();
     }
 }
 
-/// Tells every partition how a transaction ended, once that is durable, and records that it is done.
-/// If the state is thrown away meanwhile, it is told again when the state has been read.
-async fn tell(log: Rc<TransactionLog>, shard: Rc<Shard>, ending: Ending, decided: Written) {
-    if log.until_durable(decided).await.is_err() {
+/// Writes a transaction's markers once its outcome is committed, and then appends the completion
+/// record. If the state is discarded meanwhile, the reload sends the markers again.
+async fn complete_transaction(
+    log: Rc<TransactionLog>,
+    shard: Rc<Shard>,
+    ending: PendingMarkers,
+    decided: CommitPoint,
+) {
+    if log.until_committed(decided).await.is_err() {
         return;
     }
-    let turn = log.beside.telling.take(ending.transactional_id.clone());
-    turn.come().await;
+    let turn = log.transient.turns.take(ending.transactional_id.clone());
+    turn.wait().await;
     let mut left = ending.partitions.clone();
     loop {
-        // Whoever read the state anew tells it from then on.
+        // After a reload, a new task takes over the markers.
         let is_current = log.is_loaded() && log.peek(|c| c.is_current(&ending));
         if !is_current || log.hosted().is_closing() || shard.stopping.get() {
             return;
         }
-        left = mark_all(&shard, &ending, left).await;
+        left = write_all_markers(&shard, &ending, left).await;
         if left.is_empty() {
             break;
         }
-        log.hosted().complain(&event!(
+        log.hosted().warn_limited(&event!(
             "Failed to write transaction markers; retrying.",
             transactional_id = ending.transactional_id,
             remaining_partitions = left.len()
         ));
         timer::sleep(RETRY).await;
     }
-    // Nobody waits for this record: what comes after it in the log is durable only with it, and a stop
-    // before that tells the ending once more. An error throws the state away, which does so too.
+    // The task does not wait for the completion record. No later record can be durable without it.
+    // If it is lost, the state is reloaded and the markers are sent again.
     if log.is_loaded() {
         let _ = log.step(&shard, |_, coordinator, now| coordinator.complete(now, &ending));
     }
-    log.beside.completed.notify();
+    log.transient.completed.notify();
 }
 
-/// Writes a marker to partitions; returns those where it is to be tried again.
-async fn mark_all(
+/// Writes the marker to local and remote partitions, and returns those that need a retry.
+async fn write_all_markers(
     shard: &Rc<Shard>,
-    ending: &Ending,
+    ending: &PendingMarkers,
     partitions: Vec<(String, i32)>,
 ) -> Vec<(String, i32)> {
-    // A topic that is gone has nothing to end. Shards learn of a new one one after another, the first
-    // before all others: only what it does not know is gone.
+    // A deleted topic needs no marker. Shard 0 learns of a new topic before the other shards, so
+    // only its image can show that a topic is deleted.
     let image = shard.call(0, |first| async move { first.image() }).await;
     let named = |(topic, index): &(String, i32)| {
         image.topic(topic).and_then(|topic| topic.partition(*index))
@@ -181,39 +194,41 @@ async fn mark_all(
     let mut elsewhere: BTreeMap<BrokerId, Vec<(String, i32)>> = BTreeMap::new();
     let mut here = Vec::new();
     for (id, partition) in known {
-        match peers::leader_elsewhere(shard, id) {
+        match peers::remote_leader(shard, id) {
             Some(leader) => elsewhere.entry(leader).or_default().push(partition),
             None => here.push((id, partition)),
         }
     }
     let known = here;
     let ids: Vec<TopicPartition> = known.iter().map(|(id, _)| *id).collect();
-    // Another broker may have taken this coordinator's place, and have ended the transaction here already.
+    // Another broker may have taken over as coordinator, and may already have written this marker
+    // here.
     let writer = match image.has_peers() && ending.transaction_version >= 2 {
-        true => Writer::CoordinatorWithNewEpoch,
-        false => Writer::Coordinator,
+        true => MarkerOrigin::CoordinatorWithNewEpoch,
+        false => MarkerOrigin::Coordinator,
     };
     let mut left = Vec::new();
-    for ((_, partition), result) in
-        known.into_iter().zip(mark(shard, (ending.marker, ending.decided_ms), ids, writer).await)
+    for ((_, partition), result) in known
+        .into_iter()
+        .zip(write_markers(shard, (ending.marker, ending.decided_ms), ids, writer).await)
     {
         match result {
             Ok(()) => {}
-            Err(error) if is_marked(error) => {}
+            Err(error) if is_marker_done(error) => {}
             Err(_) => left.push(partition),
         }
     }
     for (leader, partitions) in elsewhere {
-        left.extend(mark_at(shard, leader, ending, partitions).await);
+        left.extend(send_markers(shard, leader, ending, partitions).await);
     }
     left
 }
 
-/// Has another broker write a marker; returns the partitions where it is to be tried again.
-async fn mark_at(
+/// Sends WriteTxnMarkers to another broker, and returns the partitions that need a retry.
+async fn send_markers(
     shard: &Rc<Shard>,
     leader: BrokerId,
-    ending: &Ending,
+    ending: &PendingMarkers,
     partitions: Vec<(String, i32)>,
 ) -> Vec<(String, i32)> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
@@ -233,20 +248,21 @@ async fn mark_at(
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
     let answer: Result<WriteTxnMarkersResponse, _> =
-        peers::ask(shard, leader, &request, MARKERS_VERSION).await;
+        peers::send(shard, leader, &request, MARKERS_VERSION).await;
     let Ok(answer) = answer else { return partitions };
-    let told = answer.markers.iter().flat_map(|marker| &marker.topics);
-    let done: BTreeSet<(&str, i32)> = told
+    let results = answer.markers.iter().flat_map(|marker| &marker.topics);
+    let done: BTreeSet<(&str, i32)> = results
         .flat_map(|topic| topic.partitions.iter().map(|one| (topic.name.as_str(), one)))
-        .filter(|(_, one)| is_marked(ErrorCode::from_code(one.error_code)))
+        .filter(|(_, one)| is_marker_done(ErrorCode::from_code(one.error_code)))
         .map(|(topic, one)| (topic, one.partition_index))
         .collect();
     let is_left = |(topic, index): &(String, i32)| !done.contains(&(topic.as_str(), *index));
     partitions.iter().filter(|partition| is_left(partition)).cloned().collect()
 }
 
-/// Whether there is nothing left to do: it is written, or whoever has a newer epoch has ended it already.
-fn is_marked(error: ErrorCode) -> bool {
+/// Whether a marker needs no retry: it is written, or a newer producer or coordinator epoch has
+/// superseded it.
+fn is_marker_done(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::None | ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced
@@ -255,11 +271,11 @@ fn is_marked(error: ErrorCode) -> bool {
 
 /// Writes a marker with the time of its decision to partitions on any shard. Returns the results in
 /// the same order, once they are durable.
-pub(crate) async fn mark(
+pub(crate) async fn write_markers(
     shard: &Rc<Shard>,
     marker: (Marker, i64),
     partitions: Vec<TopicPartition>,
-    writer: Writer,
+    writer: MarkerOrigin,
 ) -> Vec<Result<(), ErrorCode>> {
     let _route = shard.routes.enter(Traffic::Call, Scope::Partitions(partitions.clone())).await;
     let owners = shard.mailbox.shards();
@@ -267,36 +283,38 @@ pub(crate) async fn mark(
         partitions.iter().copied().filter(|id| shard.owner_of(*id) == owner).collect()
     };
     let results: RefCell<BTreeMap<TopicPartition, Result<(), ErrorCode>>> = RefCell::default();
-    let tell = |owner| {
+    let write_on_shard = |owner| {
         let (ids, results) = (theirs(owner), &results);
         async move {
             if !ids.is_empty() {
-                let found =
-                    shard.call(owner, move |there| mark_here(there, marker, ids, writer)).await;
+                let found = shard
+                    .call(owner, move |there| write_owned_markers(there, marker, ids, writer))
+                    .await;
                 results.borrow_mut().extend(found);
             }
         }
     };
-    runtime::all((0..owners).map(tell).collect()).await;
+    runtime::all((0..owners).map(write_on_shard).collect()).await;
     let results = results.into_inner();
     partitions.iter().map(|id| results[id]).collect()
 }
 
-async fn mark_here(
+async fn write_owned_markers(
     shard: Rc<Shard>,
     marker: (Marker, i64),
     partitions: Vec<TopicPartition>,
-    writer: Writer,
+    writer: MarkerOrigin,
 ) -> Vec<(TopicPartition, Result<(), ErrorCode>)> {
-    // All are appended before one is waited for: one sync for all.
+    // The markers of data partitions are all appended before the first wait, so that they share one
+    // fsync.
     let (mut begun, mut groups, mut results) = (Vec::new(), Vec::new(), Vec::new());
     for id in partitions {
-        if let Some(log) = shard.follower::<GroupLog>(id) {
+        if let Some(log) = shard.coordinator::<GroupLog>(id) {
             groups.push((id, log));
             continue;
         }
         let Some(hosted) = shard.hosted(id) else {
-            results.push((id, Err(shard.why_absent(id))));
+            results.push((id, Err(shard.unavailable_error(id))));
             continue;
         };
         match hosted.append_marker(&shard, (&marker.0, marker.1), writer) {
@@ -304,11 +322,12 @@ async fn mark_here(
             Err(error) => results.push((id, Err(error))),
         }
     }
-    // Too few may be in sync from now on, for any time: the other partitions of a request are not to wait with this one.
-    let deadline = shard.image().has_peers().then(|| clock::now() + COMMITTED_WITHIN);
+    // A partition's ISR can stay too small indefinitely, and must not block the results of the
+    // other partitions.
+    let deadline = shard.image().has_peers().then(|| clock::now() + MARKER_COMMIT_TIMEOUT);
     let in_time = |result: Option<_>| result.unwrap_or(Err(ErrorCode::RequestTimedOut));
     for (id, log) in groups {
-        let marked = timer::before(deadline, log.mark(&shard, marker, writer));
+        let marked = timer::before(deadline, log.write_marker(&shard, marker, writer));
         results.push((id, in_time(marked.await)));
     }
     for (id, failures, hosted, end) in begun {
@@ -318,23 +337,24 @@ async fn mark_here(
     results
 }
 
-/// Waits until every partition has the markers of an ending, but not for ever.
-pub(crate) async fn until_told(log: &TransactionLog, id: &str) {
-    let deadline = clock::now() + MARKERS_WITHIN;
+/// Waits until the transaction's markers are written, for at most `END_TXN_WAIT`.
+pub(crate) async fn until_markers_written(log: &TransactionLog, id: &str) {
+    let deadline = clock::now() + END_TXN_WAIT;
     let over = || (!log.is_loaded() || !log.peek(|c| c.is_ending(id))).then_some(());
-    timer::before(Some(deadline), log.beside.completed.until(over)).await;
+    timer::before(Some(deadline), log.transient.completed.until(over)).await;
 }
 
-/// One step of a transactional id's coordinator; returns once all it rests on is durable.
+/// Runs `step` on the transactional ID's coordinator. Returns once its records and all earlier ones
+/// are committed.
 async fn step_at<T: Send + 'static>(
     shard: &Rc<Shard>,
     id: &str,
-    step: impl FnOnce(Here<'_>, &mut TransactionCoordinator, Now) -> T + Send + 'static,
+    step: impl FnOnce(StepContext<'_>, &mut TransactionCoordinator, Now) -> T + Send + 'static,
 ) -> Result<T, ErrorCode> {
     state_log::step_at(shard, id, step).await
 }
 
-/// PRODUCER_FENCED, to clients that know it; the others know an older word for it.
+/// Replaces PRODUCER_FENCED with INVALID_PRODUCER_EPOCH for request versions below `since`.
 pub(crate) fn fenced_since(since: i16, version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if version < since => ErrorCode::InvalidProducerEpoch,
@@ -345,22 +365,23 @@ pub(crate) fn fenced_since(since: i16, version: i16, error: ErrorCode) -> ErrorC
 /// A partition that a producer writes to in its transaction.
 #[derive(Clone)]
 pub(crate) struct Target {
-    /// Its place in the request.
+    /// The partition's index in the request.
     pub(crate) index: u32,
     pub(crate) id: TopicPartition,
     pub(crate) producer: Producer,
 }
 
-/// Asks the coordinator about those partitions in which the producer has no transaction open: with
-/// `V2` they join it, with `V1` they must have joined it before (KIP-890).
-pub(crate) async fn prove(
+/// Verifies with the coordinator each partition in which the producer has no open transaction
+/// (KIP-890). With `V2` the coordinator adds the partition to the transaction; with `V1` the client
+/// must have added it.
+pub(crate) async fn verify(
     shard: &Rc<Shard>,
     transactional_id: &str,
     written: Vec<Target>,
     version: ClientVersion,
 ) -> Verifications {
-    let mut proofs = BTreeMap::new();
-    let mut unknown = Vec::new();
+    let mut verifications = BTreeMap::new();
+    let mut unverified = Vec::new();
     for owner in 0..shard.mailbox.shards() {
         let theirs: Vec<_> =
             written.iter().filter(|w| shard.owner_of(w.id) == owner).cloned().collect();
@@ -368,68 +389,79 @@ pub(crate) async fn prove(
             continue;
         }
         let begun = if owner == shard.id() {
-            begin_proofs(shard, &theirs)
+            take_guards(shard, &theirs)
         } else {
-            shard.call(owner, move |there| async move { begin_proofs(&there, &theirs) }).await
+            shard.call(owner, move |there| async move { take_guards(&there, &theirs) }).await
         };
-        for (w, proof) in begun {
-            match proof {
-                Ok(proof) => unknown.push((w, proof)),
-                Err(error) => drop(proofs.insert(w.index, Err(error))),
+        for (w, guard) in begun {
+            match guard {
+                Ok(guard) => unverified.push((w, guard)),
+                Err(error) => drop(verifications.insert(w.index, Err(error))),
             }
         }
     }
-    if unknown.is_empty() {
-        return Verifications::new(proofs);
+    if unverified.is_empty() {
+        return Verifications::new(verifications);
     }
-    // The coordinator knows topics by their names.
+    // The coordinator identifies topics by name.
     let image = shard.image();
     let named = |(w, _): &(Target, VerificationGuard)| {
         let topic = image.by_id.get(&w.id.topic_id).map(|topic| topic.name.to_string());
         (w.producer, (topic.unwrap_or_default(), w.id.partition.0))
     };
-    let asked: Vec<(Producer, (String, i32))> = unknown.iter().map(named).collect();
-    let answered = match coordinator_elsewhere(shard, transactional_id).await {
+    let partitions: Vec<(Producer, (String, i32))> = unverified.iter().map(named).collect();
+    let answered = match remote_coordinator(shard, transactional_id).await {
         Ok(Some(broker)) => {
-            prove_at(shard, broker, transactional_id, &asked, version == ClientVersion::V1).await
+            verify_remotely(
+                shard,
+                broker,
+                transactional_id,
+                &partitions,
+                version == ClientVersion::V1,
+            )
+            .await
         }
-        Ok(None) => prove_here(shard, transactional_id, asked, version).await,
+        Ok(None) => verify_locally(shard, transactional_id, partitions, version).await,
         Err(error) => Err(error),
     };
-    let results = answered.unwrap_or_else(|error| vec![Err(error); unknown.len()]);
-    for ((w, proof), result) in unknown.into_iter().zip(results) {
-        proofs.insert(w.index, result.map(|()| proof).map_err(|error| for_writer(error, version)));
+    let results = answered.unwrap_or_else(|error| vec![Err(error); unverified.len()]);
+    for ((w, guard), result) in unverified.into_iter().zip(results) {
+        verifications.insert(
+            w.index,
+            result.map(|()| guard).map_err(|error| error_for_writer(error, version)),
+        );
     }
-    Verifications::new(proofs)
+    Verifications::new(verifications)
 }
 
-/// The broker that has the coordinator of a transactional id, if that is another one.
-async fn coordinator_elsewhere(
+/// The broker that coordinates a transactional ID, unless it is this broker.
+async fn remote_coordinator(
     shard: &Rc<Shard>,
     transactional_id: &str,
 ) -> Result<Option<BrokerId>, ErrorCode> {
-    if !shard.node.is_member() {
+    if !shard.node.is_in_cluster() {
         return Ok(None);
     }
     let home = state_log::partition_for::<TransactionCoordinator>(shard, transactional_id).await?;
-    Ok(peers::leader_elsewhere(shard, home))
+    Ok(peers::remote_leader(shard, home))
 }
 
-type Asked = (Producer, (String, i32));
+type ProducerPartition = (Producer, (String, i32));
 
-/// What the coordinator on another broker says: a result for each partition.
-async fn prove_at(
+/// Sends AddPartitionsToTxn to the coordinator on another broker, and returns a result for each
+/// partition.
+async fn verify_remotely(
     shard: &Rc<Shard>,
     broker: BrokerId,
     transactional_id: &str,
-    asked: &[Asked],
+    requested: &[ProducerPartition],
     verify_only: bool,
 ) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
     let mut results: BTreeMap<(Producer, String, i32), ErrorCode> = BTreeMap::new();
-    let producers: BTreeSet<Producer> = asked.iter().map(|(producer, _)| *producer).collect();
+    let producers: BTreeSet<Producer> = requested.iter().map(|(producer, _)| *producer).collect();
     for producer in producers {
         let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-        for (_, (topic, index)) in asked.iter().filter(|(other, _)| *other == producer) {
+        for (_, (topic, index)) in requested.iter().filter(|(other, _)| *other == producer) {
             topics.entry(topic).or_default().push(*index);
         }
         let topic = |(name, partitions): (&str, _)| AddPartitionsToTxnTopic {
@@ -446,7 +478,7 @@ async fn prove_at(
         let request =
             AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
         let answer: Result<AddPartitionsToTxnResponse, _> =
-            peers::ask(shard, broker, &request, PROOFS_VERSION).await;
+            peers::send(shard, broker, &request, VERIFICATION_VERSION).await;
         let answer = answer.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
         if answer.error_code != 0 {
             return Err(ErrorCode::from_code(answer.error_code));
@@ -458,65 +490,68 @@ async fn prove_at(
             }
         }
     }
-    let result =
-        |(producer, (topic, index)): &Asked| match results.get(&(*producer, topic.clone(), *index))
-        {
-            Some(ErrorCode::None) => Ok(()),
-            Some(error) => Err(*error),
-            None => Err(ErrorCode::CoordinatorNotAvailable),
-        };
-    Ok(asked.iter().map(result).collect())
+    let result = |(producer, (topic, index)): &ProducerPartition| match results.get(&(
+        *producer,
+        topic.clone(),
+        *index,
+    )) {
+        Some(ErrorCode::None) => Ok(()),
+        Some(error) => Err(*error),
+        None => Err(ErrorCode::CoordinatorNotAvailable),
+    };
+    Ok(requested.iter().map(result).collect())
 }
 
-async fn prove_here(
+async fn verify_locally(
     shard: &Rc<Shard>,
     transactional_id: &str,
-    asked: Vec<Asked>,
+    requested: Vec<ProducerPartition>,
     version: ClientVersion,
 ) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
     let name = transactional_id.to_owned();
     step_at(shard, transactional_id, move |_, coordinator, now| {
         if version == ClientVersion::V1 {
             let verify = |(who, partition): &_| coordinator.verify(&name, *who, partition);
-            return asked.iter().map(verify).collect::<Vec<_>>();
+            return requested.iter().map(verify).collect::<Vec<_>>();
         }
-        // One record for all partitions of a producer: and a request has only one.
+        // One record adds all partitions of a producer. A request normally has a single producer.
         let mut joined: BTreeMap<Producer, Result<(), ErrorCode>> = BTreeMap::new();
-        for (producer, _) in &asked {
+        for (producer, _) in &requested {
             joined.entry(*producer).or_insert_with(|| {
-                let own = asked.iter().filter(|(other, _)| other == producer);
+                let own = requested.iter().filter(|(other, _)| other == producer);
                 let partitions: Vec<_> = own.map(|(_, partition)| partition.clone()).collect();
                 coordinator.add_partitions(now, &name, *producer, &partitions, version)
             });
         }
-        asked.iter().map(|(producer, _)| joined[producer]).collect()
+        requested.iter().map(|(producer, _)| joined[producer]).collect()
     })
     .await
 }
 
-/// The partitions in which the producer has no transaction open.
-fn begin_proofs(
+/// Takes a verification guard for each partition in which the producer has no open transaction.
+fn take_guards(
     shard: &Shard,
     written: &[Target],
 ) -> Vec<(Target, Result<VerificationGuard, ErrorCode>)> {
     let now_ms = clock::unix_ms();
     let begin = |w: &Target| {
-        // Refused now: by the time of the append it may be led here, and would have no proof.
+        // The partition is rejected now. This broker may lead it by the time of the append, which
+        // would then be unverified.
         let Some(hosted) = shard.hosted(w.id) else {
-            return Some((w.clone(), Err(shard.why_absent(w.id))));
+            return Some((w.clone(), Err(shard.unavailable_error(w.id))));
         };
         let mut producers = hosted.producers.borrow_mut();
         let is_open = producers.is_open(w.producer);
-        (!is_open).then(|| (w.clone(), Ok(producers.begin_proof(w.producer.id, now_ms))))
+        (!is_open).then(|| (w.clone(), Ok(producers.begin_verification(w.producer.id, now_ms))))
     };
     written.iter().filter_map(begin).collect()
 }
 
-/// What a coordinator's refusal is to who writes: these clients know few errors here.
-fn for_writer(error: ErrorCode, version: ClientVersion) -> ErrorCode {
+/// Maps a coordinator error to one that clients understand in the response to a write.
+fn error_for_writer(error: ErrorCode, version: ClientVersion) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        // Who knows that word is told it by the handler.
+        // The handler restores TRANSACTION_ABORTABLE for clients that understand it.
         ErrorCode::TransactionAbortable => ErrorCode::InvalidTxnState,
         ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress => {
             ErrorCode::NotEnoughReplicas
@@ -530,10 +565,11 @@ fn for_writer(error: ErrorCode, version: ClientVersion) -> ErrorCode {
     }
 }
 
-/// Reads every partition's transactions, and forgets what is old from time to time, for ever.
-pub(crate) async fn look_after(shard: Rc<Shard>) {
+/// Loads this shard's transaction coordinators, and periodically expires transactional IDs and
+/// producer IDs.
+pub(crate) async fn run_maintenance(shard: Rc<Shard>) {
     loop {
-        for log in shard.followers::<TransactionLog>() {
+        for log in shard.coordinators::<TransactionLog>() {
             if let Err(error) = log.run(&shard, |_, coordinator, now| coordinator.expire(now)).await
             {
                 warning!(
@@ -543,8 +579,9 @@ pub(crate) async fn look_after(shard: Rc<Shard>) {
                 );
             }
         }
-        // Not at a start: that is when producers send again, and when a clock is most likely wrong.
-        timer::sleep(EXPIRE_EVERY).await;
+        // Producer IDs do not expire at startup, when producers retry their batches and the clock
+        // is most likely wrong.
+        timer::sleep(EXPIRATION_INTERVAL).await;
         let before = clock::unix_ms().saturating_sub(shard.node.config.producer_id_expiration_ms);
         for hosted in shard.all_hosted() {
             hosted.producers.borrow_mut().expire(before);

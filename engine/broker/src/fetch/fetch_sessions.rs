@@ -15,17 +15,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use wire::fetch::{
-    FINAL_EPOCH, FetchAsk, FetchPartition, FetchRequest, FetchResult, next_session_epoch,
+    FINAL_EPOCH, FetchPartition, FetchPosition, FetchRequest, FetchResult, next_session_epoch,
     put_full_request,
 };
 
-/// A session that was used within this time is not thrown out for a new one (Kafka's
+/// A session that was used within this time is not evicted (Kafka's
 /// `min.incremental.fetch.session.eviction.ms`).
-const KEPT_FOR: Duration = Duration::from_secs(120);
-/// Most partitions of one session, and of all sessions of a shard: what clients may hold in memory
-/// (about 100 bytes each) is bounded.
+const EVICTION_AGE: Duration = Duration::from_secs(120);
+/// The maximum number of partitions in one session, and in all sessions of a shard. Each takes
+/// about 100 bytes.
 const PARTITIONS_MAX: usize = 100_000;
-pub(crate) const PARTITIONS_OF_ALL_MAX: usize = 1_000_000;
+pub(crate) const SHARD_PARTITIONS_MAX: usize = 1_000_000;
 
 /// A topic's name or ID, whichever the session's client uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,21 +56,23 @@ struct SessionPartition {
     current_leader_epoch: Option<LeaderEpoch>,
     fetch_offset: i64,
     partition_max_bytes: i32,
-    /// The HighWatermark and the log's start that the client was last told, unless that was an error.
-    told: Option<(i64, i64)>,
-    /// The client does not want it any more; it goes when all that the request names was looked at.
+    /// The high watermark and log start offset that the client last received. It is `None` at first
+    /// and after an error.
+    reported: Option<(i64, i64)>,
+    /// The current request has removed the partition. `apply_changes` drops it, unless the request
+    /// adds it again.
     is_forgotten: bool,
 }
 
 impl SessionPartition {
-    fn new(asked: FetchPartition<'_>) -> Self {
+    fn new(requested: FetchPartition<'_>) -> Self {
         Self {
-            topic: TopicKey::of(asked.topic),
-            partition: asked.partition,
-            current_leader_epoch: asked.current_leader_epoch,
-            fetch_offset: asked.fetch_offset,
-            partition_max_bytes: asked.partition_max_bytes,
-            told: None,
+            topic: TopicKey::of(requested.topic),
+            partition: requested.partition,
+            current_leader_epoch: requested.current_leader_epoch,
+            fetch_offset: requested.fetch_offset,
+            partition_max_bytes: requested.partition_max_bytes,
+            reported: None,
             is_forgotten: false,
         }
     }
@@ -79,8 +81,8 @@ impl SessionPartition {
         self.topic.as_ref().cmp(&topic).then(self.partition.cmp(&partition))
     }
 
-    fn asked(&self) -> FetchPartition<'_> {
-        let ask = FetchAsk { partition: self.partition, offset: self.fetch_offset };
+    fn to_request(&self) -> FetchPartition<'_> {
+        let ask = FetchPosition { partition: self.partition, offset: self.fetch_offset };
         FetchPartition {
             current_leader_epoch: self.current_leader_epoch,
             ..FetchPartition::of_consumer(self.topic.as_ref(), ask, self.partition_max_bytes)
@@ -89,39 +91,42 @@ impl SessionPartition {
 }
 
 struct Session {
-    /// The epoch of the next request.
+    /// The expected epoch of the next request.
     epoch: i32,
     uses_ids: bool,
     last_used: Nanos,
-    /// By topic and partition.
+    /// Sorted by topic and partition.
     partitions: Vec<SessionPartition>,
-    /// The partition that is served first: see `Served`.
+    /// The index of the partition that is served first. See `Served`.
     first: usize,
-    /// Whether each partition of the last request is told, in that request's order.
-    told: Vec<bool>,
+    /// Whether the response includes each partition of the expanded request, in that request's
+    /// order.
+    included: Vec<bool>,
     _slot: Slot,
 }
 
 impl Session {
-    /// Changes what a request asks of a partition, or notes it among the new ones.
-    fn set(&mut self, asked: FetchPartition<'_>, new: &mut Vec<SessionPartition>) {
-        let place = self.partitions.binary_search_by(|p| p.place(asked.topic, asked.partition));
+    /// Updates a partition's fetch parameters, or adds the partition to `new`.
+    fn set(&mut self, requested: FetchPartition<'_>, new: &mut Vec<SessionPartition>) {
+        let place =
+            self.partitions.binary_search_by(|p| p.place(requested.topic, requested.partition));
         match place {
             Ok(at) if self.partitions[at].is_forgotten => {
-                self.partitions[at] = SessionPartition::new(asked);
+                self.partitions[at] = SessionPartition::new(requested);
             }
             Ok(at) => {
                 let known = &mut self.partitions[at];
-                known.current_leader_epoch = asked.current_leader_epoch;
-                known.fetch_offset = asked.fetch_offset;
-                known.partition_max_bytes = asked.partition_max_bytes;
+                known.current_leader_epoch = requested.current_leader_epoch;
+                known.fetch_offset = requested.fetch_offset;
+                known.partition_max_bytes = requested.partition_max_bytes;
             }
-            Err(_) => new.push(SessionPartition::new(asked)),
+            Err(_) => new.push(SessionPartition::new(requested)),
         }
     }
 
-    /// Lets go of what was forgotten and takes in what is new, of which the last mention counts.
-    fn settle(&mut self, mut new: Vec<SessionPartition>) {
+    /// Removes the forgotten partitions and adds the new ones. Among duplicates, the last entry
+    /// applies.
+    fn apply_changes(&mut self, mut new: Vec<SessionPartition>) {
         self.partitions.retain(|partition| !partition.is_forgotten);
         if !new.is_empty() {
             self.partitions.append(&mut new);
@@ -143,7 +148,8 @@ impl Session {
     }
 }
 
-/// Whether every name is one that a topic may have: longer ones would be kept for each of their partitions.
+/// Whether all topic names have a legal length. A session stores the name once per partition, so
+/// longer names could exhaust memory.
 fn names_are_short(fetch: &FetchRequest<'_>) -> bool {
     fetch.partitions().all(|asked| match asked.topic {
         TopicRef::Name(name) => name.len() <= TOPIC_NAME_BYTES_MAX,
@@ -151,7 +157,7 @@ fn names_are_short(fetch: &FetchRequest<'_>) -> bool {
     })
 }
 
-/// Partitions that all sessions hold together.
+/// The total number of partitions in all sessions.
 fn held(sessions: &BTreeMap<i32, Session>) -> usize {
     sessions.values().map(|session| session.partitions.len()).sum()
 }
@@ -174,15 +180,15 @@ impl Served {
 
 /// The role of a fetch request in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
-    /// No session: everything asked for is answered.
+pub(crate) enum SessionRole {
+    /// The request has no session, so the response lists every partition.
     Sessionless,
-    /// It asks for a new session.
+    /// The request opens a new session.
     New,
-    /// It goes on with this one.
-    Goes(i32),
-    /// It is a follower's, in this one of `ReplicaSessions`.
-    Copies(i32),
+    /// The request continues the consumer session with this ID.
+    Consumer(i32),
+    /// The request belongs to the follower session with this ID in `ReplicaSessions`.
+    Replica(i32),
 }
 
 /// A session that moves to another shard with its connection.
@@ -207,7 +213,7 @@ impl FetchSessions {
     /// If the ID is in use here, the client is told that its session is unknown or out of date.
     pub(crate) fn take_over(&self, SessionHandover(id, session): SessionHandover) {
         let mut sessions = self.sessions.borrow_mut();
-        if held(&sessions) + session.partitions.len() <= PARTITIONS_OF_ALL_MAX {
+        if held(&sessions) + session.partitions.len() <= SHARD_PARTITIONS_MAX {
             sessions.entry(id).or_insert(session);
         }
     }
@@ -217,29 +223,37 @@ impl FetchSessions {
     pub(crate) fn evict_if_slots_are_taken(&self) {
         if self.slots.are_all_taken() {
             let now = clock::now();
-            self.sessions.borrow_mut().retain(|_, session| now < session.last_used + KEPT_FOR);
+            self.sessions.borrow_mut().retain(|_, session| now < session.last_used + EVICTION_AGE);
         }
     }
 
-    /// Finds out what the request is to its session, and brings that up to date.
-    pub(crate) fn begin(&self, fetch: &FetchRequest<'_>, version: i16) -> Result<Part, ErrorCode> {
+    /// Determines the request's role, and applies its changes to its session.
+    pub(crate) fn begin(
+        &self,
+        fetch: &FetchRequest<'_>,
+        version: i16,
+    ) -> Result<SessionRole, ErrorCode> {
         let mut sessions = self.sessions.borrow_mut();
         match (fetch.session_id, fetch.session_epoch) {
-            (0, FINAL_EPOCH) => Ok(Part::Sessionless),
-            (0, 0) => Ok(Part::New),
+            (0, FINAL_EPOCH) => Ok(SessionRole::Sessionless),
+            (0, 0) => Ok(SessionRole::New),
             (0, _) => Err(ErrorCode::FetchSessionIdNotFound),
             (id, epoch) => {
                 let Some(session) = sessions.get_mut(&id) else {
-                    // Beginning anew or ending needs no old session.
+                    // A request that opens or closes a session does not need the old one.
                     return match epoch {
-                        0 => Ok(Part::New),
-                        FINAL_EPOCH => Ok(Part::Sessionless),
+                        0 => Ok(SessionRole::New),
+                        FINAL_EPOCH => Ok(SessionRole::Sessionless),
                         _ => Err(ErrorCode::FetchSessionIdNotFound),
                     };
                 };
                 if epoch <= 0 {
                     sessions.remove(&id);
-                    return Ok(if epoch == 0 { Part::New } else { Part::Sessionless });
+                    return Ok(if epoch == 0 {
+                        SessionRole::New
+                    } else {
+                        SessionRole::Sessionless
+                    });
                 }
                 if epoch != session.epoch {
                     return Err(ErrorCode::InvalidFetchSessionEpoch);
@@ -257,20 +271,20 @@ impl FetchSessions {
                 fetch.forgotten(|topic, partition| session.forget(topic, partition));
                 let mut new = Vec::new();
                 fetch.partitions().for_each(|asked| session.set(asked, &mut new));
-                session.settle(new);
+                session.apply_changes(new);
                 let now = session.partitions.len();
-                if now > before && (now > PARTITIONS_MAX || held(&sessions) > PARTITIONS_OF_ALL_MAX)
+                if now > before && (now > PARTITIONS_MAX || held(&sessions) > SHARD_PARTITIONS_MAX)
                 {
-                    // The client asks in full from now on, or for less.
+                    // The client falls back to a full fetch.
                     sessions.remove(&id);
                     return Err(ErrorCode::FetchSessionIdNotFound);
                 }
-                Ok(Part::Goes(id))
+                Ok(SessionRole::Consumer(id))
             }
         }
     }
 
-    /// Writes the full request that a session's incremental one stands for.
+    /// Encodes the full request that an incremental request stands for.
     pub(crate) fn put_full_request(
         &self,
         out: &mut Vec<u8>,
@@ -279,14 +293,15 @@ impl FetchSessions {
         fetch: &FetchRequest<'_>,
     ) {
         let sessions = self.sessions.borrow();
-        let session = sessions.get(&id).expect("begun just now");
+        let session = sessions.get(&id).expect("`begin` has just found the session");
         let (back, front) =
             session.partitions.split_at(session.first.min(session.partitions.len()));
-        let order = front.iter().chain(back).map(SessionPartition::asked);
+        let order = front.iter().chain(back).map(SessionPartition::to_request);
         put_full_request(out, version, fetch, order);
     }
 
-    /// Makes a session that has been answered in full, if there is room. Returns its id, or 0.
+    /// Creates a session from a full fetch and its results. Returns the session ID, or 0 if no
+    /// session can be created.
     pub(crate) fn create(
         &self,
         fetch: &FetchRequest<'_>,
@@ -296,11 +311,11 @@ impl FetchSessions {
         self.evict_if_slots_are_taken();
         let mut sessions = self.sessions.borrow_mut();
         let partitions = fetch.partitions().count();
-        if held(&sessions) + partitions > PARTITIONS_OF_ALL_MAX {
-            sessions.retain(|_, session| clock::now() < session.last_used + KEPT_FOR);
+        if held(&sessions) + partitions > SHARD_PARTITIONS_MAX {
+            sessions.retain(|_, session| clock::now() < session.last_used + EVICTION_AGE);
         }
         let fits =
-            partitions <= PARTITIONS_MAX && held(&sessions) + partitions <= PARTITIONS_OF_ALL_MAX;
+            partitions <= PARTITIONS_MAX && held(&sessions) + partitions <= SHARD_PARTITIONS_MAX;
         if partitions == 0 || !fits || !names_are_short(fetch) {
             return 0;
         }
@@ -311,20 +326,20 @@ impl FetchSessions {
             last_used: clock::now(),
             partitions: Vec::new(),
             first: 0,
-            told: Vec::new(),
+            included: Vec::new(),
             _slot: slot,
         };
         for (asked, result) in fetch.partitions().zip(results) {
             let mut partition = SessionPartition::new(asked);
             if result.error == ErrorCode::None {
-                partition.told = Some((result.high_watermark, result.log_start_offset));
+                partition.reported = Some((result.high_watermark, result.log_start_offset));
             }
             session.partitions.push(partition);
         }
         session.partitions.sort_by(|a, b| a.place(b.topic.as_ref(), b.partition));
         session.partitions.dedup_by(|a, b| a.topic == b.topic && a.partition == b.partition);
         let id = loop {
-            // Which shard it is on is part of the id, so that no two shards give out the same.
+            // The ID contains the shard number, so that no two shards issue the same ID.
             let id = (random::seed() & 0x007f_ffff) as i32 * 256 + (self.shard & 0xff) as i32;
             if id != 0 && !sessions.contains_key(&id) {
                 break id;
@@ -334,9 +349,10 @@ impl FetchSessions {
         id
     }
 
-    /// Decides what of a session's results is worth telling and gives that, by partition of the
-    /// full request, to `with`. False if the session is gone.
-    pub(crate) fn tell(
+    /// Selects the partitions that an incremental response includes, and passes one flag per
+    /// partition of the expanded request to `with`. Returns false if the session is gone or no
+    /// longer matches the results.
+    pub(crate) fn filter_response(
         &self,
         id: i32,
         results: impl Iterator<Item = FetchResult>,
@@ -346,7 +362,7 @@ impl FetchSessions {
         let Some(session) = sessions.get_mut(&id) else { return false };
         let count = session.partitions.len();
         let first = session.first.min(count);
-        session.told.clear();
+        session.included.clear();
         let mut served = Served::default();
         for (turn, result) in results.enumerate() {
             let Some(known) = session.partitions.get_mut((first + turn) % count.max(1)) else {
@@ -354,19 +370,19 @@ impl FetchSessions {
             };
             let now = (result.error == ErrorCode::None)
                 .then_some((result.high_watermark, result.log_start_offset));
-            let is_news = !result.may_have_records() || result.records_bytes > 0;
-            let told = is_news || now != known.told;
+            let must_include = !result.may_have_records() || result.records_bytes > 0;
+            let is_included = must_include || now != known.reported;
             served.note(turn, &result);
-            known.told = now;
-            session.told.push(told);
+            known.reported = now;
+            session.included.push(is_included);
         }
-        if session.told.len() != count {
+        if session.included.len() != count {
             return false;
         }
         if let Some(turn) = served.last {
             session.first = (first + turn + 1) % count;
         }
-        with(&session.told);
+        with(&session.included);
         true
     }
 }
@@ -385,8 +401,9 @@ mod tests {
 
     fn create(sessions: &FetchSessions, partitions: usize) -> i32 {
         let (topic, mut sent) = (TopicRef::Id(TopicId([7; 16])), Vec::new());
-        let ask =
-            |partition| FetchPartition::of_consumer(topic, FetchAsk { partition, offset: 0 }, 9);
+        let ask = |partition| {
+            FetchPartition::of_consumer(topic, FetchPosition { partition, offset: 0 }, 9)
+        };
         let limits = FetchLimits {
             max_wait_ms: 0,
             min_bytes: 0,
@@ -400,15 +417,15 @@ mod tests {
     }
 
     fn with_sessions(body: impl AsyncFnOnce(FetchSessions)) {
-        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
-        twin.block_on(body(FetchSessions::new(0, Slots::new(100)))).unwrap();
+        let simulation = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        simulation.block_on(body(FetchSessions::new(0, Slots::new(100)))).unwrap();
     }
 
     #[test]
-    fn a_partition_that_found_no_room_between_two_others_comes_first() {
+    fn partition_skipped_between_two_served_ones_is_served_first_next_time() {
         with_sessions(async |sessions| {
             let id = create(&sessions, 5);
-            assert!(sessions.tell(id, [0, 9, 9, 0, 9].into_iter().map(with), |_| ()));
+            assert!(sessions.filter_response(id, [0, 9, 9, 0, 9].into_iter().map(with), |_| ()));
             assert_eq!(sessions.sessions.borrow()[&id].first, 3);
         });
     }
@@ -420,18 +437,18 @@ mod tests {
             assert!((0..100).all(|_| create(&sessions, 1) != 0));
             sessions.evict_if_slots_are_taken();
             assert_eq!((create(&sessions, 1), create(&other, 1)), (0, 0));
-            timer::sleep(KEPT_FOR).await;
+            timer::sleep(EVICTION_AGE).await;
             sessions.evict_if_slots_are_taken();
             assert_ne!(create(&other, 1), 0);
         });
     }
 
     #[test]
-    fn large_sessions_that_nobody_uses_make_room() {
+    fn idle_sessions_are_evicted_at_the_partition_limit() {
         with_sessions(async |sessions| {
             while create(&sessions, PARTITIONS_MAX) != 0 {}
             assert_eq!(create(&sessions, 1), 0);
-            timer::sleep(KEPT_FOR).await;
+            timer::sleep(EVICTION_AGE).await;
             assert_ne!(create(&sessions, 1), 0);
         });
     }

@@ -11,22 +11,23 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// After a linger in vain so many quick answers go without one: four times as many each time.
+/// After a linger that gathers only one batch, the consumer skips lingering for a number of quick
+/// responses. The number starts at `SKIPS_MIN` and quadruples each time, up to `SKIPS_MAX`.
 const SKIPS_MIN: u16 = 4;
 const SKIPS_MAX: u16 = 4096;
 
 /// A summary of a small response that reached the end of its partitions.
 #[derive(Clone, Copy)]
 pub(crate) struct Tail {
-    /// The HighWatermarks of its partitions, added up: another number once anything was written.
+    /// The sum of the partitions' high watermarks, which changes when any of them advances.
     pub(crate) ends: i64,
     pub(crate) has_several_batches: bool,
 }
 
 #[derive(Default)]
 struct Consumer {
-    /// `weir.fetch.linger.ms` after its last answer.
-    rested_at: Nanos,
+    /// The time of the last response plus `weir.fetch.linger.ms`.
+    linger_until: Nanos,
     ends: i64,
     lingers: bool,
     skips_left: u16,
@@ -49,15 +50,16 @@ impl Lingers {
         self.linger.set(linger);
     }
 
-    /// Until when a fetch that comes now is not looked at.
+    /// The time until which a fetch that arrives now is delayed, if it lingers.
     pub(crate) fn until(&self, peer: SocketAddr, now: Nanos) -> Option<Nanos> {
         let consumers = self.consumers.borrow();
         let consumer = consumers.get(&peer)?;
-        (consumer.lingers && now < consumer.rested_at).then_some(consumer.rested_at)
+        (consumer.lingers && now < consumer.linger_until).then_some(consumer.linger_until)
     }
 
-    /// A fetch is answered. `tail` looks at what with.
-    pub(crate) fn on_answer(
+    /// Records a response, and decides whether the next fetch lingers. `tail` summarizes the
+    /// response on demand.
+    pub(crate) fn on_response(
         &self,
         peer: SocketAddr,
         has_lingered: bool,
@@ -66,8 +68,8 @@ impl Lingers {
     ) {
         let mut consumers = self.consumers.borrow_mut();
         let consumer = consumers.entry(peer).or_default();
-        let is_quick = now < consumer.rested_at;
-        (consumer.rested_at, consumer.lingers) = (now + self.linger.get(), false);
+        let is_quick = now < consumer.linger_until;
+        (consumer.linger_until, consumer.lingers) = (now + self.linger.get(), false);
         let Some(tail) = (has_lingered || is_quick).then(tail).flatten() else { return };
         if std::mem::replace(&mut consumer.ends, tail.ends) == tail.ends {
             return;
@@ -83,7 +85,7 @@ impl Lingers {
         consumer.lingers = consumer.skips_left == 0;
     }
 
-    /// Its connection has ended.
+    /// Removes the state of a closed connection.
     pub(crate) fn end(&self, peer: SocketAddr) {
         self.consumers.borrow_mut().remove(&peer);
     }
@@ -95,7 +97,8 @@ mod tests {
 
     const FETCHES: i64 = 10_000;
 
-    /// How many fetches linger of one who asks again at once, and is answered after `takes_us`.
+    /// The number of fetches that linger for a consumer that fetches again at once, if each fetch
+    /// takes `takes_us`.
     fn lingered(linger_ms: u64, takes_us: u64, tail: impl Fn(i64, bool) -> Option<Tail>) -> i64 {
         let lingers = Lingers::new(Duration::from_millis(linger_ms));
         let (peer, mut now, mut count) = (SocketAddr::from(([10, 0, 0, 1], 9)), Nanos(1), 0);
@@ -104,7 +107,7 @@ mod tests {
             assert!(until.is_none_or(|until| until.since(now) <= linger_ms * 1_000_000));
             now = until.unwrap_or(now) + Duration::from_micros(takes_us);
             count += i64::from(until.is_some());
-            lingers.on_answer(peer, until.is_some(), now, || tail(number, until.is_some()));
+            lingers.on_response(peer, until.is_some(), now, || tail(number, until.is_some()));
         }
         lingers.end(peer);
         assert!(lingers.consumers.borrow().is_empty());
@@ -116,18 +119,22 @@ mod tests {
     }
 
     #[test]
-    fn who_keeps_up_with_busy_partitions_lingers() {
+    fn caught_up_consumer_of_busy_partitions_lingers() {
         assert_eq!(lingered(1, 100, busy), FETCHES - 2);
         let with_gaps = |ends, has_lingered| busy(ends, has_lingered && ends % 11 != 0);
         assert!(lingered(1, 100, with_gaps) > FETCHES / 2);
     }
 
     #[test]
-    fn nobody_lingers_for_whom_it_gathers_nothing() {
-        assert_eq!(lingered(0, 100, busy), 0, "not wanted");
-        assert_eq!(lingered(1, 1_000, busy), 0, "seldom answered");
-        assert_eq!(lingered(1, 100, |_, _| None), 0, "behind");
+    fn consumer_rarely_lingers_when_no_batches_accumulate() {
+        assert_eq!(lingered(0, 100, busy), 0, "linger is disabled");
+        assert_eq!(lingered(1, 1_000, busy), 0, "responses are infrequent");
+        assert_eq!(lingered(1, 100, |_, _| None), 0, "the consumer lags");
         assert_eq!(lingered(1, 100, |_, _| busy(7, true)), 1, "nothing is written");
-        assert_eq!(lingered(1, 100, |ends, _| busy(ends, false)), 8, "its producer waits for it");
+        assert_eq!(
+            lingered(1, 100, |ends, _| busy(ends, false)),
+            8,
+            "the producer waits for the consumer"
+        );
     }
 }

@@ -12,9 +12,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use wire::primitives::Reader;
 
-/// A longer request is not kept: its client's shard asks again.
+/// A larger request is not parked. The connection's shard is notified instead, and sends it again.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-/// Nor is one beyond so many bytes of a shard's.
+/// The maximum total size of the requests that are parked on a shard.
 const ALL_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A waiting fetch, with the parameters needed to repeat its read. `I` is its view of the metadata.
@@ -23,7 +23,8 @@ pub(crate) struct ParkedFetch<I> {
     pub(crate) version: i16,
     pub(crate) bytes_max: usize,
     pub(crate) image: I,
-    /// A copy: the request's own memory is its connection's, which may be gone before anything moves.
+    /// A copy of the request body. The original belongs to the connection, which may close while
+    /// the fetch is parked.
     body: Vec<u8>,
     state: ParkedState,
 }
@@ -31,10 +32,11 @@ pub(crate) struct ParkedFetch<I> {
 /// The state that determines how a parked fetch reacts when one of its partitions advances.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ParkedState {
-    Waits,
-    /// It will be, or was, sent: what moves later is seen when its client's shard asks again, or not wanted.
+    Waiting,
+    /// A result is queued or was sent, so further advances are ignored. The connection's shard
+    /// sends the fetch again if it needs more.
     Due,
-    /// Its client's shard has asked again.
+    /// The connection's shard has sent the fetch again, so this entry is obsolete.
     Gone,
 }
 
@@ -47,9 +49,9 @@ impl<I> ParkedFetch<I> {
 /// A shard's parked fetches, at most one per request slot of each other shard. An entry stays until
 /// its slot is reused, even if the request has completed, so that its memory is reused too.
 pub(crate) struct ParkedFetches<I> {
-    /// By the client's shard, and there by request slot.
+    /// Indexed by the connection's shard, and then by request slot.
     fetches: RefCell<Vec<Vec<Option<ParkedFetch<I>>>>>,
-    /// What the bodies take.
+    /// The total capacity of the stored request bodies.
     bytes: Cell<usize>,
     due: RefCell<VecDeque<(Token, Nanos)>>,
     changed: Notify,
@@ -65,7 +67,7 @@ impl<I> ParkedFetches<I> {
         }
     }
 
-    /// Keeps a request for when one of its partitions moves.
+    /// Stores a request, so that it can be read again when one of its partitions advances.
     pub(crate) fn park(
         &self,
         request: &Request,
@@ -92,18 +94,18 @@ impl<I> ParkedFetches<I> {
         }
         body.clear();
         body.extend_from_slice(bytes);
-        // Of a large request before this one.
+        // The buffer may come from a much larger request.
         body.shrink_to(4 * bytes.len());
         self.bytes.set(others + body.capacity());
         let version = request.version;
         *place = Some(ParkedFetch { token, version, bytes_max, image, body, state });
     }
 
-    /// A partition that this fetch waits for has moved; false if it is not kept here, so that its shard must
-    /// be told to ask again.
+    /// Queues a parked fetch because one of its partitions has advanced. Returns false if it is not
+    /// parked here; the caller must then notify the connection's shard.
     pub(crate) fn on_moved(&self, token: Token, at: Nanos) -> bool {
         self.with(token, |parked| {
-            if parked.state == ParkedState::Waits {
+            if parked.state == ParkedState::Waiting {
                 parked.state = ParkedState::Due;
                 self.due.borrow_mut().push_back((token, at));
                 self.changed.notify();
@@ -112,32 +114,33 @@ impl<I> ParkedFetches<I> {
         .is_some()
     }
 
-    /// Waits for a fetch that is due, and since when. What moves within the same turn of the loop is one
-    /// movement.
+    /// Waits for the next queued fetch, and returns it with the time of the advance. Advances
+    /// within one iteration of the event loop cause a single read.
     pub(crate) async fn next_due(&self) -> (Token, Nanos) {
         self.changed.until(|| self.due.borrow_mut().pop_front()).await
     }
 
-    /// Its client's shard asks again: nothing of the last time counts.
+    /// Invalidates the parked fetch in this slot, because the connection's shard has sent a new
+    /// read.
     pub(crate) fn unpark(&self, token: Token) {
         let mut fetches = self.fetches.borrow_mut();
         let Some(parked) = in_slot(&mut fetches, token) else { return };
         if parked.token != token {
-            // Another request has its slot by now: it was answered.
-            if parked.state == ParkedState::Waits {
+            // A new request uses the slot, so the parked one has completed.
+            if parked.state == ParkedState::Waiting {
                 parked.state = ParkedState::Due;
             }
             return;
         }
         parked.state = ParkedState::Gone;
-        // Its memory is used again, unless there is much of it.
+        // The buffer is kept for reuse, unless the total is over half of the limit.
         if self.bytes.get() > ALL_BYTES_MAX / 2 {
             self.bytes.set(self.bytes.get() - parked.body.capacity());
             parked.body = Vec::new();
         }
     }
 
-    /// Looks at a fetch, if it is still the one of this token.
+    /// Runs `look` on the fetch with this token, if it is still parked.
     pub(crate) fn with<T>(
         &self,
         token: Token,
@@ -148,14 +151,14 @@ impl<I> ParkedFetches<I> {
         (parked.token == token && parked.state != ParkedState::Gone).then(|| look(parked))
     }
 
-    /// Partitions may have other owners now, or be gone.
+    /// Drops all parked fetches, because their partitions may have moved or been deleted.
     pub(crate) fn forget_all(&self) {
         self.fetches.borrow_mut().clear();
         self.bytes.set(0);
     }
 }
 
-/// The last fetch that was kept of this token's slot.
+/// The fetch that was last parked in this token's slot.
 fn in_slot<I>(
     fetches: &mut [Vec<Option<ParkedFetch<I>>>],
     token: Token,

@@ -23,23 +23,24 @@ pub(crate) struct Token {
 struct Slot {
     generation: u32,
     waker: Option<Waker>,
-    /// Answers still to come.
+    /// The number of outstanding produce results.
     missing: usize,
     produced: Vec<ProduceResult>,
-    /// In the order in which they came: a newer one of a shard takes the place of an older one.
-    shares: VecDeque<Box<ShardPart>>,
-    /// When a partition that a fetch waits for has moved.
+    /// Fetch parts from other shards, in arrival order, because a shard's newer part must replace
+    /// its older one.
+    parts: VecDeque<Box<ShardPart>>,
+    /// The time at which an awaited partition first advanced.
     moved: Option<Nanos>,
-    /// What of it must be read again, besides the shares that came along.
+    /// The parts that must be read again. A refreshed part does not set this.
     stale: Stale,
 }
 
 /// The parts of a waiting fetch that are out of date and must be read again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stale {
-    /// Partitions of its own shard.
+    /// The partitions of the connection's shard.
     pub(crate) own: bool,
-    /// Partitions of other shards, which must be asked.
+    /// The partitions of other shards.
     pub(crate) others: bool,
 }
 
@@ -48,7 +49,7 @@ impl Stale {
 }
 
 impl Token {
-    /// Another number for each request of a node, for a long time.
+    /// A number that identifies the request within the broker, until the slot's generation wraps.
     pub(crate) fn number(self) -> u64 {
         u64::from(self.shard) << 56
             | u64::from(self.slot & 0xff_ffff) << 32
@@ -59,7 +60,8 @@ impl Token {
         self.slot
     }
 
-    /// Of the uses of one slot only the latest is awaited. An earlier one may come last: its read of a disk outlasts it.
+    /// Adds this token to `waiters`, which keep only the latest generation of each slot. An older
+    /// token can arrive last, because a disk read can outlive its request.
     pub(crate) fn wait_among(self, waiters: &mut Vec<Self>) {
         match waiters.iter_mut().find(|one| (one.shard, one.slot) == (self.shard, self.slot)) {
             Some(one) if one.generation.wrapping_sub(self.generation) < 1 << 16 => {}
@@ -81,7 +83,7 @@ impl Requests {
         Self { shard: shard as u16, slots: RefCell::default(), free: RefCell::default() }
     }
 
-    /// Takes a slot that expects one produce result for each of `partitions`.
+    /// Takes a slot that expects this number of produce results.
     pub(crate) fn open(&self, partitions: usize) -> OpenRequest<'_> {
         let mut slots = self.slots.borrow_mut();
         let index = self.free.borrow_mut().pop().unwrap_or_else(|| {
@@ -111,7 +113,7 @@ impl Requests {
         }
     }
 
-    /// The result of partition number `index` of a produce request.
+    /// Stores the result of partition number `index` of a Produce request.
     pub(crate) fn on_produced(&self, token: Token, index: u32, result: ProduceResult) {
         self.with(token, |slot| {
             slot.produced[index as usize] = result;
@@ -122,17 +124,17 @@ impl Requests {
         });
     }
 
-    /// Another shard's share of a fetch; it comes back if the fetch is gone.
-    pub(crate) fn on_share(&self, token: Token, share: Box<ShardPart>) -> Option<Box<ShardPart>> {
+    /// Delivers another shard's part of a fetch. Returns the part for reuse if the fetch has ended.
+    pub(crate) fn on_part(&self, token: Token, share: Box<ShardPart>) -> Option<Box<ShardPart>> {
         let mut share = Some(share);
         self.with(token, |slot| {
-            slot.shares.extend(share.take());
+            slot.parts.extend(share.take());
             Self::wake(slot);
         });
         share
     }
 
-    /// As `on_share`, of a share that has new records.
+    /// Like `on_part`, for a part that was read again because a partition advanced.
     pub(crate) fn on_refreshed(
         &self,
         token: Token,
@@ -140,10 +142,11 @@ impl Requests {
         at: Nanos,
     ) -> Option<Box<ShardPart>> {
         self.with(token, |slot| *slot.moved.get_or_insert(at));
-        self.on_share(token, share)
+        self.on_part(token, share)
     }
 
-    /// A partition that a fetch found empty has new records; on another shard, or on this one.
+    /// Wakes a fetch because an awaited partition has advanced, on another shard (`elsewhere`) or
+    /// on this one.
     pub(crate) fn on_moved(&self, token: Token, at: Nanos, elsewhere: bool) {
         self.with(token, |slot| {
             slot.moved.get_or_insert(at);
@@ -190,22 +193,22 @@ impl OpenRequest<'_> {
         self.with(|slot| std::mem::take(&mut slot.produced))
     }
 
-    /// Gives the vector back for the next request.
+    /// Returns the vector to the slot, for the next request.
     pub(crate) fn give_back(&self, produced: Vec<ProduceResult>) {
         self.with(|slot| slot.produced = produced);
     }
 
-    /// Waits for one more share of a fetch.
-    pub(crate) async fn next_share(&self) -> Box<ShardPart> {
-        self.until(|slot| slot.shares.pop_front()).await
+    /// Waits for the next part from another shard.
+    pub(crate) async fn next_part(&self) -> Box<ShardPart> {
+        self.until(|slot| slot.parts.pop_front()).await
     }
 
-    /// A share that has come meanwhile.
-    pub(crate) fn take_share(&self) -> Option<Box<ShardPart>> {
-        self.with(|slot| slot.shares.pop_front())
+    /// Takes a part that has already arrived.
+    pub(crate) fn take_part(&self) -> Option<Box<ShardPart>> {
+        self.with(|slot| slot.parts.pop_front())
     }
 
-    /// Waits until a partition moved; says when, and what must be read again.
+    /// Waits until a partition advances. Returns the time, and the parts that must be read again.
     pub(crate) async fn until_moved(&self) -> (Nanos, Stale) {
         self.until(|slot| Some((slot.moved.take()?, std::mem::take(&mut slot.stale)))).await
     }
@@ -216,7 +219,7 @@ impl Drop for OpenRequest<'_> {
         self.with(|slot| {
             slot.generation = slot.generation.wrapping_add(1);
             slot.waker = None;
-            slot.shares.clear();
+            slot.parts.clear();
         });
         self.requests.free.borrow_mut().push(self.token.slot);
     }
@@ -228,26 +231,26 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    /// The newer share of a shard takes the place of the older one: the other way round records would wait
-    /// where nobody looks, for their shard has sent them and tells no more.
+    /// A shard's newer part must replace its older one. In the opposite order the new records would
+    /// be missed, because their shard sends no further update.
     #[test]
-    fn shares_are_taken_in_the_order_in_which_they_came() {
+    fn fetch_parts_are_taken_in_arrival_order() {
         let requests = Requests::new(0);
         let open = requests.open(0);
         let share =
             |is_refreshed| Box::new(ShardPart { from: 1, is_refreshed, ..Default::default() });
-        assert!(requests.on_share(open.token, share(false)).is_none());
+        assert!(requests.on_part(open.token, share(false)).is_none());
         assert!(requests.on_refreshed(open.token, share(true), Nanos(1)).is_none());
-        let first = pin!(open.next_share()).poll(&mut Context::from_waker(Waker::noop()));
+        let first = pin!(open.next_part()).poll(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(first, Poll::Ready(share) if !share.is_refreshed));
-        assert!(open.take_share().is_some_and(|newer| newer.is_refreshed));
+        assert!(open.take_part().is_some_and(|newer| newer.is_refreshed));
         let token = open.token;
         drop(open);
-        assert!(requests.on_share(token, share(true)).is_some(), "the box comes back");
+        assert!(requests.on_part(token, share(true)).is_some(), "the part is returned for reuse");
     }
 
     #[test]
-    fn a_request_that_is_gone_does_not_take_the_place_of_one_that_waits() {
+    fn stale_token_does_not_replace_a_waiting_one() {
         let requests = Requests::new(0);
         let [gone, waits] = [0, 1].map(|_| requests.open(0).token);
         let mut waiters = Vec::new();

@@ -1,11 +1,11 @@
 //! Incremental fetch sessions of followers (KIP-227), in which idle partitions cost nothing.
 //!
-//! A periodic *roll call* reads all partitions of a session and records that the follower is alive.
+//! A periodic *full scan* reads all partitions of a session and records that the follower is alive.
 //! A partition is *idle* once the follower has all its records and knows that they are committed.
 //! Fetches skip it until the follower lists it or the partition changes. A session ends with its
 //! connection.
 
-use crate::fetch::fetch_sessions::{PARTITIONS_OF_ALL_MAX, Part, Served};
+use crate::fetch::fetch_sessions::{SHARD_PARTITIONS_MAX, Served, SessionRole};
 use crate::fetch::pending_requests::Token;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, PartitionIndex, TopicPartition, TopicRef};
@@ -19,53 +19,59 @@ use wire::fetch::{
     BY_ID, FetchPartition, FetchRequest, FetchResult, next_session_epoch, put_full_request,
 };
 
-/// The session epoch by which the shards that read a written-out request know a roll call.
-const ROLL_CALL: i32 = 0;
-/// Roll calls within `replica.lag.time.max.ms`: the next record must not find a follower that was silent for that long.
-const ROLL_CALLS_A_LAG: u64 = 4;
-/// A roll call is answered at once, so they must not follow each other without a pause.
-const ROLL_CALLS_APART_MS: u64 = 50;
+/// The session epoch that marks an expanded request as a full scan.
+const FULL_SCAN_EPOCH: i32 = 0;
+/// The number of full scans per `replica.lag.time.max.ms`. Without them, an idle follower would
+/// count as lagging when the next record arrives.
+const FULL_SCANS_PER_LAG_TIME: u64 = 4;
+/// The minimum interval between periodic full scans. They return at once, so they would otherwise
+/// form a busy loop.
+const FULL_SCAN_INTERVAL_MIN_MS: u64 = 50;
 
-/// A roll call is due once the metadata of one in this many partitions has changed.
+/// A full scan is due once the metadata of one in this many partitions has changed.
 const CHANGED_SHARE: usize = 8;
 /// A session of this size is too costly for its follower to start again for a new partition.
 const LARGE: usize = 64;
 const HURRIED_MS_MIN: u64 = 5;
 
-/// Whether partitions that this request finds idle are to tell its session of news.
-pub(crate) fn is_roll_call(fetch: &FetchRequest<'_>) -> bool {
-    fetch.replica_id >= 0 && fetch.session_id != 0 && fetch.session_epoch == ROLL_CALL
+/// Whether the request is a full scan. Partitions that it finds idle notify the session of their
+/// next change.
+pub(crate) fn is_full_scan(fetch: &FetchRequest<'_>) -> bool {
+    fetch.replica_id >= 0 && fetch.session_id != 0 && fetch.session_epoch == FULL_SCAN_EPOCH
 }
 
-/// Whether a follower has all that is committed, and nothing else to learn from this result.
-pub(crate) fn is_idle(asked: &FetchPartition<'_>, result: &FetchResult) -> bool {
-    result.may_have_records() && result.high_watermark == asked.fetch_offset
+/// Whether the follower's fetch offset is the high watermark, and the result has no error or
+/// divergence.
+pub(crate) fn is_idle(requested: &FetchPartition<'_>, result: &FetchResult) -> bool {
+    result.may_have_records() && result.high_watermark == requested.fetch_offset
 }
 
-struct Copied {
-    asked: FetchPartition<'static>,
-    /// The HighWatermark and the log's start that the follower knows.
-    told: Option<(i64, i64)>,
+struct SessionPartition {
+    requested: FetchPartition<'static>,
+    /// The high watermark and log start offset that the follower last received.
+    reported: Option<(i64, i64)>,
 }
 
 #[derive(Default)]
 struct Session {
-    /// Of the next request.
+    /// The expected epoch of the next request.
     epoch: i32,
-    partitions: BTreeMap<TopicPartition, Copied>,
-    /// Those that are not idle.
+    partitions: BTreeMap<TopicPartition, SessionPartition>,
+    /// The partitions that are not idle, which every fetch reads.
     busy: BTreeSet<TopicPartition>,
-    /// Those of the request that is being served, in its order, and whether each is told.
+    /// The partitions of the current expanded request, in order, and whether the response includes
+    /// each.
     read: Vec<TopicPartition>,
-    told: Vec<bool>,
-    /// One has news that is not among them.
-    has_news: bool,
-    /// The request, while it waits.
+    included: Vec<bool>,
+    /// Set when a partition outside the current request changes. The next expansion clears it.
+    has_updates: bool,
+    /// The token of the current request, while it waits.
     waiting: Option<Token>,
-    /// An answer has room for some only: the next begins behind this one (`Served`).
+    /// The next response starts after this partition, because not all may fit. See `Served`.
     last: Option<TopicPartition>,
-    roll_call_at: Nanos,
-    /// The number of partitions that were added or whose metadata has changed since the last roll call.
+    next_full_scan_at: Nanos,
+    /// The number of partitions that were added or whose metadata has changed since the last full
+    /// scan.
     changed: usize,
     /// The metadata at the last request.
     image: Option<Arc<MetadataImage>>,
@@ -77,8 +83,9 @@ fn id_of(topic: TopicRef<'_>, partition: i32) -> TopicPartition {
 }
 
 impl Session {
-    /// Makes the partitions busy whose leader may have forgotten the follower because of new metadata.
-    /// Returns whether a roll call is due, because all are concerned or too many would stay busy.
+    /// Makes the partitions busy whose leader may have forgotten the follower because of new
+    /// metadata. Returns whether a full scan is due, because all are concerned or too many would
+    /// stay busy.
     fn follow(&mut self, image: &Arc<MetadataImage>) -> bool {
         if !self.image.as_ref().is_some_and(|known| Arc::ptr_eq(known, image)) {
             let before = self.image.replace(Arc::clone(image));
@@ -97,13 +104,15 @@ impl Session {
         self.epoch = next_session_epoch(fetch.session_epoch);
         for asked in fetch.partitions() {
             let id = id_of(asked.topic, asked.partition);
-            let goes_on = |known: &&Copied| {
-                known.asked.current_leader_epoch == asked.current_leader_epoch
-                    && known.asked.fetch_offset <= asked.fetch_offset
+            let continues = |known: &&SessionPartition| {
+                known.requested.current_leader_epoch == asked.current_leader_epoch
+                    && known.requested.fetch_offset <= asked.fetch_offset
             };
-            let told = self.partitions.get(&id).filter(goes_on).and_then(|known| known.told);
-            let copied = Copied { asked: asked.of(TopicRef::Id(id.topic_id)), told };
-            self.changed += usize::from(self.partitions.insert(id, copied).is_none());
+            let reported =
+                self.partitions.get(&id).filter(continues).and_then(|known| known.reported);
+            let entry =
+                SessionPartition { requested: asked.of(TopicRef::Id(id.topic_id)), reported };
+            self.changed += usize::from(self.partitions.insert(id, entry).is_none());
             self.busy.insert(id);
         }
         fetch.forgotten(|topic, partition| {
@@ -116,20 +125,21 @@ impl Session {
 
 /// The sessions of the followers that are connected to a shard.
 pub(crate) struct ReplicaSessions {
-    roll_call_every: Duration,
+    full_scan_interval: Duration,
     /// When this broker last became the leader of a partition.
     new_leaderships_at: Cell<Option<Nanos>>,
     last_id: Cell<i32>,
-    /// By the follower's end of the connection.
+    /// The session IDs, by the follower's socket address.
     ids: RefCell<BTreeMap<SocketAddr, i32>>,
     sessions: RefCell<BTreeMap<i32, Session>>,
 }
 
 impl ReplicaSessions {
     pub(crate) fn new(lag_ms_max: u64) -> Self {
-        let every_ms = (lag_ms_max / ROLL_CALLS_A_LAG).clamp(ROLL_CALLS_APART_MS, 60_000);
+        let every_ms =
+            (lag_ms_max / FULL_SCANS_PER_LAG_TIME).clamp(FULL_SCAN_INTERVAL_MIN_MS, 60_000);
         Self {
-            roll_call_every: Duration::from_millis(every_ms),
+            full_scan_interval: Duration::from_millis(every_ms),
             new_leaderships_at: Cell::new(None),
             last_id: Cell::new(0),
             ids: RefCell::default(),
@@ -137,16 +147,16 @@ impl ReplicaSessions {
         }
     }
 
-    /// Finds out what the request is to the session of its connection, and brings that up to date.
+    /// Determines the request's role, and applies its changes to the connection's session.
     pub(crate) fn begin(
         &self,
         peer: Option<SocketAddr>,
         fetch: &FetchRequest<'_>,
         version: i16,
-    ) -> Result<Part, ErrorCode> {
+    ) -> Result<SessionRole, ErrorCode> {
         let without = match fetch.session_epoch {
             1.. => Err(ErrorCode::FetchSessionIdNotFound),
-            _ => Ok(Part::Sessionless),
+            _ => Ok(SessionRole::Sessionless),
         };
         let Some(peer) = peer.filter(|_| version >= BY_ID) else { return without };
         if fetch.session_epoch <= 0 {
@@ -165,11 +175,11 @@ impl ReplicaSessions {
         session.change(fetch);
         let grew = session.partitions.len() > before;
         let held = sessions.values().map(|session| session.partitions.len());
-        if grew && held.sum::<usize>() > PARTITIONS_OF_ALL_MAX {
+        if grew && held.sum::<usize>() > SHARD_PARTITIONS_MAX {
             sessions.remove(&id);
             return without;
         }
-        Ok(Part::Copies(id))
+        Ok(SessionRole::Replica(id))
     }
 
     fn create(&self, peer: SocketAddr) -> i32 {
@@ -189,7 +199,7 @@ impl ReplicaSessions {
         }
     }
 
-    /// Writes out the request that `fetch` stands for: of what is busy, or a roll call.
+    /// Encodes the expanded request: the busy partitions, or all partitions for a full scan.
     pub(crate) fn put_request(
         &self,
         out: &mut Vec<u8>,
@@ -200,9 +210,9 @@ impl ReplicaSessions {
         now: Nanos,
     ) {
         let mut sessions = self.sessions.borrow_mut();
-        let session = sessions.get_mut(&id).expect("begun, or found to have news, just now");
+        let session = sessions.get_mut(&id).expect("the caller has just used the session");
         (fetch.session_id, fetch.session_epoch) = (id, session.epoch);
-        (session.has_news, session.waiting) = (false, None);
+        (session.has_updates, session.waiting) = (false, None);
         session.read.clear();
         let is_changed = session.follow(image);
         if let Some(at) =
@@ -213,30 +223,33 @@ impl ReplicaSessions {
                 if now < at { 0 } else { (now.since(at) / 1_000_000).max(HURRIED_MS_MIN) };
             fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
         }
-        if is_changed || now >= session.roll_call_at {
-            (fetch.session_epoch, fetch.max_wait_ms) = (ROLL_CALL, 0);
+        if is_changed || now >= session.next_full_scan_at {
+            (fetch.session_epoch, fetch.max_wait_ms) = (FULL_SCAN_EPOCH, 0);
             session.changed = 0;
-            session.roll_call_at = now + self.roll_call_every;
+            session.next_full_scan_at = now + self.full_scan_interval;
             session.read.extend(session.partitions.keys());
-            // Now, not with the answer: news may come before that.
+            // The set is cleared now and not at the response, because a partition may change in
+            // between.
             session.busy.clear();
         } else {
             session.read.extend(&session.busy);
         }
         let first = session.read.partition_point(|id| Some(*id) <= session.last);
         session.read.rotate_left(first);
-        let asked: Vec<_> = session.read.iter().map(|id| session.partitions[id].asked).collect();
+        let asked: Vec<_> =
+            session.read.iter().map(|id| session.partitions[id].requested).collect();
         put_full_request(out, version, &fetch, asked.iter().copied());
     }
 
-    /// A partition that was idle has news. The request that waits without it, if there is one.
-    pub(crate) fn on_news(&self, id: i32, partition: TopicPartition) -> Option<Token> {
+    /// Marks an idle partition as busy. Returns the waiting request, if any, which must be expanded
+    /// again.
+    pub(crate) fn on_partition_update(&self, id: i32, partition: TopicPartition) -> Option<Token> {
         let mut sessions = self.sessions.borrow_mut();
         let session = sessions.get_mut(&id)?;
         if !session.partitions.contains_key(&partition) || !session.busy.insert(partition) {
             return None;
         }
-        session.has_news = true;
+        session.has_updates = true;
         session.waiting.take()
     }
 
@@ -246,22 +259,23 @@ impl ReplicaSessions {
         let mut sessions = self.sessions.borrow_mut();
         let large = sessions.values_mut().filter(|session| session.partitions.len() >= LARGE);
         let wake = |session: &mut Session| {
-            session.has_news = true;
+            session.has_updates = true;
             session.waiting.take()
         };
         large.filter_map(wake).collect()
     }
 
-    /// Whether the session's request may wait: else it lacks a partition with news, and is to be written out again.
+    /// Registers the request as waiting. Returns false if it omits a changed partition, and must be
+    /// expanded again instead.
     pub(crate) fn may_wait(&self, id: i32, token: Token) -> bool {
         self.sessions.borrow_mut().get_mut(&id).is_none_or(|session| {
             session.waiting = Some(token);
-            !session.has_news
+            !session.has_updates
         })
     }
 
-    /// As `FetchSessions::tell`.
-    pub(crate) fn tell(
+    /// See `FetchSessions::filter_response`.
+    pub(crate) fn filter_response(
         &self,
         id: i32,
         results: impl ExactSizeIterator<Item = FetchResult>,
@@ -270,22 +284,22 @@ impl ReplicaSessions {
         let mut sessions = self.sessions.borrow_mut();
         let session = sessions.get_mut(&id).filter(|session| session.read.len() == results.len());
         let Some(session) = session else { return false };
-        session.told.clear();
+        session.included.clear();
         let mut served = Served::default();
         for (turn, (id, result)) in session.read.iter().zip(results).enumerate() {
             let Some(known) = session.partitions.get_mut(id) else { return false };
             let now = (result.high_watermark, result.log_start_offset);
             let now = result.may_have_records().then_some(now);
             let has_records = result.records_bytes > 0;
-            session.told.push(has_records || now.is_none() || now != known.told);
-            known.told = now;
+            session.included.push(has_records || now.is_none() || now != known.reported);
+            known.reported = now;
             served.note(turn, &result);
-            if !is_idle(&known.asked, &result) {
+            if !is_idle(&known.requested, &result) {
                 session.busy.insert(*id);
             }
         }
         session.last = served.last.map(|turn| session.read[turn]).or(session.last);
-        with(&session.told);
+        with(&session.included);
         true
     }
 }
@@ -295,13 +309,13 @@ mod tests {
     use super::*;
     use crate::fetch::pending_requests::Requests;
     use model::TopicId;
-    use wire::fetch::{FetchAsk, FetchLimits, Replica, put_partitions_request};
+    use wire::fetch::{FetchLimits, FetchPosition, Replica, put_partitions_request};
     use wire::primitives::Reader;
 
     const TOPIC: TopicRef<'_> = TopicRef::Id(TopicId([7; 16]));
     const LAG_MS: u64 = 30_000;
 
-    /// A follower of three partitions, which is at offset 5 of each.
+    /// A follower of three partitions, at offset 5 of each.
     struct Follower {
         sessions: ReplicaSessions,
         image: Arc<MetadataImage>,
@@ -311,10 +325,10 @@ mod tests {
     }
 
     impl Follower {
-        fn in_its_first_roll_call() -> Self {
+        fn in_first_full_scan() -> Self {
             let (sessions, image) = (ReplicaSessions::new(LAG_MS), Arc::default());
             let mut follower = Self { sessions, image, port: 1, session: (0, 0), now: Nanos(1) };
-            assert_eq!(follower.asks(&[0, 1, 2], &[]), Ok(vec![0, 1, 2]));
+            assert_eq!(follower.fetch(&[0, 1, 2], &[]), Ok(vec![0, 1, 2]));
             follower
         }
 
@@ -322,8 +336,8 @@ mod tests {
             SocketAddr::from(([10, 0, 0, 1], self.port))
         }
 
-        /// Which partitions are read for it.
-        fn asks(&mut self, named: &[i32], forgotten: &[i32]) -> Result<Vec<i32>, ErrorCode> {
+        /// Sends a fetch, and returns the partitions that the leader reads.
+        fn fetch(&mut self, named: &[i32], forgotten: &[i32]) -> Result<Vec<i32>, ErrorCode> {
             let limits = FetchLimits {
                 max_wait_ms: 500,
                 min_bytes: 1,
@@ -335,12 +349,13 @@ mod tests {
             let (session_id, session_epoch) = self.session;
             let replica = Replica { id: 2, epoch: 1, session_id, session_epoch, forgotten };
             let named = named.iter().map(|&partition| {
-                FetchPartition::of_consumer(TOPIC, FetchAsk { partition, offset: 5 }, 99)
+                FetchPartition::of_consumer(TOPIC, FetchPosition { partition, offset: 5 }, 99)
             });
             let (mut sent, mut out) = (Vec::new(), Vec::new());
             put_partitions_request(&mut sent, 17, limits, Some(replica), named);
             let fetch = FetchRequest::read(Reader::new(&sent), 17).unwrap();
-            let Part::Copies(id) = self.sessions.begin(Some(self.peer()), &fetch, 17)? else {
+            let SessionRole::Replica(id) = self.sessions.begin(Some(self.peer()), &fetch, 17)?
+            else {
                 panic!("no session")
             };
             self.session = (id, session_epoch + 1);
@@ -349,51 +364,58 @@ mod tests {
             Ok(read.partitions().map(|asked| asked.partition).collect())
         }
 
-        /// Which of these HighWatermarks it is told.
-        fn hears(&self, high_watermarks: &[i64]) -> Vec<bool> {
+        /// Responds with these high watermarks, and returns which of them the response includes.
+        fn respond(&self, high_watermarks: &[i64]) -> Vec<bool> {
             let results = high_watermarks.iter().map(|&high_watermark| FetchResult {
                 high_watermark,
                 ..FetchResult::refused(ErrorCode::None)
             });
             let mut heard = Vec::new();
-            assert!(self.sessions.tell(self.session.0, results, |told| heard = told.to_vec()));
+            assert!(
+                self.sessions
+                    .filter_response(self.session.0, results, |included| heard = included.to_vec())
+            );
             heard
         }
     }
 
     #[test]
-    fn idle_partitions_are_read_when_they_are_named_or_have_news() {
-        let mut follower = Follower::in_its_first_roll_call();
-        assert_eq!(follower.hears(&[5, 4, 5]), [true; 3]);
-        assert_eq!(follower.asks(&[], &[]), Ok(vec![1]), "its HighWatermark is still to come");
-        assert_eq!(follower.hears(&[4]), [false]);
-        assert_eq!(follower.asks(&[0], &[1]), Ok(vec![0]));
+    fn idle_partition_is_read_only_when_listed_or_updated() {
+        let mut follower = Follower::in_first_full_scan();
+        assert_eq!(follower.respond(&[5, 4, 5]), [true; 3]);
+        assert_eq!(follower.fetch(&[], &[]), Ok(vec![1]), "the high watermark is still behind");
+        assert_eq!(follower.respond(&[4]), [false]);
+        assert_eq!(follower.fetch(&[0], &[1]), Ok(vec![0]));
         let (id, token) = (follower.session.0, Requests::new(0).open(0).token);
         assert!(follower.sessions.may_wait(id, token));
-        assert_eq!(follower.sessions.on_news(id, id_of(TOPIC, 1)), None, "it is forgotten");
-        assert_eq!(follower.sessions.on_news(id, id_of(TOPIC, 2)), Some(token));
+        assert_eq!(
+            follower.sessions.on_partition_update(id, id_of(TOPIC, 1)),
+            None,
+            "the partition left the session"
+        );
+        assert_eq!(follower.sessions.on_partition_update(id, id_of(TOPIC, 2)), Some(token));
         assert!(!follower.sessions.may_wait(id, token));
-        assert_eq!(follower.asks(&[], &[]), Ok(vec![0, 2]));
+        assert_eq!(follower.fetch(&[], &[]), Ok(vec![0, 2]));
     }
 
     #[test]
-    fn news_that_comes_during_a_roll_call_is_kept() {
-        let mut follower = Follower::in_its_first_roll_call();
-        follower.sessions.on_news(follower.session.0, id_of(TOPIC, 2));
-        follower.hears(&[5; 3]);
-        assert_eq!(follower.asks(&[], &[]), Ok(vec![2]));
+    fn update_during_a_full_scan_is_not_lost() {
+        let mut follower = Follower::in_first_full_scan();
+        follower.sessions.on_partition_update(follower.session.0, id_of(TOPIC, 2));
+        follower.respond(&[5; 3]);
+        assert_eq!(follower.fetch(&[], &[]), Ok(vec![2]));
     }
 
     #[test]
-    fn all_are_read_well_before_the_follower_is_late_and_with_new_metadata() {
-        let mut follower = Follower::in_its_first_roll_call();
-        follower.hears(&[5; 3]);
+    fn full_scan_runs_within_the_lag_time_and_after_new_metadata() {
+        let mut follower = Follower::in_first_full_scan();
+        follower.respond(&[5; 3]);
         follower.now = follower.now + Duration::from_millis(LAG_MS / 3);
-        assert_eq!(follower.asks(&[], &[]), Ok(vec![0, 1, 2]));
-        assert_eq!(follower.hears(&[5; 3]), [false; 3]);
-        assert_eq!(follower.asks(&[], &[]), Ok(vec![]));
+        assert_eq!(follower.fetch(&[], &[]), Ok(vec![0, 1, 2]));
+        assert_eq!(follower.respond(&[5; 3]), [false; 3]);
+        assert_eq!(follower.fetch(&[], &[]), Ok(vec![]));
         follower.image = Arc::default();
-        assert_eq!(follower.asks(&[], &[]), Ok(vec![]), "no partition has changed");
+        assert_eq!(follower.fetch(&[], &[]), Ok(vec![]), "no partition has changed");
         let topic = model::Topic {
             id: TopicId([7; 16]),
             name: model::TopicName::new("t").unwrap(),
@@ -406,16 +428,16 @@ mod tests {
             &BTreeMap::new(),
             model::BrokerId(1),
         );
-        assert_eq!(follower.asks(&[], &[]), Ok(vec![0, 1, 2]));
+        assert_eq!(follower.fetch(&[], &[]), Ok(vec![0, 1, 2]));
     }
 
     #[test]
-    fn a_session_is_its_connections_alone_and_ends_with_it() {
-        let mut follower = Follower::in_its_first_roll_call();
+    fn session_belongs_to_one_connection_and_ends_with_it() {
+        let mut follower = Follower::in_first_full_scan();
         follower.port = 2;
-        assert_eq!(follower.asks(&[0], &[]), Err(ErrorCode::FetchSessionIdNotFound));
+        assert_eq!(follower.fetch(&[0], &[]), Err(ErrorCode::FetchSessionIdNotFound));
         (follower.port, follower.session.1) = (1, 9);
-        assert_eq!(follower.asks(&[0], &[]), Err(ErrorCode::InvalidFetchSessionEpoch));
+        assert_eq!(follower.fetch(&[0], &[]), Err(ErrorCode::InvalidFetchSessionEpoch));
         follower.sessions.end(follower.peer());
         assert!(follower.sessions.sessions.borrow().is_empty());
     }

@@ -23,18 +23,21 @@ pub(crate) struct ShardPart {
     pub(crate) pieces: Vec<SharedBytes>,
     pub(crate) bytes: usize,
     pub(crate) failed: bool,
-    /// It tells a follower what that waits for, though it may have no records.
-    pub(crate) is_news: bool,
-    /// Who read it, and whether unasked, because something moved: then it is not parked there any more.
+    /// Set if the response must not wait for `min_bytes`, for example because a follower needs a
+    /// new high watermark.
+    pub(crate) respond_now: bool,
+    /// The shard that read this part, and whether it refreshed a parked fetch. After a refresh,
+    /// that shard sends no further update by itself.
     pub(crate) from: usize,
     pub(crate) is_refreshed: bool,
     /// Set while the part is on its way to the shard that reads.
-    pub(crate) asked: Option<Allowance>,
+    pub(crate) allowance: Option<Allowance>,
     /// If the shard read nothing because a provisional allowance was too small, the most that it
     /// could return. Otherwise 0.
     pub(crate) demand: usize,
     pub(crate) held: Option<HeldFetch>,
-    /// For the shard that answers: the other shares, and where each partition's entry is.
+    /// Used only on the connection's shard: the other shards' parts, the position of each
+    /// partition's entry, and the points at which records are inserted into the encoded response.
     pub(crate) others: Vec<Box<Self>>,
     pub(crate) order: Vec<(u32, u32)>,
     pub(crate) cuts: Vec<usize>,
@@ -62,19 +65,20 @@ impl ShardPart {
         self.cuts.shrink_to(ENTRIES_KEPT);
     }
 
-    /// Whether it is to be sent however little it brings.
+    /// Whether the response must be sent regardless of its size.
     pub(crate) fn is_urgent(&self) -> bool {
-        self.failed || self.is_news || self.others.iter().any(|other| other.is_urgent())
+        self.failed || self.respond_now || self.others.iter().any(|other| other.is_urgent())
     }
 
-    /// Whether its fetch is answered whatever other shards bring.
+    /// Whether this part completes the fetch, regardless of what other shards return.
     pub(crate) fn is_enough(&self, min_bytes: i32) -> bool {
         self.is_urgent() || self.bytes as i64 >= i64::from(min_bytes)
     }
 
-    /// What all shares bring, if that is little, and all that their reader may see.
+    /// Summarizes the response for the fetch linger. Returns `None` unless it is small, not empty,
+    /// and reaches the visible end of each partition that has records.
     pub(crate) fn tail(&self, read_committed: bool) -> Option<Tail> {
-        /// Beside so much the fetch itself costs little.
+        /// From this size on, the fixed cost of a fetch is negligible.
         const BYTES_MAX: usize = 256 * 1024;
         let shares = || std::iter::once(self).chain(self.others.iter().map(|other| &**other));
         if !(1..BYTES_MAX).contains(&shares().map(|share| share.bytes).sum()) {
@@ -100,12 +104,12 @@ impl ShardPart {
         Some(Tail { ends, has_several_batches: batches > 1 })
     }
 
-    /// Forgets what was read here, and keeps the other shards' shares.
+    /// Clears this shard's results, and keeps the other shards' parts.
     pub(crate) fn clear_own(&mut self) {
         self.entries.clear();
         self.aborted.clear();
         self.pieces.clear();
-        (self.bytes, self.failed, self.is_news) = (0, false, false);
+        (self.bytes, self.failed, self.respond_now) = (0, false, false);
         self.demand = 0;
         self.held.iter().for_each(|held| held.set(0));
     }
@@ -129,9 +133,9 @@ impl ShardPart {
         })
     }
 
-    /// Slabs that answers hold cannot be used again. If these make the cache larger than it is meant to be,
-    /// the pieces from `first` on become a copy: an answer that nobody takes then holds its own bytes only.
-    pub(crate) fn let_go_of_slabs(&mut self, log: &Log, first: usize) {
+    /// Replaces the pieces from `first` on with a copy if the tail cache is over its budget. A
+    /// response pins the slabs that it references, whereas an unread copy holds only its own bytes.
+    pub(crate) fn unpin_slabs(&mut self, log: &Log, first: usize) {
         if !log.home().cache_is_over_budget() || self.pieces.len() == first {
             return;
         }
@@ -143,8 +147,8 @@ impl ShardPart {
         self.pieces.push(copy.share(0..bytes));
     }
 
-    /// Leaves out what was just read if it is one batch that is larger than may be: only the first that has records
-    /// is given whole however large it is, so that its reader gets on.
+    /// Drops the batch that was just read if it exceeds `bytes_max`. Only the first partition with
+    /// records may exceed the limit, so that the client makes progress (KIP-74).
     pub(crate) fn keep_within(&mut self, first_piece: usize, bytes_max: usize) {
         let read: usize = self.pieces[first_piece..].iter().map(|piece| piece.len()).sum();
         if self.bytes > 0 && read > bytes_max {
@@ -152,9 +156,10 @@ impl ShardPart {
         }
     }
 
-    /// Leaves out the last batch of what was just read if `bytes_max` has cut it: its reader would throw it away, and ask for it
-    /// again. Of small batches that is not worth the search.
-    pub(crate) fn keep_whole(&mut self, first_piece: usize, bytes_max: usize) {
+    /// Drops the last batch that was just read if `bytes_max` has truncated it, because the
+    /// follower would discard it and fetch it again. Only the first `SEARCHED_MAX` batches are
+    /// searched, since small ones waste little.
+    pub(crate) fn drop_partial_batch(&mut self, first_piece: usize, bytes_max: usize) {
         const SEARCHED_MAX: usize = 32;
         let pieces = &self.pieces[first_piece..];
         let mut read: usize = pieces.iter().map(|piece| piece.len()).sum();
@@ -173,26 +178,26 @@ impl ShardPart {
         }
     }
 
-    /// Has what was just read for a follower begin where that one ends, if it ends within a gap: Apache Kafka's take no batch
-    /// that begins before.
+    /// Rewrites a leading gap batch to start at `from`, if the follower's log ends inside the gap.
+    /// Kafka's followers reject a batch that starts below their log end offset.
     pub(crate) fn shorten_gap(&mut self, first_piece: usize, from: Offset) {
         let mut head = [0; BATCH_HEADER_BYTES];
         let read = self.pieces[first_piece..].iter().flat_map(|piece| piece.iter());
         head.iter_mut().zip(read).for_each(|(place, byte)| *place = *byte);
-        // Only a batch without records ends with its header.
+        // Only a batch without records parses from its header alone.
         let Ok((gap, _)) = RecordBatch::split_first(&head) else { return };
         if gap.base_offset() >= from || gap.last_offset() < from || gap.producer().is_some() {
             return;
         }
         let mut builder = BatchBuilder::default();
         let rest = builder.gap(gap.last_offset().since(from) as i32 + 1);
-        let (rest, _) = RecordBatch::split_first(rest).expect("built just now");
+        let (rest, _) = RecordBatch::split_first(rest).expect("the builder's batch is whole");
         let prefix = stored_prefix(rest, from, gap.leader_epoch());
         self.pieces.truncate(first_piece);
         self.pieces.push(SharedBytes::copy_of(&[&prefix, &rest.bytes()[prefix.len()..]].concat()));
     }
 
-    /// Takes another shard's share, in place of an older one of the same shard, which is given back.
+    /// Adds another shard's part. Returns that shard's previous part for reuse.
     pub(crate) fn put(&mut self, other: Box<Self>) -> Option<Box<Self>> {
         match self.others.iter_mut().find(|before| before.from == other.from) {
             Some(before) => Some(std::mem::replace(before, other)),
@@ -203,9 +208,9 @@ impl ShardPart {
         }
     }
 
-    /// Leaves out the records of the last partitions until all shares together hold `bytes_max` at most;
-    /// the first partition that has records keeps them. Each share was read within a part of
-    /// `bytes_max`, but for one whole batch.
+    /// Drops the records of the last partitions until all parts together fit in `bytes_max`. The
+    /// first partition with records keeps them. This is needed because each shard may exceed its
+    /// allowance by one batch.
     pub(crate) fn trim(&mut self, bytes_max: usize) {
         let total =
             |share: &Self| share.bytes + share.others.iter().map(|o| o.bytes).sum::<usize>();
@@ -233,12 +238,12 @@ impl ShardPart {
         self.entries.iter().chain(of_others).map(|entry| entry.result.records_bytes).sum()
     }
 
-    /// Puts the aborted transactions beside the records that were pushed last.
-    pub(crate) fn tell_aborted(&mut self, producers: &Producers) {
+    /// Adds the aborted transactions that overlap the records of the last entry.
+    pub(crate) fn collect_aborted(&mut self, producers: &Producers) {
         if producers.none_aborted() {
             return;
         }
-        let entry = self.entries.last_mut().expect("pushed just now");
+        let entry = self.entries.last_mut().expect("the caller has pushed an entry");
         let records = &self.pieces[entry.pieces.0 as usize..entry.pieces.1 as usize];
         let in_file = entry.file.as_ref().map(|file| (file.offsets.start, file.offsets.end));
         let Some((from, to)) = in_file.or_else(|| span_of(records)) else { return };
@@ -263,13 +268,15 @@ impl ShardPart {
         self.failed = self.entries.iter().any(|entry| entry.result.error != model::ErrorCode::None);
     }
 
-    /// As `tell_aborted`, for records from the bucket, which come with their aborted transactions.
+    /// Like `collect_aborted`, for records from the bucket, which come with their aborted
+    /// transactions.
     pub(crate) fn add_aborted(&mut self, aborted: &[partition::Aborted]) {
         self.aborted.extend(aborted.iter().map(|aborted| AbortedTransaction {
             producer_id: aborted.producer.0,
             first_offset: aborted.first.0,
         }));
-        self.entries.last_mut().expect("pushed just now").aborted.1 = self.aborted.len() as u32;
+        self.entries.last_mut().expect("the caller has pushed an entry").aborted.1 =
+            self.aborted.len() as u32;
     }
 
     pub(crate) fn push(&mut self, index: u32, mut result: FetchResult, first_piece: usize) {
@@ -284,7 +291,7 @@ impl ShardPart {
 
     /// Gives the entry that was pushed last its records from the page cache.
     pub(crate) fn add_file(&mut self, file: FileRecords) {
-        let entry = self.entries.last_mut().expect("pushed just now");
+        let entry = self.entries.last_mut().expect("the caller has pushed an entry");
         assert_eq!(entry.result.records_bytes, 0, "records come from memory or from a file");
         entry.result.records_bytes = file.range.len();
         self.bytes += file.range.len();
@@ -295,7 +302,7 @@ impl ShardPart {
 /// The prefix of a batch header that contains the batch's length and offsets.
 type Head = [u8; 27];
 
-/// The head of each batch in these bytes, and where that batch begins. The last one may be cut.
+/// The position and header prefix of each batch in these bytes. The last batch may be partial.
 fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, Head)> {
     let (mut next, mut passed) = (Some(0), 0);
     std::iter::from_fn(move || {
@@ -315,7 +322,7 @@ fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, Head)> {
     })
 }
 
-/// The offset of the first batch in these bytes, and the one behind the last batch.
+/// The base offset of the first batch in these bytes, and the offset after the last batch.
 fn span_of(pieces: &[SharedBytes]) -> Option<(Offset, Offset)> {
     let mut span = None;
     for (_, head) in heads(pieces) {
@@ -333,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_reaches_the_end_is_a_tail() {
+    fn response_is_a_tail_only_if_it_reaches_the_visible_end() {
         let mut builder = BatchBuilder::default();
         builder.begin(0);
         builder.push(0, None, Some(&[7; 40]), &[]);
@@ -356,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_is_cut_is_left_out_wherever_pieces_end() {
+    fn partial_last_batch_is_dropped_at_any_piece_boundary() {
         let mut builder = BatchBuilder::default();
         builder.begin(0);
         builder.push(0, None, Some(&[7; 40]), &[]);
@@ -368,9 +375,9 @@ mod tests {
             let mut share = ShardPart::default();
             share.pieces.push(SharedBytes::copy_of(b"of another partition"));
             share.pieces.extend(log[..read].chunks(piece_bytes).map(SharedBytes::copy_of));
-            share.keep_whole(1, read);
+            share.drop_partial_batch(1, read);
             let left: Vec<u8> = share.pieces[1..].iter().flat_map(|piece| piece.to_vec()).collect();
-            // Not the only one, and not for a few bytes.
+            // A partial batch stays if it is the only one, or if its header prefix is incomplete.
             let stays = read < batch.len() || read % batch.len() < size_of::<Head>();
             assert_eq!(left, log[..if stays { read } else { read - read % batch.len() }]);
         }

@@ -10,32 +10,33 @@ use std::time::Duration;
 /// behind the high watermark, because producers may be waiting for the others.
 #[derive(Default)]
 pub(crate) struct Throttles {
-    /// Of what it sends to followers.
-    pub(crate) sent: Throttle,
-    /// Of what it copies from leaders.
-    pub(crate) taken: Throttle,
-    /// Of what it copies between its directories.
-    pub(crate) moved: Throttle,
+    /// Limits the bytes that leaders send to followers.
+    pub(crate) leader: Throttle,
+    /// Limits the bytes that followers fetch from leaders.
+    pub(crate) follower: Throttle,
+    /// Limits the bytes that move between log directories.
+    pub(crate) log_dir: Throttle,
 }
 
-/// It may run ahead of its rate by as much as that takes: who copies asks again only now and then.
-const AHEAD: Duration = Duration::from_secs(1);
+/// The burst allowance, as time at the configured rate. It is needed because a throttled follower
+/// fetches only intermittently.
+const BURST: Duration = Duration::from_secs(1);
 
 /// A limit on the average number of bytes per second.
 #[derive(Default)]
 pub(crate) struct Throttle {
-    /// 0: as fast as it goes.
+    /// The rate, or 0 for no limit.
     bytes_per_s: AtomicU64,
-    /// When what was copied until now would have been, at this rate.
+    /// The time at which all bytes so far would have been transferred at this rate.
     free_at: AtomicU64,
 }
 
 impl Throttles {
-    /// Takes over what is set on this broker.
-    pub(crate) fn see(&self, image: &MetadataImage) {
+    /// Applies the broker's dynamic throttle rates.
+    pub(crate) fn apply_settings(&self, image: &MetadataImage) {
         let rate = |name: &str| image.dynamic.get(name).and_then(|set| set.value.parse().ok());
-        self.sent.set(rate("leader.replication.throttled.rate"));
-        self.taken.set(rate("follower.replication.throttled.rate"));
+        self.leader.set(rate("leader.replication.throttled.rate"));
+        self.follower.set(rate("follower.replication.throttled.rate"));
     }
 }
 
@@ -47,18 +48,18 @@ impl Throttle {
         }
     }
 
-    /// Whether anything is held back at all.
+    /// Whether a rate is set.
     pub(crate) fn is_on(&self) -> bool {
         self.bytes_per_s.load(Ordering::Relaxed) > 0
     }
 
-    /// Whether nothing more is to be copied for now.
+    /// Whether the quota is exhausted, so that transfers must wait.
     pub(crate) fn is_spent(&self, now: Nanos) -> bool {
-        self.is_on() && Nanos(self.free_at.load(Ordering::Relaxed)) > now + AHEAD
+        self.is_on() && Nanos(self.free_at.load(Ordering::Relaxed)) > now + BURST
     }
 
-    /// So many bytes were copied.
-    pub(crate) fn on_copied(&self, bytes: usize, now: Nanos) {
+    /// Charges transferred bytes to the quota.
+    pub(crate) fn charge(&self, bytes: usize, now: Nanos) {
         let rate = self.bytes_per_s.load(Ordering::Relaxed);
         if rate == 0 {
             return;
@@ -70,23 +71,23 @@ impl Throttle {
     }
 }
 
-/// Whether operators want the replica on a broker to be held back while it makes up for much.
+/// Whether the topic's list of throttled replicas for this side includes the replica.
 pub(crate) fn is_listed(
     image: &MetadataImage,
     id: model::TopicPartition,
     replica: BrokerId,
-    at: At,
+    at: ThrottleSide,
 ) -> bool {
     let (index, topic) = (id.partition.0, image.by_id.get(&id.topic_id));
     topic.is_some_and(|topic| match at {
-        At::Leader => topic.throttled_leaders.has(index, replica),
-        At::Follower => topic.throttled_followers.has(index, replica),
+        ThrottleSide::Leader => topic.throttled_leaders.has(index, replica),
+        ThrottleSide::Follower => topic.throttled_followers.has(index, replica),
     })
 }
 
 /// The side of replication to which a throttle applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum At {
+pub(crate) enum ThrottleSide {
     Leader,
     Follower,
 }
@@ -96,27 +97,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn on_average_no_more_is_copied_than_may_be() {
+    fn throttle_keeps_the_average_rate_within_the_limit() {
         let throttle = Throttle::default();
-        throttle.on_copied(1 << 30, Nanos(5));
-        assert!(!throttle.is_spent(Nanos(5)), "nothing is set");
+        throttle.charge(1 << 30, Nanos(5));
+        assert!(!throttle.is_spent(Nanos(5)), "no rate is set");
         throttle.set(Some(1_000));
         let began = Nanos(7_000_000_000);
         let (mut now, mut copied) = (began, 0);
         for bytes in [100, 5_000, 1, 700].into_iter().cycle().take(400) {
             while throttle.is_spent(now) {
-                // As often as a follower asks.
+                // The interval at which a follower fetches.
                 now = now + Duration::from_millis(500);
             }
-            throttle.on_copied(bytes, now);
+            throttle.charge(bytes, now);
             copied += bytes;
         }
         let seconds = (now.0 - began.0) as f64 / 1e9;
         let ahead = copied as f64 - 1_000.0 * seconds;
         assert!((0.0..7_000.0).contains(&ahead), "{copied} in {seconds} s");
-        throttle.on_copied(1 << 30, now);
+        throttle.charge(1 << 30, now);
         assert!(throttle.is_spent(now));
         throttle.set(Some(2_000));
-        assert!(!throttle.is_spent(now), "a new rate begins anew");
+        assert!(!throttle.is_spent(now), "a new rate resets the quota");
     }
 }

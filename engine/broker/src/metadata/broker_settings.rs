@@ -1,5 +1,5 @@
-//! The broker's settings as programs ask for them: Kafka's names, types and sources; beside our own settings those that
-//! say how this broker is, whatever anybody sets.
+//! Describes the broker's settings for DescribeConfigs, with Kafka's names, types and sources. It
+//! includes some fixed settings that clients expect of every broker.
 
 use crate::shard::node::{Node, ServedListener};
 use config::kafka_settings::{Class, KAFKA_SETTINGS};
@@ -11,7 +11,7 @@ use metadata::image::{DynamicValue, MetadataImage};
 use std::collections::BTreeMap;
 use wire::messages::{DescribeConfigsEntry, DescribeConfigsSynonym};
 
-/// Where a value comes from that was set while the broker ran (DescribeConfigs v1).
+/// The config sources of dynamic values (DescribeConfigs v1).
 const DYNAMIC_BROKER: i8 = 2;
 const DYNAMIC_ALL_BROKERS: i8 = 3;
 
@@ -24,7 +24,8 @@ const LONG: i8 = 5;
 const LIST: i8 = 7;
 const PASSWORD: i8 = 9;
 
-/// What is asked for of every Kafka broker and cannot be set here: name, type, value.
+/// The name, type and default of settings that clients expect of every Kafka broker, and that
+/// cannot be changed dynamically.
 const FIXED: [(&str, i8, Option<&str>); 4] = [
     ("log.cleaner.threads", INT, Some("1")),
     ("log.retention.hours", INT, Some("168")),
@@ -32,7 +33,7 @@ const FIXED: [(&str, i8, Option<&str>); 4] = [
     ("log.roll.hours", INT, Some("168")),
 ];
 
-/// The last words of settings that are lists.
+/// The name suffixes of the settings whose type is a list.
 const LISTS: [&str; 12] = [
     "cipher.suites",
     "config.providers",
@@ -48,17 +49,19 @@ const LISTS: [&str; 12] = [
     "quorum.voters",
 ];
 
-/// The one that says how many copies are enough and is no short number in Kafka.
+/// The only replica count of an internal topic whose type in Kafka is int and not short.
 const TRANSACTIONS_ISR: &str = "transaction.state.log.min.isr";
 
-/// The protocol's number of a setting's type (DescribeConfigs v3).
+/// The type code of a setting (DescribeConfigs v3).
 fn type_of(setting: &Setting) -> i8 {
     match (setting.kind, setting.of_topics()) {
-        // Kafka's authorizer reads it, and its broker does not know it.
+        // Only Kafka's authorizer reads this setting, so Kafka's broker reports no type.
         _ if setting.name == "super.users" => UNKNOWN,
         _ if LISTS.iter().any(|of| setting.name.ends_with(of)) => LIST,
         (_, Some(topic)) => topic.kind.code(),
-        (Kind::Int(..), _) if is_of_copies(setting.name) && setting.name != TRANSACTIONS_ISR => {
+        (Kind::Int(..), _)
+            if is_replica_count(setting.name) && setting.name != TRANSACTIONS_ISR =>
+        {
             SHORT
         }
         (Kind::Int(..), _) => INT,
@@ -69,21 +72,23 @@ fn type_of(setting: &Setting) -> i8 {
     }
 }
 
-/// Whether it says how many copies internal topics have: a node of its own has one.
-fn is_of_copies(name: &str) -> bool {
+/// Whether the setting is the replication factor or minimum ISR size of an internal topic. On a
+/// standalone broker these are 1.
+fn is_replica_count(name: &str) -> bool {
     name.ends_with(".topic.replication.factor")
         || name.ends_with(".log.replication.factor")
         || name.ends_with(".min.isr")
 }
 
-/// Addresses of listeners as Kafka writes them.
+/// Formats the listeners' addresses as Kafka does.
 fn endpoints(listeners: &[ServedListener], of: impl Fn(&ServedListener) -> &Endpoint) -> String {
     let each: Vec<String> =
         listeners.iter().map(|listener| format!("{}://{}", listener.name, of(listener))).collect();
     each.join(",")
 }
 
-/// Whether nobody is told what controllers have set. Of a text whose setting is unknown here that cannot be ruled out.
+/// Whether a dynamic value must be hidden. An unknown setting counts as secret if its value is text
+/// or its name suggests a secret.
 fn is_secret(name: &str, value: &str) -> bool {
     match SETTINGS.iter().find(|setting| setting.name == name).or_else(|| of_listener(name)) {
         Some(known) => matches!(known.kind, Kind::Secret(_)),
@@ -128,12 +133,12 @@ fn of_listeners(node: &Node) -> impl Iterator<Item = DescribeConfigsEntry> {
     })
 }
 
-/// The protocol's number of who has set a value while the broker ran.
+/// The config source of a dynamic value.
 pub(crate) fn source_of(set: &DynamicValue) -> i8 {
     if set.is_own { DYNAMIC_BROKER } else { DYNAMIC_ALL_BROKERS }
 }
 
-/// What was set on all brokers while they ran.
+/// Describes the cluster-wide dynamic defaults.
 pub(crate) fn of_all_brokers(image: &MetadataImage, synonyms: bool) -> Vec<DescribeConfigsEntry> {
     let dynamic = |(name, value): (&String, &String)| {
         (name.clone(), DynamicValue { value: value.clone(), is_own: false })
@@ -143,7 +148,7 @@ pub(crate) fn of_all_brokers(image: &MetadataImage, synonyms: bool) -> Vec<Descr
     entries
 }
 
-/// Puts in what was set while the broker ran.
+/// Adds the dynamic values to `entries`, in place of the static values that they override.
 fn put_dynamic(
     entries: &mut Vec<DescribeConfigsEntry>,
     dynamic: &BTreeMap<String, DynamicValue>,
@@ -169,7 +174,7 @@ fn put_dynamic(
     }
 }
 
-/// Every setting, in the order of their names.
+/// Describes every setting, sorted by name.
 pub(crate) fn all(
     node: &Node,
     image: &MetadataImage,
@@ -184,10 +189,13 @@ pub(crate) fn all(
             "advertised.listeners" => {
                 endpoints(&node.listeners, |listener| &listener.advertised[0])
             }
-            // A node of its own is both.
+            // A standalone broker has both roles.
             "process.roles" if value.is_empty() => "broker,controller".to_owned(),
-            // In a cluster, a configured value is obeyed, and a default yields only to its size.
-            name if is_of_copies(name) && (!node.is_member() || !is_set && is_sole_broker) => {
+            // In a cluster, a configured value applies. The default is reported as 1 only on a sole
+            // broker.
+            name if is_replica_count(name)
+                && (!node.is_in_cluster() || !is_set && is_sole_broker) =>
+            {
                 "1".to_owned()
             }
             _ => value,
@@ -198,7 +206,7 @@ pub(crate) fn all(
             source,
         };
         let is_sensitive = matches!(setting.kind, Kind::Secret(_)) || type_of(setting) == UNKNOWN;
-        // Nobody is told what is secret, nor whether it is empty.
+        // The response reveals neither a secret nor whether it is empty.
         let value = if is_sensitive { String::new() } else { value };
         let set = is_set.then(|| synonym(&value, Source::Broker.code()));
         let default = synonym(setting.default, Source::Default.code());
@@ -213,7 +221,7 @@ pub(crate) fn all(
             },
             config_type: type_of(setting),
             documentation: documentation.then(|| setting.about.to_owned()),
-            // Kafka tells null where no text is set.
+            // Kafka returns null for a string that is not set.
             value: Some(value).filter(|value| !value.is_empty()),
         }
     };
@@ -244,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_unknown_texts_are_not_told() {
+    fn keys_and_unknown_text_settings_are_secret() {
         assert!(is_secret("listener.name.outside.ssl.keystore.key", "-----BEGIN"));
         assert!(is_secret("some.plugin.token", "abc") && is_secret("some.password", "1234"));
         assert!(!is_secret("log.cleanup.policy", "compact"));
@@ -252,14 +260,14 @@ mod tests {
     }
 
     #[test]
-    fn no_setting_is_told_twice() {
+    fn fixed_settings_do_not_duplicate_real_settings() {
         for (name, ..) in FIXED {
             assert!(SETTINGS.iter().all(|setting| setting.name != name), "{name}");
         }
     }
 
     #[test]
-    fn listeners_are_told_as_kafka_writes_them() {
+    fn listeners_are_formatted_as_in_kafka() {
         let served = |name: &str, host: &str, port| ServedListener {
             name: name.to_owned(),
             protocol: transport::Protocol::Plaintext,

@@ -42,12 +42,12 @@ pub(super) async fn between(
             Some(new) => change.topics.push(new.stored()),
         }
         let has_moved = old.is_none() || !placed.added.is_empty() || !placed.removed.is_empty();
-        if shard.node.is_member() && new.is_some() && has_moved {
+        if shard.node.is_in_cluster() && new.is_some() && has_moved {
             change.placed.push(placed);
         }
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
-    if !shard.node.is_member() {
+    if !shard.node.is_in_cluster() {
         let groups = after.groups.differences(&before.groups, PartialEq::eq).into_iter();
         change
             .groups
@@ -80,6 +80,6 @@ pub(super) async fn apply(
     let on_shard = async |to, step| on_shard(shard, (to, step), &partitions, image).await;
     catalogue
         .store
-        .apply((change, &partitions), shard.homes(), shard.mailbox.shards(), on_shard)
+        .apply((change, &partitions), shard.log_dirs(), shard.mailbox.shards(), on_shard)
         .await
 }

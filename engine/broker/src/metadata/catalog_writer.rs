@@ -37,7 +37,7 @@ pub(super) async fn rewrite(
         });
         catalog_delta::on_shard(shard, (to, step), &change.partitions, image).await
     };
-    match catalogue.store.change(change, shard.homes(), shard.mailbox.shards(), on_shard).await {
+    match catalogue.store.change(change, shard.log_dirs(), shard.mailbox.shards(), on_shard).await {
         Ok(Ok(())) => Ok(()),
         Err(NotChanged::Refused(refusal)) => Err(refusal),
         Ok(Err(error)) | Err(NotChanged::Disk(error)) => Err(storage_error(shard, &error)),
@@ -54,10 +54,10 @@ pub(super) async fn apply(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Resu
     for record in records.iter().filter(|record| catalog_records::is_stored_as_record(record)) {
         stored.apply(record).map_err(invalid)?;
         encoded.push(record.encode());
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     let own = (shard.node.alone(), &shard.node.config.set);
-    let image = before.edited(edits, &stored, own, &mut async || slice.rest().await).await;
+    let image = before.edited(edits, &stored, own, &mut async || slice.yield_if_over().await).await;
     let (mut change, partitions) = catalog_delta::between(shard, &before, &image).await;
     change.records = encoded;
     let applied = catalog_delta::apply(shard, (change, partitions), &image).await;

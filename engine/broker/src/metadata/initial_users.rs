@@ -12,7 +12,7 @@ use storage::directory::notes::{self, INITIAL_USERS_CREATED};
 pub(crate) async fn create_initial_users(shard: &Rc<Shard>) {
     let has_users = shard.node.config.initial_users.credentials().next().is_some();
     if has_users
-        && !shard.node.is_member()
+        && !shard.node.is_in_cluster()
         && let Err(why) = create(shard).await
     {
         warning!("The initial SCRAM users were not created.", error = why);

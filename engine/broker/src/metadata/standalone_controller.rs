@@ -5,7 +5,7 @@
 
 use crate::metadata::{catalog_records, catalog_writer};
 use crate::observe::audit;
-use crate::partitions::hosted_partition::ONLY_COPIES;
+use crate::partitions::hosted_partition::SHADOW_IS_READ_ONLY;
 use crate::remote_storage::topic_deletion;
 use crate::shard::shard::Shard;
 use controller::requests::{ControllerRequest, QuorumView};
@@ -27,7 +27,7 @@ pub(crate) async fn decide<R: ControllerRequest>(
     let on_first_shard = |shard: Rc<Shard>| async move {
         let (mut slice, mut response) = (Slice::begin(), None);
         let decision = async |controller: &mut Controller| {
-            let mut rest = async || slice.rest().await;
+            let mut rest = async || slice.yield_if_over().await;
             controller.set_requester(Some(&client.identity));
             response = Some(request.decide(controller, &QuorumView::default(), &mut rest).await);
             controller.set_requester(None);
@@ -58,7 +58,7 @@ pub(super) async fn create_own_topics(
                     configs: settings.into_iter().map(config).collect(),
                     ..Default::default()
                 }));
-                slice.rest().await;
+                slice.yield_if_over().await;
             }
         };
         let stored = transact(&shard, client.as_ref(), decision).await;
@@ -74,7 +74,7 @@ async fn transact(
 ) -> Result<(), Refusal> {
     let catalogue = shard.catalogue();
     let turn = catalogue.turns.take(());
-    turn.come().await;
+    turn.wait().await;
     let mut controller = match catalogue.controller.take() {
         Some(controller) => controller,
         None => load(shard).await?,
@@ -95,7 +95,7 @@ async fn load(shard: &Shard) -> Result<Controller, Refusal> {
     let (mut state, mut slice) = (State::default(), Slice::begin());
     for record in catalog_records::of(&catalog, id, id, |_| 0) {
         state.apply(record).map_err(|why| (ErrorCode::UnknownServerError, why))?;
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     let defaults = Defaults {
         partitions: config.num_partitions,
@@ -113,7 +113,7 @@ async fn store(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Result<(), Refu
         return Ok(());
     }
     if shard.node.is_shadow() && records.iter().any(catalog_records::is_of_topic_or_group) {
-        return Err((ErrorCode::PolicyViolation, ONLY_COPIES.to_owned()));
+        return Err((ErrorCode::PolicyViolation, SHADOW_IS_READ_ONLY.to_owned()));
     }
     let deleted = records.iter().filter_map(|record| match record {
         MetadataRecord::RemoveTopicRecord(removed) => Some(removed.topic_id),

@@ -25,7 +25,7 @@ pub(crate) async fn create_for(
     new: Vec<NewTopic>,
     client: Option<Requester>,
 ) -> Vec<Result<(), Refusal>> {
-    match shard.node.is_member() {
+    match shard.node.is_in_cluster() {
         true => Box::pin(forward::create_topics(shard, &new, client.as_ref())).await,
         false => Box::pin(standalone_controller::create_own_topics(shard, new, client)).await,
     }
@@ -37,9 +37,10 @@ pub(crate) async fn create_for_client(
     topics: Vec<CreatableTopic>,
     client: Requester,
 ) -> Vec<(String, Refusal)> {
-    if shard.node.is_member() {
+    if shard.node.is_in_cluster() {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-        let results = names.into_iter().zip(forward::make(shard, topics, Some(&client)).await);
+        let results =
+            names.into_iter().zip(forward::send_create_topics(shard, topics, Some(&client)).await);
         return results.filter_map(|(name, result)| Some((name, result.err()?))).collect();
     }
     let request = CreateTopicsRequest { topics, ..Default::default() };
@@ -65,7 +66,7 @@ pub(crate) async fn secure(
     changes: impl FnOnce(&SecurityMetadata) -> Vec<MetadataRecord>,
 ) -> Result<(), Refusal> {
     let turn = shard.catalogue().turns.take(());
-    turn.come().await;
+    turn.wait().await;
     let records = changes(&shard.image().secured);
     if records.is_empty() {
         return Ok(());
@@ -80,7 +81,7 @@ pub(crate) async fn follow(
     there: Vec<Topic>,
 ) -> Result<Vec<(TopicName, Refusal)>, Refusal> {
     let turn = shard.catalogue().turns.take(());
-    turn.come().await;
+    turn.wait().await;
     let mut rejected = Vec::new();
     let change = |catalog: &mut Catalog| {
         if let Some(topic) = there.iter().find(|topic| catalog.deleted.contains(&topic.id)) {

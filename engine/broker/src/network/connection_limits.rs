@@ -57,12 +57,13 @@ impl Rate {
         Self { distance: Duration::from_secs(1) / per_second_max as u32, next: Mutex::default() }
     }
 
-    /// When a connection that is there `now` may begin: at once, as long as those of the last second were not too many.
+    /// Reserves the start time of a connection that arrives `now`. It starts at once unless the
+    /// last second's quota is used up.
     fn begins_at(&self, now: Nanos) -> Nanos {
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let in_order = if next.since(now) > 0 { *next } else { now };
         *next = in_order + self.distance;
-        // By so much the connections of one second may be ahead of it.
+        // This allows a burst of one second's connections.
         let ahead = Duration::from_secs(1).saturating_sub(self.distance).as_nanos() as u64;
         Nanos(in_order.0.saturating_sub(ahead)).max(now)
     }
@@ -122,13 +123,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_of_one_second_may_come_at_once_and_no_more() {
+    fn connection_rate_allows_a_burst_of_one_second() {
         let peers = Rate::new(10);
         let now = Nanos(5_000_000_000);
         let waits: Vec<u64> =
             (0..13).map(|_| peers.begins_at(now).since(now) / 1_000_000).collect();
         assert_eq!(waits, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 100, 200, 300]);
-        // A second later the three are through, and seven more may come.
+        // A second later, the three delayed connections have started and seven more are allowed.
         let later = now + Duration::from_secs(1);
         let waits: Vec<u64> =
             (0..8).map(|_| peers.begins_at(later).since(later) / 1_000_000).collect();
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_so_many_and_leaves_nothing_behind() {
+    fn address_limit_holds_and_closed_connections_leave_no_entry() {
         let peers = ConnectionLimits::new(&Config::from_pairs([]).unwrap());
         let address = Scope::Address([10, 0, 0, 1].into());
         assert!(peers.connect(Scope::Listener(1), 0).is_none());

@@ -11,14 +11,14 @@ use transport::authenticator::Login;
 
 /// The shard preference that a request implies for its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
-    /// It does not say.
+pub(crate) enum ShardPreference {
+    /// The request implies no preference.
     Anywhere,
-    /// Where it is.
+    /// The connection stays on its current shard.
     Here,
-    /// By this shard.
+    /// The connection belongs on this shard.
     At(usize),
-    /// By the active shard that the connection's number selects.
+    /// The connection belongs on the active shard that its number selects.
     Active,
     /// As `Active`, but a later request may name a better shard.
     ActiveForNow,
@@ -26,10 +26,10 @@ pub(crate) enum Wanted {
 
 /// The state that moves with a connection, apart from the stream that owns its socket.
 pub(crate) struct ClientConnection {
-    /// Of `Node::listeners`.
+    /// An index into `Node::listeners`.
     pub(crate) listener: u16,
     pub(crate) login: Login,
-    /// What it has sent and no shard has begun; it has moved if there is any.
+    /// The received bytes that no shard has processed. They are present only after a move.
     pub(crate) unread: Vec<u8>,
     /// Its number among the broker's producers and consumers, once it has sent such a request.
     pub(crate) number: Option<usize>,
@@ -53,13 +53,13 @@ impl ClientConnection {
 }
 
 /// The permits that a connection holds against the connection limits, on whichever shard it runs.
-pub(crate) type Places = (Option<(Slot, ConnectionPermit)>, Option<ConnectionPermit>);
+pub(crate) type Permits = (Option<(Slot, ConnectionPermit)>, Option<ConnectionPermit>);
 
 /// A connection in transit between two shards. It keeps its permits during the move.
 pub(crate) struct Moving {
     pub(crate) stream: PackedStream,
-    pub(crate) visitor: ClientConnection,
-    pub(crate) places: Places,
+    pub(crate) client: ClientConnection,
+    pub(crate) permits: Permits,
 }
 
 /// The connections that were handed to a shard and that it has not started to serve.

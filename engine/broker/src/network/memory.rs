@@ -16,26 +16,26 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use wire::ApiKey;
 
-/// A request of so many bytes at most, that is not a produce, never waits for a larger one: who only says that it lives
-/// is heard whatever others send.
+/// Requests up to this size, except Produce, have their own budget. Heartbeats therefore never wait
+/// behind large requests.
 const SMALL_BYTES_MAX: usize = 16 * 1024;
-/// Who waits for memory for so long is told of in the log.
-const TOLD_AFTER: Duration = Duration::from_secs(1);
+/// A longer wait for memory is logged.
+const WARN_AFTER: Duration = Duration::from_secs(1);
 
 /// The results for a fetch's partitions take up to this many times the bytes that name them.
 const FETCH_EXPANSION: usize = 10;
 
 /// The budgets for requests, from when they are read until their responses are encoded.
 pub(crate) struct RequestBudgets<B> {
-    /// Of requests that are worked off.
+    /// For requests in progress that no other budget covers.
     working: B,
     /// For large fetches in progress. They may wait briefly, and must not delay producers.
     fetching: B,
-    /// Of small ones.
+    /// For small requests other than Produce.
     small: B,
-    /// Of those of more than a receive chunk, while they are received.
+    /// For requests that exceed a receive chunk, from the start of their receipt.
     pub(crate) receiving: B,
-    /// Of fetches that wait for records: as long as their clients like.
+    /// For fetches that wait for records, for a time that the client chooses.
     waiting: B,
 }
 
@@ -66,33 +66,33 @@ impl RequestMemory {
         }
     }
 
-    /// Waits for the memory of a request of `bytes`.
+    /// Waits for the memory to process a request of `bytes`.
     pub(crate) async fn take(&self, key: ApiKey, bytes: usize) -> HeldBytes {
         match key {
             _ if key != ApiKey::Produce && bytes <= SMALL_BYTES_MAX => self.small.take(bytes).await,
             ApiKey::Fetch | ApiKey::ShareFetch => {
-                Self::take_told(&self.fetching, FETCH_EXPANSION * bytes).await
+                Self::take_or_warn(&self.fetching, FETCH_EXPANSION * bytes).await
             }
-            _ => Self::take_told(&self.working, bytes).await,
+            _ => Self::take_or_warn(&self.working, bytes).await,
         }
     }
 
-    /// Waits for the memory in which a large request is received.
+    /// Waits for the memory to receive a large request.
     pub(crate) async fn take_to_receive(&self, bytes: usize) -> HeldBytes {
-        Self::take_told(&self.receiving, bytes).await
+        Self::take_or_warn(&self.receiving, bytes).await
     }
 
-    /// The memory of a fetch while it waits for records, if there is any.
+    /// Takes the memory for a fetch to wait for records, if it is available now.
     pub(crate) fn take_to_wait(&self, bytes: usize) -> Option<HeldBytes> {
         self.waiting.try_take(FETCH_EXPANSION * bytes)
     }
 
-    async fn take_told(budget: &Rc<ShardBudget>, bytes: usize) -> HeldBytes {
+    async fn take_or_warn(budget: &Rc<ShardBudget>, bytes: usize) -> HeldBytes {
         if let Some(held) = budget.take_at_once(bytes) {
             return held;
         }
         let mut taking = pin!(budget.take(bytes));
-        if let Some(held) = timer::before(Some(clock::now() + TOLD_AFTER), taking.as_mut()).await {
+        if let Some(held) = timer::before(Some(clock::now() + WARN_AFTER), taking.as_mut()).await {
             return held;
         }
         warning_of!(
@@ -106,11 +106,12 @@ impl RequestMemory {
     }
 }
 
-/// A large answer waits so long for others to be read. (Those who read nothing are let go sooner.)
-const LARGE_WAITS_MAX: Duration = Duration::from_secs(60);
-const LARGE_LOOKS_EACH: Duration = Duration::from_millis(20);
-/// As often it looks, while others are before it, whether there is room at all.
-const TURN_LOOKS_EACH: Duration = Duration::from_secs(1);
+/// A large response fails if the budget stays exhausted for this time. Connections that read
+/// nothing are closed sooner.
+const LARGE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval at which a queued response checks for that timeout.
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The bytes of responses that are encoded and not yet sent, on all shards.
 pub(crate) struct ResponseBudget {
@@ -129,19 +130,20 @@ impl ResponseBudget {
 /// One shard's access to the response budget. A large response waits for room.
 pub(crate) struct ResponseMemory {
     budget: Arc<ResponseBudget>,
-    /// Since when there is no room for a large answer.
+    /// The time since which the budget has been exhausted, as far as this shard has seen.
     short_since: Cell<Option<Nanos>>,
     /// The budget's count of shortages when this shard last looked.
     shortages_seen: Cell<u64>,
-    /// Large answers wait for it in the order in which they came: who has taken one and asks for the next is behind
-    /// those who have none.
+    /// The FIFO queue of large responses, so that a client's next response cannot overtake those of
+    /// other clients.
     turns: Rc<Budget>,
 }
 
-/// What whose turn it is takes of `turns`, and all there is of it. (One would not do: a budget lets everyone have a half.)
+/// The capacity of `turns`, all of which the first response in the queue takes. A capacity of 1
+/// would not exclude others, because a `Budget` admits a request if half of its capacity is free.
 const TURN: usize = 2;
 
-/// Bytes of one answer, or of a connection's; given back when dropped.
+/// The budget share of one response or one connection. Dropping it releases the bytes.
 pub(crate) struct HeldResponse {
     memory: Rc<ResponseMemory>,
     bytes: Cell<usize>,
@@ -157,13 +159,13 @@ impl ResponseMemory {
         })
     }
 
-    /// Whether a large answer had to wait since this was last asked: clients have left so much unread.
+    /// Whether a large response on any shard has waited for the budget since the last call.
     pub(crate) fn take_was_short(&self) -> bool {
         let shortages = self.budget.shortages.load(Relaxed);
         self.shortages_seen.replace(shortages) != shortages
     }
 
-    /// Whether answers that nobody has taken yet leave no room for a large one, or large ones wait for it.
+    /// Whether unsent responses exhaust the budget, or a large response is queued.
     pub(crate) fn is_short(&self) -> bool {
         !self.has_room() || self.turns.is_used()
     }
@@ -179,14 +181,14 @@ impl ResponseMemory {
         }
     }
 
-    /// Whether there has been no room for too long since this was asked.
-    fn is_short_since(&self, asked_at: Nanos) -> bool {
+    /// Whether the budget has been exhausted for `LARGE_RESPONSE_TIMEOUT` since `queued_at`.
+    fn is_short_since(&self, queued_at: Nanos) -> bool {
         self.note_shortage();
         let since = self.short_since.get();
-        since.is_some_and(|since| clock::now() >= since.max(asked_at) + LARGE_WAITS_MAX)
+        since.is_some_and(|since| clock::now() >= since.max(queued_at) + LARGE_RESPONSE_TIMEOUT)
     }
 
-    /// A holder of nothing yet.
+    /// Creates an empty share of the budget.
     pub(crate) fn hold(self: &Rc<Self>) -> HeldResponse {
         HeldResponse { memory: Rc::clone(self), bytes: Cell::new(0) }
     }
@@ -197,37 +199,39 @@ impl HeldResponse {
         self.bytes.get()
     }
 
-    /// Waits, in the order in which others ask, for room and for a place among those that are made at a time. `None`:
-    /// there was no room for too long.
-    pub(crate) async fn place(&self, places: &Rc<Budget>) -> Option<Held> {
-        let asked_at = clock::now();
+    /// Waits in FIFO order for free budget and for one of the `slots` in which large responses are
+    /// built. Returns `None` if the budget stays exhausted for too long.
+    pub(crate) async fn acquire_slot(&self, slots: &Rc<Budget>) -> Option<Held> {
+        let queued_at = clock::now();
         let mut taking = pin!(self.memory.turns.take(TURN));
         let _turn = loop {
-            let look_at = clock::now() + TURN_LOOKS_EACH;
+            let look_at = clock::now() + QUEUE_POLL_INTERVAL;
             match timer::before(Some(look_at), taking.as_mut()).await {
                 Some(turn) => break turn,
-                None if self.memory.is_short_since(asked_at) => return None,
-                // Whoever is first may wait for a place instead.
+                None if self.memory.is_short_since(queued_at) => return None,
+                // The first response may be waiting for a slot and not for memory, which has no
+                // timeout.
                 None => {}
             }
         };
         loop {
             while !self.memory.has_room() {
                 self.memory.budget.shortages.fetch_add(1, Relaxed);
-                if self.memory.is_short_since(asked_at) {
+                if self.memory.is_short_since(queued_at) {
                     return None;
                 }
-                timer::sleep(LARGE_LOOKS_EACH).await;
+                timer::sleep(BUDGET_POLL_INTERVAL).await;
             }
-            // It is not kept while there is no memory: others of the shard need it for less.
-            let place = places.take(1).await;
+            // The slot is released again if the budget is exhausted, because other requests of the
+            // shard need it.
+            let place = slots.take(1).await;
             if self.memory.has_room() {
                 return Some(place);
             }
         }
     }
 
-    /// Holds so many from now on.
+    /// Sets the number of bytes that this share holds.
     pub(crate) fn set(&self, bytes: usize) {
         let change = bytes.wrapping_sub(self.bytes.replace(bytes));
         if change != 0 {
@@ -250,12 +254,12 @@ mod tests {
     use runtime::{Io, Runtime, spawn};
     use std::cell::RefCell;
 
-    fn in_twin<F: Future>(body: F) -> F::Output {
-        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
-        twin.block_on(body).expect("no power cut")
+    fn in_simulation<F: Future>(body: F) -> F::Output {
+        let simulation = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        simulation.block_on(body).expect("no power cut")
     }
 
-    /// Two large answers wait, the second behind the first; what each got, and in which order.
+    /// Queues two large responses. Returns whether each got a slot, in the order of completion.
     fn two_wait(
         memory: &Rc<ResponseMemory>,
         places: &Rc<Budget>,
@@ -264,7 +268,7 @@ mod tests {
         for number in 0..2 {
             let (held, places, got) = (memory.hold(), Rc::clone(places), Rc::clone(&got));
             spawn(async move {
-                let place = held.place(&places).await;
+                let place = held.acquire_slot(&places).await;
                 got.borrow_mut().push((number, place.is_some()));
             });
         }
@@ -272,13 +276,13 @@ mod tests {
     }
 
     #[test]
-    fn large_answers_that_wait_for_a_place_do_not_give_up_while_there_is_room() {
-        in_twin(async {
+    fn large_response_waiting_for_a_slot_does_not_time_out_with_free_budget() {
+        in_simulation(async {
             let memory = ResponseMemory::new(ResponseBudget::new(1 << 20));
             let places = Budget::new(2);
             let taken = (places.take(1).await, places.take(1).await);
             let got = two_wait(&memory, &places);
-            timer::sleep(3 * LARGE_WAITS_MAX).await;
+            timer::sleep(3 * LARGE_RESPONSE_TIMEOUT).await;
             assert_eq!(*got.borrow(), []);
             drop(taken);
             timer::sleep(Duration::from_secs(1)).await;
@@ -288,17 +292,17 @@ mod tests {
     }
 
     #[test]
-    fn large_answers_that_waited_long_for_a_place_then_wait_for_room() {
-        in_twin(async {
+    fn large_response_timeout_starts_when_the_budget_is_exhausted() {
+        in_simulation(async {
             let memory = ResponseMemory::new(ResponseBudget::new(1 << 20));
             let places = Budget::new(2);
             let taken = (places.take(1).await, places.take(1).await);
             let got = two_wait(&memory, &places);
-            timer::sleep(2 * LARGE_WAITS_MAX).await;
+            timer::sleep(2 * LARGE_RESPONSE_TIMEOUT).await;
             let unread = memory.hold();
             unread.set(1 << 20);
             drop(taken);
-            timer::sleep(LARGE_WAITS_MAX / 2).await;
+            timer::sleep(LARGE_RESPONSE_TIMEOUT / 2).await;
             assert!(got.borrow().is_empty() && memory.take_was_short());
             unread.set(0);
             timer::sleep(Duration::from_secs(1)).await;
@@ -307,20 +311,20 @@ mod tests {
     }
 
     #[test]
-    fn large_answers_give_up_where_there_is_no_room_and_get_it_in_order_where_there_is() {
-        in_twin(async {
+    fn large_responses_proceed_in_order_or_time_out_without_budget() {
+        in_simulation(async {
             let memory = ResponseMemory::new(ResponseBudget::new(1 << 20));
             let places = Budget::new(2);
             let unread = memory.hold();
             unread.set(1 << 20);
             let got = two_wait(&memory, &places);
-            timer::sleep(LARGE_WAITS_MAX / 2).await;
+            timer::sleep(LARGE_RESPONSE_TIMEOUT / 2).await;
             assert!(got.borrow().is_empty() && memory.is_short());
-            // Whoever asks later is behind them, also where its look comes first.
+            // A later response stays behind them, even if it polls first.
             let (held, later) = (memory.hold(), Rc::clone(&places));
             let behind = Rc::clone(&got);
             spawn(async move {
-                let place = held.place(&later).await;
+                let place = held.acquire_slot(&later).await;
                 behind.borrow_mut().push((2, place.is_some()));
             });
             unread.set(0);
@@ -329,7 +333,7 @@ mod tests {
             got.borrow_mut().clear();
             unread.set(1 << 20);
             let got = two_wait(&memory, &places);
-            timer::sleep(LARGE_WAITS_MAX + 2 * TURN_LOOKS_EACH).await;
+            timer::sleep(LARGE_RESPONSE_TIMEOUT + 2 * QUEUE_POLL_INTERVAL).await;
             assert_eq!(*got.borrow(), [(0, false), (1, false)]);
             assert!(!memory.turns.is_used());
         });

@@ -1,28 +1,30 @@
-//! How the process divides the files it may have open between logs and connections.
+//! Divides the process's open file limit between logs and connections.
 //!
-//! A log that cannot open its file has a disk that failed; a client that cannot connect waits. So the logs' share
-//! is kept from the connections, however many come.
+//! A log that cannot open a file rejects writes, whereas a client that cannot connect only waits.
+//! Connections therefore never use the logs' share.
 
 use crate::network::slots::{Slot, Slots};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// For signals, metrics, the catalog, and what is only open for a moment.
+/// The descriptors reserved for signals, metrics, the catalog and briefly opened files.
 const RESERVED: usize = 64;
-/// For each shard's ring and mailbox, and for each of its journals and what is open beside the logs.
+/// The descriptors reserved per shard for its ring and mailbox, and again per log directory for its
+/// journal and side files.
 const RESERVED_OF_SHARD: usize = 16;
 /// For each shard's connections to the object store.
 const STORE_CONNECTIONS_OF_SHARD: u64 = 32;
-/// With fewer there is no point in serving.
+/// The minimum share for the connections and for each log directory.
 pub(crate) const SHARE_MIN: usize = 16;
-/// A broker has some three connections to the active controller, and one more for each of its shards.
+/// The maximum share for a controller's connections. Each broker opens about three, and one more
+/// per shard.
 const OF_CONTROLLER_MAX: u64 = 2_000;
-/// Below this a start says that the limit is low.
+/// Startup warns about a limit below this value.
 pub(crate) const LIMIT_IS_LOW: u64 = 4096;
 
-/// What may be open, and the connections that are.
+/// The shares of the open file limit, and the count of open connections.
 pub(crate) struct OpenFiles {
-    /// By the logs of all shards in one directory.
+    /// The number of files that the logs of all shards may open in one directory.
     pub(crate) of_log_dir: usize,
     /// The number of connections that the open file limit allows.
     pub(crate) connection_files: usize,
@@ -31,7 +33,8 @@ pub(crate) struct OpenFiles {
     connections: Arc<Slots>,
 }
 
-/// Connections of a controller in this process, of so many files. Also one that begins alone may get many brokers.
+/// The connection limit of a controller in this process. Even a single combined node may later be
+/// joined by many brokers.
 pub(crate) fn of_controller(limit: u64) -> usize {
     (limit / 8).clamp(SHARE_MIN as u64, OF_CONTROLLER_MAX) as usize
 }
@@ -41,13 +44,14 @@ pub(crate) fn of_store(limit: u64, shards: usize) -> u64 {
     (STORE_CONNECTIONS_OF_SHARD * shards as u64).min(limit / 4)
 }
 
-/// Neither logs nor connections.
+/// The descriptors that neither logs nor connections may use.
 fn reserved(log_dirs: usize, shards: usize) -> usize {
     RESERVED + RESERVED_OF_SHARD * shards * (1 + log_dirs)
 }
 
 impl OpenFiles {
-    /// Half of `limit` is for the logs, most of the rest for at most `connections_max` connections.
+    /// Gives half of `limit` to the logs, and most of the rest to at most `connections_max`
+    /// connections.
     pub(crate) fn divide(
         limit: u64,
         log_dirs: usize,
@@ -65,7 +69,7 @@ impl OpenFiles {
         }
     }
 
-    /// The connections there are.
+    /// The number of open connections.
     pub(crate) fn connections(&self) -> usize {
         self.connection_files - self.connections.free()
     }
@@ -80,7 +84,7 @@ impl OpenFiles {
         self.connections_limit.store(limit, Relaxed);
     }
 
-    /// A place for one more connection, if there is one.
+    /// Takes a connection slot, if one is free.
     pub(crate) fn connect(&self) -> Option<Slot> {
         // The check follows the count, so that two shards cannot both take the last slot.
         self.connections.take().filter(|_| self.connections() <= self.connections_max())
@@ -97,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logs_and_connections_never_want_more_than_the_limit() {
+    fn log_and_connection_shares_fit_in_the_open_file_limit() {
         for (limit, log_dirs, shards) in [(1024, 1, 2), (20_000, 3, 8), (1 << 20, 1, 1)] {
             let files = OpenFiles::divide(limit, log_dirs, shards, usize::MAX);
             let wanted = files.of_log_dir * log_dirs + files.connections_max();
@@ -110,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_free_again_once_its_connection_is_gone() {
+    fn closed_connection_frees_its_slot() {
         let files = OpenFiles::divide(1 << 20, 1, 1, 2);
         let (one, two) = (files.connect(), files.connect());
         assert!(one.is_some() && two.is_some() && files.connect().is_none());

@@ -1,4 +1,4 @@
-//! A request as its connection read it.
+//! A request frame with the context of its connection.
 
 use crate::observe::audit::address_of;
 use crate::observe::security_counts::SecurityCounts;
@@ -9,43 +9,45 @@ use runtime::buffer::SharedBytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A request frame: its payload, and where the body begins in it.
+/// A request frame with its parsed header. Clones share the payload.
 #[derive(Clone)]
 pub(crate) struct Request {
     pub(crate) payload: SharedBytes,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
     pub(crate) body_at: u32,
-    /// Who sent it, if its connection knows.
+    /// The client's address, if it is known.
     pub(crate) peer: Option<SocketAddr>,
-    /// Who that is; `None`: nobody has to know here.
-    pub(crate) asker: Option<Arc<RequestPrincipal>>,
-    /// The listener that its connection came through, of `Node::listeners`.
+    /// The sender's identity. It is `None` on a plaintext listener without an authorizer or an
+    /// audit log.
+    pub(crate) principal: Option<Arc<RequestPrincipal>>,
+    /// The connection's listener, as an index into `Node::listeners`.
     pub(crate) listener: u16,
-    /// A fetch may wait for records as long as it asks to: there is memory for that.
+    /// Whether a fetch got memory from the waiting budget, so that it may wait for its full
+    /// `max_wait_ms`.
     pub(crate) may_wait: bool,
     /// `None` if no quota applies to the client.
     pub(crate) quotas: Option<Arc<ClientQuotas>>,
 }
 
-/// Whom rules and controllers know as the sender of a request.
+/// The sender of a request, for authorization, auditing and forwarding.
 pub(crate) struct RequestPrincipal {
-    pub(crate) who: Arc<Identity>,
-    /// Whether its rights are looked at.
+    pub(crate) identity: Arc<Identity>,
+    /// The authorizer, if one is configured.
     pub(crate) guard: Option<Arc<StandardAuthorizer>>,
     pub(crate) counts: Arc<SecurityCounts>,
 }
 
-/// What a response needs of its request.
+/// The fields of a request's header that its response needs.
 #[derive(Clone, Copy)]
 pub(crate) struct ResponseTo {
-    /// The version to answer in.
+    /// The version in which the response is encoded.
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
 }
 
 impl Request {
-    /// What its response needs of it.
+    /// The header fields that the response needs.
     pub(crate) fn response_to(&self) -> ResponseTo {
         ResponseTo { version: self.version, correlation_id: self.correlation_id }
     }
@@ -54,7 +56,7 @@ impl Request {
     pub(crate) fn identity(&self) -> Identity {
         let anonymous =
             || Identity { principal: ANONYMOUS.to_owned(), host: address_of(self.peer) };
-        self.asker.as_ref().map_or_else(anonymous, |asker| Identity::clone(&asker.who))
+        self.principal.as_ref().map_or_else(anonymous, |asker| Identity::clone(&asker.identity))
     }
 
     pub(crate) fn body(&self) -> wire::primitives::Reader<'_> {
@@ -69,7 +71,7 @@ impl Request {
         &self.payload[self.body_at as usize..]
     }
 
-    /// Who asks, as group members are shown.
+    /// The client ID and host, as group descriptions show them.
     pub(crate) fn client(&self) -> coordinator::Client {
         let header = wire::header::RequestHeader::read(&self.payload).ok();
         let id = header.and_then(|(_, header, _)| header.client_id).unwrap_or_default();

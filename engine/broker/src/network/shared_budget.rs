@@ -80,7 +80,7 @@ impl ShardBudget {
             return held;
         }
         let turn = self.queue.take(());
-        turn.come().await;
+        turn.wait().await;
         let reservation = Reservation::new(self, self.needed(bytes));
         loop {
             let take = || self.take_if_free(bytes, reservation.bytes_up_to_here());

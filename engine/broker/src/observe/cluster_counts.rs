@@ -1,7 +1,7 @@
 //! Replication counters, and the state of a broker's contact with the active controller.
 
 use crate::observe::metrics::{put_header, put_metric};
-use metadata::image::{MetadataImage, NOBODY};
+use metadata::image::{MetadataImage, NO_LEADER};
 use model::BrokerId;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -37,7 +37,8 @@ impl ClusterCounts {
         let is_fenced = image.brokers.get(&me).is_none_or(|broker| broker.is_fenced);
         if is_fenced || !self.has_caught_up.load(Relaxed) {
             let partitions = image.by_id.values().flat_map(|topic| topic.partitions.iter());
-            let own = partitions.filter(|one| one.leader != NOBODY && one.replicas.contains(&me));
+            let own =
+                partitions.filter(|one| one.leader != NO_LEADER && one.replicas.contains(&me));
             let behind = own.filter(|one| !one.in_sync.contains(&me)).count();
             self.replicas_behind.store(behind, Relaxed);
             self.has_caught_up.store(!is_fenced && behind == 0, Relaxed);

@@ -1,9 +1,9 @@
-//! How many records went to dead letter queues, and how many should have, of all shards.
+//! Metrics for the dead letter queues of share groups.
 
 use crate::observe::metrics::put_metric;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What dead letter queues got, and what they should have got, of all shards.
+/// The numbers of dead letters that all shards have written and have failed to write.
 #[derive(Default)]
 pub(crate) struct DeadLetterCounts {
     written: AtomicU64,
@@ -11,7 +11,7 @@ pub(crate) struct DeadLetterCounts {
 }
 
 impl DeadLetterCounts {
-    /// As Prometheus counters.
+    /// Appends the counters in Prometheus format.
     pub(crate) fn put(&self, out: &mut String) {
         for (name, count) in [
             ("weir_dead_letters_total", &self.written),
@@ -22,12 +22,12 @@ impl DeadLetterCounts {
         }
     }
 
-    /// So many records were written.
+    /// Counts records that were written to a queue.
     pub(crate) fn wrote(&self, records: i64) {
         self.written.fetch_add(records as u64, Ordering::Relaxed);
     }
 
-    /// So many were not, at most.
+    /// Counts the records of a failed write, some of which may have reached the queue.
     pub(crate) fn lost(&self, records: i64) {
         self.lost.fetch_add(records as u64, Ordering::Relaxed);
     }

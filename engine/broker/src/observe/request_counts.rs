@@ -1,4 +1,4 @@
-//! How many requests of each API a shard has begun: written by its shard alone and readable by all.
+//! Per-shard request counters. Only the owning shard writes them, and any thread can read them.
 
 use crate::observe::metrics::{put_header, put_metric};
 use std::fmt::Write as _;
@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use wire::ApiKey;
 use wire::api_key::APIS;
 
-/// Keys that are served are below.
+/// An exclusive upper bound of the supported API keys.
 const KEYS: usize = 128;
 
-/// The requests of one shard, and what other shards have sent it for theirs.
+/// One shard's counts of requests by API, cross-shard messages, moved connections and lingering
+/// fetches.
 pub(crate) struct RequestCounts {
     by_key: [AtomicU64; KEYS],
     hops: AtomicU64,
@@ -17,7 +18,7 @@ pub(crate) struct RequestCounts {
     lingered: AtomicU64,
 }
 
-/// Only its shard writes: no locked instruction is needed.
+/// Increments without a locked instruction, because there is only one writer.
 fn count_one(count: &AtomicU64) {
     count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
 }
@@ -34,28 +35,28 @@ impl Default for RequestCounts {
 }
 
 impl RequestCounts {
-    /// One more has begun.
-    pub(crate) fn begun(&self, key: ApiKey) {
+    /// Counts a request that has started.
+    pub(crate) fn on_request(&self, key: ApiKey) {
         count_one(&self.by_key[key as usize]);
     }
 
-    /// A message of another shard has come.
+    /// Counts a message from another shard.
     pub(crate) fn on_hop(&self) {
         count_one(&self.hops);
     }
 
-    /// A fetch lingers.
+    /// Counts a fetch that lingers.
     pub(crate) fn on_linger(&self) {
         count_one(&self.lingered);
     }
 
-    /// A connection of another shard has come.
+    /// Counts a connection that has moved here from another shard.
     pub(crate) fn on_moved_here(&self) {
         count_one(&self.moved_here);
     }
 }
 
-/// All shards' requests together, as a Prometheus counter.
+/// Appends the sums over all shards in Prometheus format.
 pub(crate) fn put_counts(shards: &[RequestCounts], out: &mut String) {
     put_header(out, "weir_requests_total");
     for api in APIS {
@@ -83,9 +84,9 @@ mod tests {
     fn every_api_has_a_count_and_shards_add_up() {
         let shards = [RequestCounts::default(), RequestCounts::default()];
         for api in APIS {
-            shards[0].begun(api.key);
+            shards[0].on_request(api.key);
         }
-        shards[1].begun(ApiKey::Fetch);
+        shards[1].on_request(ApiKey::Fetch);
         let mut out = String::new();
         put_counts(&shards, &mut out);
         assert!(out.contains("weir_requests_total{api=\"Fetch\"} 2\n"), "{out}");

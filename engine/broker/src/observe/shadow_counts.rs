@@ -1,21 +1,22 @@
-//! How much a shadow has copied, and how far it is behind, of all shards.
+//! Metrics for the progress and the lag of a shadow.
 
 use crate::observe::metrics::put_metric;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// What a shadow did, of all shards.
+/// A shadow's counters, summed over all shards.
 #[derive(Default)]
 pub(crate) struct ShadowCounts {
     records: AtomicU64,
     bytes: AtomicU64,
-    /// Offsets that the copy lacks.
+    /// The number of offsets by which the shadow lags its source.
     lag: AtomicI64,
-    /// Partitions of the source that no shard asks for. Below 0 while shards differ about what the source has.
+    /// The number of source partitions that no shard fetches. It can be negative while the shards'
+    /// views of the source differ.
     left_out: AtomicI64,
 }
 
 impl ShadowCounts {
-    /// As Prometheus has them.
+    /// Appends the metrics in Prometheus format.
     pub(crate) fn put(&self, out: &mut String) {
         let lag = self.lag.load(Ordering::Relaxed) + self.left_out.load(Ordering::Relaxed).abs();
         let count = |count: &AtomicU64| count.load(Ordering::Relaxed) as i64;
@@ -33,12 +34,13 @@ impl ShadowCounts {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// The copy lacks so many more, or fewer.
+    /// Adjusts the lag by `change` offsets.
     pub(crate) fn lags_by(&self, change: i64) {
         self.lag.fetch_add(change, Ordering::Relaxed);
     }
 
-    /// So many more partitions are not copied, or fewer. Each lacks one record, at least.
+    /// Adjusts the number of partitions that are not fetched. Each adds one record to the reported
+    /// lag.
     pub(crate) fn leaves_out(&self, change: i64) {
         self.left_out.fetch_add(change, Ordering::Relaxed);
     }

@@ -1,12 +1,12 @@
-//! How long each stage of a request takes on this broker: a histogram per stage and shard, written by its
-//! shard alone and readable by all.
+//! Latency histograms for the stages of a request, one per stage and shard. Only the owning shard
+//! writes them, and any thread can read them.
 
 use crate::observe::metrics::put_header;
 use runtime::clock::{Nanos, now};
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A stage, in the order in which a record comes by.
+/// A stage of request processing, in the order in which a record passes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     ShardQueue,
@@ -18,33 +18,35 @@ pub(crate) enum Stage {
     Send,
 }
 
-/// Every stage, as it is told.
+/// Every stage with its metric label.
 const STAGES: [(Stage, &str); 7] = [
-    // From the shard that read a request to the one that owns its partition.
+    // The time in the mailbox between the connection's shard and the partition's shard.
     (Stage::ShardQueue, "shard_queue"),
-    // The appends of a produce request on one shard: checksums, and the copy into memory.
+    // The appends of a Produce request on one shard, including checksums and the copy into memory.
     (Stage::Append, "append"),
-    // Writing what was appended to a segment; it then survives kill -9.
+    // A write to a segment, after which the records survive a process crash.
     (Stage::Write, "write"),
-    // Writing and syncing, in the journal or a segment; it then survives a power cut.
+    // A write and fsync of the journal or a segment, after which the records survive a power loss.
     (Stage::Sync, "sync"),
-    // A whole produce request, from its last byte read to its answer made.
+    // A whole Produce request, from its last received byte to its encoded response.
     (Stage::Produce, "produce"),
-    // From where records became visible to the answer of a fetch that waited for them.
+    // The time from records becoming visible to the response of a fetch that waited for them.
     (Stage::FetchWakeUp, "fetch_wake_up"),
-    // Handing answers to the socket, until it took all of them.
+    // The time until the socket has accepted a group of responses.
     (Stage::Send, "send"),
 ];
 
-/// Durations below this are one bucket.
+/// The upper bound of the first bucket.
 const FLOOR_NS: u64 = 1 << FLOOR_BITS;
 const FLOOR_BITS: u32 = 10;
-/// Above it each power of two is cut into so many buckets: a quantile is true to a fifth.
-const CUTS: u64 = 4;
-const CUT_BITS: u32 = CUTS.trailing_zeros();
-/// Everything beyond 2^36 ns, about 69 s, is one bucket.
+/// The number of buckets per power of two above the floor, which bounds a quantile's error to a
+/// fifth.
+const SUB_BUCKETS: u64 = 4;
+const SUB_BUCKET_BITS: u32 = SUB_BUCKETS.trailing_zeros();
+/// The number of powers of two above the floor. The last bucket holds everything from 2^36 ns,
+/// about 69 s.
 const POWERS: usize = 26;
-const BUCKETS: usize = 1 + POWERS * CUTS as usize + 1;
+const BUCKETS: usize = 1 + POWERS * SUB_BUCKETS as usize + 1;
 
 struct Histogram {
     counts: [AtomicU64; BUCKETS],
@@ -63,35 +65,36 @@ fn bucket_of(ns: u64) -> usize {
         return 0;
     }
     let power = ns.ilog2();
-    let cut = (ns >> (power - CUT_BITS)) - CUTS;
-    let bucket = 1 + u64::from(power - FLOOR_BITS) * CUTS + cut;
+    let cut = (ns >> (power - SUB_BUCKET_BITS)) - SUB_BUCKETS;
+    let bucket = 1 + u64::from(power - FLOOR_BITS) * SUB_BUCKETS + cut;
     (bucket as usize).min(BUCKETS - 1)
 }
 
-/// The first duration that is beyond a bucket; `None`: it has no end.
+/// The exclusive upper bound of a bucket, or `None` for the last one.
 fn end_of(bucket: usize) -> Option<u64> {
     match bucket {
         0 => Some(FLOOR_NS),
         _ if bucket == BUCKETS - 1 => None,
         _ => {
-            let (power, cut) = ((bucket as u64 - 1) / CUTS, (bucket as u64 - 1) % CUTS);
-            Some((CUTS + cut + 1) << (power as u32 + FLOOR_BITS - CUT_BITS))
+            let (power, cut) =
+                ((bucket as u64 - 1) / SUB_BUCKETS, (bucket as u64 - 1) % SUB_BUCKETS);
+            Some((SUB_BUCKETS + cut + 1) << (power as u32 + FLOOR_BITS - SUB_BUCKET_BITS))
         }
     }
 }
 
-/// The stages of one shard.
+/// The stage histograms of one shard.
 #[derive(Default)]
 pub(crate) struct StageTimes {
     histograms: [Histogram; STAGES.len()],
 }
 
 impl StageTimes {
-    /// Counts a stage that began then and ends now.
+    /// Records a stage that started at `began` and ends now.
     pub(crate) fn ended(&self, stage: Stage, began: Nanos) {
         let ns = now().since(began);
         let histogram = &self.histograms[stage as usize];
-        // Only its shard writes: no locked instruction is needed.
+        // There is only one writer, so no locked instruction is needed.
         let add = |counter: &AtomicU64, more| {
             counter.store(counter.load(Ordering::Relaxed) + more, Ordering::Relaxed);
         };
@@ -100,7 +103,7 @@ impl StageTimes {
     }
 }
 
-/// All shards' stages together, as a Prometheus histogram.
+/// Appends the sums over all shards as a Prometheus histogram.
 pub(crate) fn put_histograms(shards: &[StageTimes], out: &mut String) {
     put_header(out, "weir_stage_seconds");
     for (at, (_, name)) in STAGES.iter().enumerate() {
@@ -141,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn stages_are_told_by_their_own_names_and_add_up_over_shards() {
+    fn stage_histograms_have_their_labels_and_sum_over_shards() {
         assert!(STAGES.iter().enumerate().all(|(at, (stage, _))| *stage as usize == at));
         let shards = [StageTimes::default(), StageTimes::default()];
         shards[0].ended(Stage::Sync, now());

@@ -8,47 +8,49 @@ use crate::fetch::pending_requests::Token;
 use crate::partitions::hosted_partition::AckWaiter;
 use crate::partitions::hosted_partition::Host;
 use crate::partitions::hosted_partition::HostedPartition;
-use crate::partitions::hosted_partition::ONLY_COPIES;
+use crate::partitions::hosted_partition::MarkerOrigin;
 use crate::partitions::hosted_partition::Role;
-use crate::partitions::hosted_partition::Writer;
+use crate::partitions::hosted_partition::SHADOW_IS_READ_ONLY;
 use model::{BatchBuilder, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch};
-use partition::{Admission, Answer, Demand, Durability, Level, Replication, VerificationGuard};
+use partition::{
+    AckPoint, AckRequirement, Admission, Durability, Level, Replication, VerificationGuard,
+};
 use runtime::clock::{self};
 use std::rc::Rc;
 use wire::produce::ProduceResult;
 
 impl HostedPartition {
-    /// Appends a validated batch, or finds that it is there already. The result comes now
-    /// (`acks=0`, refusals) or to `token` once the level that is demanded is reached. `proof` is
-    /// what the coordinator's word on its transaction was asked with.
+    /// Appends a validated batch, unless it is a duplicate. Returns the result if it is known now,
+    /// as for `acks=0` or a rejection. Otherwise the result goes to `token` once `demand` is met.
+    /// `guard` is from the transaction's verification with the coordinator.
     pub(crate) fn append<H: Host>(
         self: &Rc<Self>,
         host: &Rc<H>,
         batch: RecordBatch<'_>,
-        demand: Demand,
-        proof: Option<VerificationGuard>,
+        demand: AckRequirement,
+        guard: Option<VerificationGuard>,
         token: Token,
         index: u32,
     ) -> Option<ProduceResult> {
         if let Err(error) = self.check_writable() {
-            let why = (self.role.get() == Role::Copies).then_some(ONLY_COPIES);
+            let why = (self.role.get() == Role::Shadow).then_some(SHADOW_IS_READ_ONLY);
             return Some(ProduceResult::refused(error, why));
         }
         let append_time = if batch.is_log_append_time() { batch.max_timestamp() } else { -1 };
-        let Demand { level, answer } = demand;
+        let AckRequirement { level, ack_point: answer } = demand;
         let admission = match batch.producer() {
-            Some(producer) => self.admit(producer.id, batch, proof),
+            Some(producer) => self.admit(producer.id, batch, guard),
             None => Ok(Admission::New),
         };
         let (base, append_time, records) = match admission {
-            // It was appended before: the answer waits for what the first one waits for.
+            // The response to a duplicate waits for the original batch to meet the same demand.
             Ok(Admission::Duplicate(known)) => {
                 (known.base, known.append_time, known.last.since(known.base) + 1)
             }
-            Ok(Admission::New) => match self.enter(host, batch, level, self.epoch()) {
+            Ok(Admission::New) => match self.append_to_log(host, batch, level, self.epoch()) {
                 Ok(base) => (base, append_time, i64::from(batch.last_offset_delta()) + 1),
                 Err(error) => {
-                    self.refusals.note(None, error);
+                    self.rejections.note(None, error);
                     let why = (error == ErrorCode::KafkaStorageError)
                         .then_some("The partition's disk failed; see the broker's log.");
                     return Some(ProduceResult::refused(error, why));
@@ -56,9 +58,9 @@ impl HostedPartition {
             },
             Err(error) => return Some(ProduceResult::refused(error, None)),
         };
-        if answer == Answer::AtOnce {
+        if answer == AckPoint::AtOnce {
             if level == Level::Durable {
-                // Nobody waits for the sync, but consumers see the records only after it.
+                // No response waits for the fsync, but consumers see the records only after it.
                 self.want_durable(base.plus(records));
             }
             let log_start = self.leader.borrow().log_start();
@@ -67,7 +69,7 @@ impl HostedPartition {
         let waiter = AckWaiter { end: base.plus(records), base, token, index, append_time };
         let (reached, waiters) = {
             let leader = self.leader.borrow();
-            if level == Level::Durable || answer == Answer::WhenCommitted {
+            if level == Level::Durable || answer == AckPoint::WhenCommitted {
                 (leader.high_watermark(), &self.committed_waiters)
             } else {
                 (leader.written(), &self.written_waiters)
@@ -77,47 +79,51 @@ impl HostedPartition {
             let log_start = self.leader.borrow().log_start();
             return Some(ProduceResult::appended(base, log_start, append_time));
         }
-        // Almost always at the end; a duplicate of what is still awaited goes beside it.
+        // The waiters are sorted by end offset. Only a duplicate is inserted before the end.
         let mut waiters = waiters.borrow_mut();
         let at = waiters.partition_point(|other| other.end <= waiter.end);
         waiters.insert(at, waiter);
         None
     }
 
-    /// As `Producers::admit`; but a batch whose forerunner may have been refused is refused alike.
+    /// Like `Producers::admit`. But a batch that leaves a sequence gap after a recent retriable
+    /// rejection gets that same error, so that the producer retries in order.
     fn admit(
         &self,
         of: ProducerId,
         batch: RecordBatch<'_>,
-        proof: Option<VerificationGuard>,
+        guard: Option<VerificationGuard>,
     ) -> Result<Admission, ErrorCode> {
         let producers = self.producers.borrow();
-        if let Some(error) = self.refusals.recent(of) {
-            if producers.lacks_forerunner(batch) {
+        if let Some(error) = self.rejections.recent(of) {
+            if producers.has_sequence_gap(batch) {
                 return Err(error);
             }
-            self.refusals.forget(of);
+            self.rejections.forget(of);
         }
         let again = ErrorCode::NotEnoughReplicas;
-        let admitted =
-            producers.admit(batch, proof).map_err(|error| self.or_again(error, proof, again));
-        admitted.inspect_err(|error| self.refusals.note(Some(of), *error))
+        let admitted = producers
+            .admit(batch, guard)
+            .map_err(|error| self.retriable_if_verified(error, guard, again));
+        admitted.inspect_err(|error| self.rejections.note(Some(of), *error))
     }
 
-    /// What a write in a transaction is refused with. If its coordinator has agreed, among replicas it is to come `again`: another
-    /// leader may have had the last marker, or that came while the coordinator was asked.
-    pub(crate) fn or_again(
+    /// Replaces INVALID_TXN_STATE with the retriable error `again` if the coordinator has verified
+    /// the write and the partition is replicated. A previous leader may have written the last
+    /// marker, or it may have arrived during the verification.
+    pub(crate) fn retriable_if_verified(
         &self,
         error: ErrorCode,
-        proof: Option<VerificationGuard>,
+        guard: Option<VerificationGuard>,
         again: ErrorCode,
     ) -> ErrorCode {
-        let may_pass = error == ErrorCode::InvalidTxnState && proof.is_some() && self.has_others();
-        if may_pass { again } else { error }
+        let is_retriable =
+            error == ErrorCode::InvalidTxnState && guard.is_some() && self.has_followers();
+        if is_retriable { again } else { error }
     }
 
-    /// Puts a batch at the log's end, to be made safe soon; returns its base offset.
-    fn enter<H: Host>(
+    /// Appends a batch at the log end offset and schedules its flush. Returns its base offset.
+    fn append_to_log<H: Host>(
         self: &Rc<Self>,
         host: &Rc<H>,
         batch: RecordBatch<'_>,
@@ -127,8 +133,8 @@ impl HostedPartition {
         if self.closing.get() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if self.has_given_way() {
-            // The next leader would have it cut.
+        if self.has_stepped_down() {
+            // The controller is electing another leader, and this record would be truncated.
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let base = self.leader.borrow().log_end();
@@ -145,31 +151,35 @@ impl HostedPartition {
         if !self.flusher_runs.replace(true) {
             runtime::spawn(Rc::clone(self).flush_until_closed(Rc::clone(host)));
         }
-        // What is kept is never taken back: followers may have it at once.
+        // Records in the shared-memory tail cache count as written and are never rolled back, so
+        // followers may fetch them at once.
         let is_wanted = level == Level::Written || self.in_sync.borrow().is_some();
         if is_wanted && self.log.keep() {
             self.settle(&**host);
         }
-        if !self.flusher_may_rest() {
+        if !self.flusher_may_sleep() {
             self.log.changed().notify();
         }
         Ok(base)
     }
 
-    /// Among replicas a leader counts with what it has synced, as its followers do, whenever its producer is answered: it
-    /// may be elected again after a power cut, and must have what consumers have seen.
+    /// The level that a batch must reach on the leader before the high watermark passes it. With
+    /// replicas and `Durability::Acks` this is an fsync, as on the followers, whatever `acks` is.
+    /// The leader may be elected again after a power loss, and must then have every record that
+    /// consumers have seen.
     fn committed_at(&self, level: Level) -> Level {
         let syncs = self.flushing.get().durability == Durability::Acks;
-        if self.has_others() && syncs { Level::Durable } else { level }
+        if self.has_followers() && syncs { Level::Durable } else { level }
     }
 
-    /// Appends the broker's own records; they are synced. Returns where the log ends then.
+    /// Appends the broker's own records as the leader, and requests an fsync. Returns the new log
+    /// end offset.
     pub(crate) fn append_own<H: Host>(
         self: &Rc<Self>,
         host: &Rc<H>,
         batch: RecordBatch<'_>,
     ) -> Result<Offset, ErrorCode> {
-        // A coordinator may not know yet that its partition is led elsewhere.
+        // A coordinator may not know yet that this broker has lost the leadership.
         self.check_writable()?;
         self.append_synced(host, batch, self.epoch())
     }
@@ -180,26 +190,26 @@ impl HostedPartition {
         batch: RecordBatch<'_>,
         epoch: LeaderEpoch,
     ) -> Result<Offset, ErrorCode> {
-        let base = self.enter(host, batch, Level::Durable, epoch)?;
+        let base = self.append_to_log(host, batch, Level::Durable, epoch)?;
         let end = base.plus(i64::from(batch.last_offset_delta()) + 1);
         self.sync_soon(end);
         Ok(end)
     }
 
-    /// Appends a batch at the log's end as a leader elsewhere has it there, in that leader's epoch. It is synced, and
-    /// visible then.
-    pub(crate) fn append_copied<H: Host>(
+    /// Appends a fetched batch at the log end offset with its original leader epoch, and requests
+    /// an fsync. The batch is not visible before that fsync.
+    pub(crate) fn append_as_follower<H: Host>(
         self: &Rc<Self>,
         host: &Rc<H>,
         batch: RecordBatch<'_>,
         epoch: LeaderEpoch,
     ) -> Result<(), ErrorCode> {
-        if self.role.get() == Role::Leads {
-            // It has come to lead since it asked.
+        if self.role.get() == Role::Leader {
+            // This replica became the leader after it sent the fetch.
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         self.leader.borrow_mut().follow_epoch(epoch);
-        // Not in the latest epoch that is known here: it is from before, perhaps.
+        // The batch keeps its own epoch, which may be older than the latest known one.
         self.append_synced(host, batch, epoch).map(drop)
     }
 
@@ -209,16 +219,18 @@ impl HostedPartition {
         self: &Rc<Self>,
         host: &Rc<H>,
         (marker, decided_ms): (&Marker, i64),
-        writer: Writer,
+        writer: MarkerOrigin,
     ) -> Result<Offset, ErrorCode> {
         self.check_writable()?;
         host.check_leads(self.id)?.map_or(Ok(()), Replication::check_in_sync)?;
         let marker = &match writer {
-            Writer::Coordinator | Writer::CoordinatorWithNewEpoch => *marker,
-            Writer::Operator => self.producers.borrow().by_operator(*marker),
+            MarkerOrigin::Coordinator | MarkerOrigin::CoordinatorWithNewEpoch => *marker,
+            MarkerOrigin::Operator => self.producers.borrow().by_operator(*marker),
         };
         self.producers.borrow().check_marker(marker)?;
-        if writer == Writer::CoordinatorWithNewEpoch && self.producers.borrow().has_had(marker)? {
+        if writer == MarkerOrigin::CoordinatorWithNewEpoch
+            && self.producers.borrow().is_duplicate_marker(marker)?
+        {
             return Ok(self.log.log_end());
         }
         let mut builder = BatchBuilder::default();

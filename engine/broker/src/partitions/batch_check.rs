@@ -1,33 +1,34 @@
-//! Whether a produced batch may be stored, and what is changed of it before: its header, its records, its topic's rules.
+//! Validates a produced batch against its header and its topic's settings, and rewrites it if
+//! necessary.
 
 use config::logging::warning_of;
 use metadata::image::TopicImage;
 use model::batch_rewrite::BatchChanges;
 use model::record::Records;
 use model::{
-    BatchError, BatchRewriter, Compression, ErrorCode, Record, RecordBatch, walk_records_resting,
+    BatchError, BatchRewriter, Compression, ErrorCode, Record, RecordBatch, walk_records_yielding,
 };
 use partition::Acks;
 use runtime::clock;
 use wire::produce::{ProducePartition, ProduceResult};
 
 const ZSTD_SINCE_VERSION: i16 = 7;
-/// Records of a refused batch that are told one by one; of more the first ones.
+/// The maximum number of record errors that are reported for a rejected batch.
 const BAD_RECORDS_MAX: usize = 500;
-/// Records between two rests.
-const RECORDS_A_REST: usize = 1024;
+/// The number of records between two chances to yield.
+const RECORDS_PER_YIELD: usize = 1024;
 
-/// The batch of a partition as it is to be stored.
+/// Validates a partition's batch, and returns it in the form in which it is stored.
 pub(crate) async fn checked<'a>(
     topic: &TopicImage,
-    asked: ProducePartition<'a>,
+    requested: ProducePartition<'a>,
     acks: Option<Acks>,
     version: i16,
     rewriter: &'a mut BatchRewriter,
     rest: &mut impl AsyncFnMut(),
 ) -> Result<RecordBatch<'a>, ProduceResult> {
-    let batch = match validate(topic, asked, version) {
-        // Before it is looked at more closely, as by Kafka.
+    let batch = match validate(topic, requested, version) {
+        // As in Kafka, only these two errors take precedence over an invalid `acks` value.
         found if acks.is_none() => {
             let early = [ErrorCode::InvalidRecord, ErrorCode::UnsupportedCompressionType];
             let refused = ProduceResult::refused(ErrorCode::InvalidRequiredAcks, None);
@@ -35,7 +36,7 @@ pub(crate) async fn checked<'a>(
         }
         found => found?,
     };
-    let changes = check_records(topic, asked.partition, batch, rewriter, rest).await?;
+    let changes = check_records(topic, requested.partition, batch, rewriter, rest).await?;
     let batch = if changes.are_none() {
         batch
     } else {
@@ -66,7 +67,7 @@ fn validate<'a>(
     let batch = RecordBatch::validate_produced(bytes, rules.batch_bytes_max).map_err(|error| {
         let peer_is_wrong = error != BatchError::TooLarge;
         if peer_is_wrong {
-            tell_refused(topic, partition.partition, error);
+            log_rejection(topic, partition.partition, error);
         }
         ProduceResult::refused(error.error_code(), Some(error.meaning()))
     })?;
@@ -77,8 +78,9 @@ fn validate<'a>(
     Ok(batch)
 }
 
-/// Looks at the records, if they are not compressed, if they must be decompressed anyway, or if the topic wants it:
-/// whatever is stored is what its header says. Returns what is to be changed of the batch.
+/// Validates the records and timestamps, and returns the changes that the batch needs. A compressed
+/// batch is checked against its header only if it must be recompressed or the topic requires
+/// decompression.
 async fn check_records(
     topic: &TopicImage,
     index: i32,
@@ -88,25 +90,26 @@ async fn check_records(
 ) -> Result<BatchChanges, ProduceResult> {
     let rules = &topic.rules;
     let codec = rules.codec.filter(|codec| batch.compression() != Some(*codec));
-    let append_time = rules.stamps.then(clock::unix_ms);
+    let append_time = rules.uses_log_append_time.then(clock::unix_ms);
     let mut changes = BatchChanges { codec, append_time, ..BatchChanges::default() };
-    let is_packed = batch.compression() != Some(Compression::None);
-    let (first, last) = if is_packed && !rules.unpacks && codec.is_none() {
+    let is_compressed = batch.compression() != Some(Compression::None);
+    let (first, last) = if is_compressed && !rules.decompresses && codec.is_none() {
         (batch.base_timestamp(), batch.max_timestamp())
     } else {
-        changes.is_unpacked = is_packed;
-        let body = match is_packed {
-            true => rewriter.unpack(batch, rest).await.map_err(refused)?,
+        changes.is_decompressed = is_compressed;
+        let body = match is_compressed {
+            true => rewriter.decompress(batch, rest).await.map_err(refused)?,
             false => batch.body(),
         };
         let (count, base) = (batch.record_count(), batch.base_timestamp());
-        let found = walk_records_resting(body, count, base, rest).await;
+        let found = walk_records_yielding(body, count, base, rest).await;
         let found = found.map_err(|error| {
-            tell_refused(topic, index, error);
+            log_rejection(topic, index, error);
             refused(error)
         })?;
         let says_other = found.max_timestamp != batch.max_timestamp();
-        changes.max_timestamp = (says_other && !rules.stamps).then_some(found.max_timestamp);
+        changes.max_timestamp =
+            (says_other && !rules.uses_log_append_time).then_some(found.max_timestamp);
         if rules.needs_keys && found.without_key > 0 {
             let why = Some("A compacted topic accepts only records with a key.");
             let bad = records_that(body, batch, |record| record.key.is_none(), rest).await;
@@ -115,13 +118,13 @@ async fn check_records(
         }
         (found.min_timestamp, found.max_timestamp)
     };
-    if rules.stamps {
+    if rules.uses_log_append_time {
         return Ok(changes);
     }
     let now = clock::unix_ms();
     let (latest, earliest) =
         (now.saturating_add(rules.ahead_ms_max), now.saturating_sub(rules.behind_ms_max));
-    // -1 is no time.
+    // A timestamp of -1 means that there is none.
     let is_far = |time: i64| time > latest || time < earliest && time != -1;
     if !is_far(first) && !is_far(last) {
         return Ok(changes);
@@ -129,7 +132,7 @@ async fn check_records(
     let why =
         Some("The record's timestamp is further from the broker's clock than the topic allows.");
     let mut refusal = ProduceResult::refused(ErrorCode::InvalidTimestamp, why);
-    if !is_packed {
+    if !is_compressed {
         let base = batch.base_timestamp();
         let far = |record: Record<'_>| is_far(base.saturating_add(record.timestamp_delta));
         refusal.bad_records = Some(records_that(batch.body(), batch, far, rest).await.into());
@@ -137,7 +140,7 @@ async fn check_records(
     Err(refusal)
 }
 
-/// The records for which `is_bad`, by their place in the batch.
+/// The offset deltas of the first records that match `is_bad`.
 async fn records_that(
     body: &[u8],
     batch: RecordBatch<'_>,
@@ -147,7 +150,7 @@ async fn records_that(
     let mut bad = Vec::new();
     let count = usize::try_from(batch.record_count()).unwrap_or(0);
     for (number, record) in Records::new(body, count).map_while(Result::ok).enumerate() {
-        if number % RECORDS_A_REST == RECORDS_A_REST - 1 {
+        if number % RECORDS_PER_YIELD == RECORDS_PER_YIELD - 1 {
             rest().await;
         }
         if is_bad(record) {
@@ -160,7 +163,7 @@ async fn records_that(
     bad
 }
 
-fn tell_refused(topic: &TopicImage, index: i32, error: BatchError) {
+fn log_rejection(topic: &TopicImage, index: i32, error: BatchError) {
     warning_of!(
         None,
         "Rejected an invalid record batch.",

@@ -87,7 +87,8 @@ impl HostedPartition {
         Ok(())
     }
 
-    /// Deletes what retention does not keep.
+    /// Deletes the records that exceed the retention limits, but none from the last stable offset
+    /// on.
     pub(crate) async fn retain(&self, mut retention: Retention) {
         if self.log_start() < self.log.log_start() {
             // Older records in the bucket may have later timestamps, so they expire first.

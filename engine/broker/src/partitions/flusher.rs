@@ -12,61 +12,62 @@ use runtime::timer;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// What a partition's flush task does next.
+/// The next action of a partition's flush task.
 enum Work {
-    /// Flush, with a sync or without.
+    /// Flush the log, with an fsync if the flag is set.
     Flush(bool),
-    /// Someone else flushed, or something is due sooner: tell who waits, and look again.
+    /// Complete the waiting requests and compute the deadline again, because another task has
+    /// flushed or a deadline has moved.
     Settle,
     Close,
 }
 
 impl HostedPartition {
-    /// Takes over changed settings.
+    /// Applies changed flush settings.
     pub(crate) fn set_flushing(&self, flushing: Flushing) {
         if self.flushing.replace(flushing) != flushing {
-            // The flush task looks again at what there is to do, and until when.
-            self.look_again.set(true);
+            // The flush task must compute its work and its deadline again.
+            self.settings_changed.set(true);
             self.log.changed().notify();
         }
     }
 
-    /// Whether what is appended is to be synced, not only written.
+    /// Whether the next flush must include an fsync.
     fn wants_sync(&self) -> bool {
         !self.committed_waiters.borrow().is_empty()
             || self.durable_wanted.get() > self.log.flushed().durable
-            || self.leader.borrow().owes_sync()
+            || self.leader.borrow().needs_sync()
             || self.log.unsynced_records() >= self.flushing.get().messages
             || self.sync_at().is_some_and(|at| clock::now() >= at)
     }
 
-    /// When `flush.ms` asks for a sync.
+    /// The time at which `flush.ms` requires an fsync.
     fn sync_at(&self) -> Option<Nanos> {
         let ms = self.flushing.get().ms;
         let since = self.unsynced_since.get().filter(|_| ms < i64::MAX)?;
         Some(since + Duration::from_millis(ms as u64))
     }
 
-    /// When there is something to do though nothing happens.
+    /// The next time at which a write or an fsync is due without any further event.
     fn due(&self) -> Nanos {
         let unsynced = self.log.unsynced_records() > 0 && !self.log.is_offline();
-        let asked_at = if unsynced { self.sync_at() } else { None };
-        // While the disk refuses a sync, none is due before the next try, whatever `flush.ms` says.
-        let sync_at = self.log.sync_retry_at().or(asked_at);
+        let flush_at = if unsynced { self.sync_at() } else { None };
+        // After a rejected fsync, the retry time overrides `flush.ms`.
+        let sync_at = self.log.sync_retry_at().or(flush_at);
         sync_at.into_iter().chain(self.log.write_due()).min().unwrap_or(Nanos(u64::MAX))
     }
 
-    /// Whether the flush task has nothing to do now, and looks again in time.
-    pub(super) fn flusher_may_rest(&self) -> bool {
-        !self.look_again.get() && self.work().is_none()
+    /// Whether the flush task has no work now, and its timer fires early enough.
+    pub(super) fn flusher_may_sleep(&self) -> bool {
+        !self.settings_changed.get() && self.work().is_none()
     }
 
-    /// What there is to do, if anything.
+    /// The flush task's next action, if there is one.
     fn work(&self) -> Option<Work> {
         if self.closing.get() {
             return Some(Work::Close);
         }
-        if self.look_again.take() {
+        if self.settings_changed.take() {
             return Some(Work::Settle);
         }
         let flushed = self.log.flushed();
@@ -87,15 +88,17 @@ impl HostedPartition {
         if self.log.is_dirty(durable) {
             return Some(Work::Flush(durable));
         }
-        // To be woken is not enough: its timer is set anew only after some work.
-        (self.due() < self.flusher_rests_until.get()).then_some(Work::Settle)
+        // The deadline has moved earlier. A wake-up alone is not enough, because the task resets
+        // its timer only after some work.
+        (self.due() < self.flusher_wakes_at.get()).then_some(Work::Settle)
     }
 
     pub(super) async fn flush_until_closed<H: Host>(self: Rc<Self>, host: Rc<H>) {
         loop {
-            // Everything else that is ready in this turn appends first: one group, one write.
+            // All other tasks that are ready in this iteration append first, so that they share one
+            // write.
             let due = self.due();
-            self.flusher_rests_until.set(due);
+            self.flusher_wakes_at.set(due);
             let at = (due < Nanos(u64::MAX)).then_some(due);
             let work = timer::before(at, self.log.changed().until(|| self.work())).await;
             let failure = match work {
@@ -111,7 +114,7 @@ impl HostedPartition {
             self.settle(&*host);
             if let Some(failure) = failure {
                 self.on_failure(&*host, &failure);
-                Rc::clone(&host).on_lost(self.id);
+                Rc::clone(&host).on_records_lost(self.id);
             }
         }
     }
@@ -123,8 +126,9 @@ impl HostedPartition {
         failure
     }
 
-    /// Tells the leader how far the disk is, and everyone who waits for that. Also a flush that
-    /// failed may have got somewhere first.
+    /// Passes the log's written and durable offsets to the partition state, and completes the
+    /// requests that wait for them. It also runs after a failed flush, which may have made some
+    /// progress.
     pub(super) fn settle(self: &Rc<Self>, host: &impl Host) {
         let flushed = self.log.flushed();
         if flushed.durable == self.log.log_end() {
@@ -135,11 +139,11 @@ impl HostedPartition {
         let written_before = self.leader.borrow().written();
         let advanced = self.leader.borrow_mut().on_flushed(flushed.written, flushed.durable);
         if flushed.written > written_before {
-            self.wake_copies(host);
+            self.wake_followers(host);
         }
         self.producers.borrow_mut().on_written(flushed.written);
         if let evicted @ 1.. = self.producers.borrow_mut().take_evicted() {
-            self.complain(&event!(
+            self.warn_limited(&event!(
                 "Evicted the producer IDs that were idle longest, so their retries are no longer \
                  deduplicated. Reuse producers, or raise weir.producer.ids.per.partition.max.",
                 evicted = evicted
@@ -152,7 +156,7 @@ impl HostedPartition {
         self.on_advanced(host, advanced);
     }
 
-    /// What a start would else read from the log.
+    /// Writes the producer snapshot that is due, which shortens the replay at the next start.
     async fn save_producers(self: Rc<Self>) {
         if let Err(failure) = self.producers.save_due(&self.log).await {
             warning!(
@@ -164,13 +168,13 @@ impl HostedPartition {
     }
 
     fn on_failure(&self, host: &impl Host, failure: &storage::StorageError) {
-        if failure.is_passing() {
-            self.complain(&event!("The partition is rejecting appends.", error = failure));
+        if failure.is_transient() {
+            self.warn_limited(&event!("The partition is rejecting appends.", error = failure));
         }
         if failure.is_full() && self.log.home().reserve().note_disk_full() {
             host.on_disk_full();
         }
-        self.tell_failure();
+        self.log_failure();
         self.leader.borrow_mut().on_unwritten_dropped();
         self.producers.on_dropped(self.leader.borrow().log_end());
         self.durable_wanted.set(self.leader.borrow().log_end().min(self.durable_wanted.get()));
@@ -180,10 +184,10 @@ impl HostedPartition {
         self.wake_fetches(host);
     }
 
-    /// Says, once, what took this partition alone offline; a failed directory tells of itself.
-    fn tell_failure(&self) {
+    /// Logs once why this partition went offline. A failed log directory logs its own error.
+    fn log_failure(&self) {
         if let Some(failure) = self.log.take_failure()
-            && failure.concern() != storage::Concern::Directory
+            && failure.scope() != storage::ErrorScope::Directory
         {
             error!(
                 "The partition is offline; fix the cause and restart the broker.",
@@ -193,16 +197,18 @@ impl HostedPartition {
         }
     }
 
-    /// Reads again what its producers' state is unsure of, unless that is known to be rotten still.
-    pub(crate) async fn make_sure(&self) {
-        if !self.log.is_rotten() {
+    /// Replays the range whose aborted transactions are unknown, unless the log is still known to
+    /// be corrupt.
+    pub(crate) async fn rebuild_aborted_transactions(&self) {
+        if !self.log.is_corrupt() {
             let committed = self.leader.borrow().high_watermark();
             self.producers.read_again(&self.log, committed, || !self.is_closing()).await;
         }
     }
 
-    /// No more appends; the flush in progress finishes, and who waits is sent away. The log is left to whoever asked.
-    pub(crate) async fn give_back(&self, host: &impl Host) {
+    /// Stops appends, waits for the flush in progress, and fails the waiting requests. The log
+    /// stays open for the caller.
+    pub(crate) async fn detach_log(&self, host: &impl Host) {
         self.stop_flushing().await;
         self.refuse_waiters(host);
         self.wake_all(host);
@@ -215,8 +221,8 @@ impl HostedPartition {
         self.log.changed().until(|| (!self.flusher_runs.get()).then_some(())).await;
     }
 
-    /// Ends the partition: no more appends, the flush in progress finishes. With `keep` everything
-    /// is made durable and the log closed cleanly.
+    /// Stops appends and waits for the flush in progress. With `keep`, it makes all records durable
+    /// and closes the log cleanly.
     pub(crate) async fn close(
         &self,
         host: &impl Host,
@@ -233,7 +239,7 @@ impl HostedPartition {
             let end = self.log.log_end();
             self.leader.borrow_mut().on_flushed(end, end);
             self.release(host);
-            if !self.is_in_doubt()
+            if !self.awaits_repair()
                 && let Err(failure) = self.producers.close(&self.log, end).await
             {
                 warning!(

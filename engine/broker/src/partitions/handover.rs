@@ -2,7 +2,7 @@
 
 use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
 use crate::partitions::producer_state::ProducerState;
-use crate::partitions::rejected_batches::Refusals;
+use crate::partitions::rejected_batches::Rejections;
 use crate::partitions::remote_log::{Recorded, Tier};
 use metadata::effective_config::Flushing;
 use partition::{InSyncReplicas, Leader};
@@ -16,7 +16,7 @@ pub(crate) struct PartitionHandover {
     producers: ProducerState,
     /// The arguments of `Tier::new`. The next shard reads the head again.
     tier: (bool, Recorded),
-    refusals: Refusals,
+    refusals: Rejections,
     role: Role,
     in_sync: Option<InSyncReplicas>,
     flushing: Flushing,
@@ -27,7 +27,7 @@ impl HostedPartition {
     /// change returns to the shard that proposed it.
     pub(crate) fn is_tied_to_shard(&self) -> bool {
         let has_proposal = self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_proposal);
-        let is_faulty = self.producers.in_doubt.get() || self.is_given_up.get();
+        let is_faulty = self.producers.in_doubt.get() || self.needs_resync.get();
         has_proposal
             || is_faulty
             || self.tier.is_working.get()
@@ -55,7 +55,7 @@ impl HostedPartition {
             leader: self.leader.borrow().clone(),
             producers: self.producers.hand_over(),
             tier: (self.tier.has_store, self.tier.recorded.get()),
-            refusals: self.refusals.hand_over(),
+            refusals: self.rejections.hand_over(),
             role: self.role(),
             in_sync: self.in_sync.take(),
             flushing: self.flushing.get(),
@@ -68,7 +68,7 @@ impl PartitionHandover {
         let Self { name, leader, producers, tier, refusals, role, in_sync, flushing } = self;
         let tier = Tier::new(tier.0, tier.1);
         let mut hosted = HostedPartition::new(name, leader, log, producers, tier, flushing, role);
-        (hosted.refusals, hosted.in_sync) = (refusals, in_sync.into());
+        (hosted.rejections, hosted.in_sync) = (refusals, in_sync.into());
         Rc::new(hosted)
     }
 }

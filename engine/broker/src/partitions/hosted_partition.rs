@@ -1,14 +1,15 @@
-//! One partition on its shard: decide (partition), do (storage), settle (release who waits).
+//! One replica on its shard. It connects the decisions of `partition` with the I/O of `storage`,
+//! and completes the requests that wait for them.
 //!
-//! One append at a time enters between `accept` and `on_appended`: both run in one synchronous
-//! call. Flushes follow from the partition's own task, one at a time; appends made during a flush
-//! form the next group.
+//! A batch is checked and appended in one synchronous call, so appends never interleave. The
+//! partition's own task runs one flush at a time, and the appends during a flush form the next
+//! group commit.
 
 use crate::fetch::pending_requests::Token;
 use crate::observe::stages::StageTimes;
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
-use crate::partitions::rejected_batches::Refusals;
+use crate::partitions::rejected_batches::Rejections;
 use crate::partitions::remote_log::Tier;
 use config::logging::warning;
 use metadata::effective_config::Flushing;
@@ -23,79 +24,83 @@ use std::time::Duration;
 use storage::Log;
 use wire::produce::ProduceResult;
 
-const COMPACTION_RESTS: Duration = Duration::from_secs(60);
+const COMPACTION_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Why a shadow refuses what would change something.
-pub(crate) const ONLY_COPIES: &str =
+/// The error message for a write to a shadow.
+pub(crate) const SHADOW_IS_READ_ONLY: &str =
     "This broker is a read-only shadow (weir.shadow.of); produce to the source cluster.";
 
-/// What a partition needs of whoever has it: a host.
+/// The services that a partition needs from its shard.
 pub(crate) trait Host: 'static {
-    /// The result of a partition of a produce, for whoever asked.
-    fn answer_produce(&self, token: Token, index: u32, result: ProduceResult);
-    /// A fetch that found too little may find more now.
-    fn answer_moved(&self, token: Token);
-    /// A partition that a follower's session takes for idle has news.
-    fn tell_news(&self, to: IdleFollower, id: TopicPartition);
-    /// Where it notes how long things take.
+    /// Delivers the result of one partition to the Produce request that waits for it.
+    fn complete_produce(&self, token: Token, index: u32, result: ProduceResult);
+    /// Wakes a waiting fetch, because it may find more data now.
+    fn wake_fetch(&self, token: Token);
+    /// Notifies a follower's fetch session that an idle partition has changed.
+    fn notify_session(&self, to: IdleFollower, id: TopicPartition);
+    /// The shard's latency histograms.
     fn stages(&self) -> &StageTimes;
-    /// Records of a partition were lost to a full or failed disk.
-    fn on_lost(self: Rc<Self>, id: TopicPartition);
+    /// Called after a flush has failed on a full or failed disk, and the unwritten records were
+    /// dropped.
+    fn on_records_lost(self: Rc<Self>, id: TopicPartition);
     /// A data directory has run out of space.
     fn on_disk_full(&self);
-    /// Who is in sync with a partition is to change, if the controller agrees.
+    /// Queues an ISR change for the controller.
     fn on_proposal(&self, proposed: IsrProposal);
-    /// A partition is to look for slow followers, when that is due next.
+    /// Includes the partition in the next periodic check for slow replicas.
     fn watch_followers(&self, id: TopicPartition);
-    /// A follower that is so long behind is not in sync.
+    /// The value of `replica.lag.time.max.ms`.
     fn lag_ms_max(&self) -> u64;
-    /// As `Replication::check_leads`, of a partition as the metadata has it; and who has it, if that knows it.
+    /// Runs `Replication::check_leads` on the partition's current metadata. Returns the replica
+    /// counts, or `None` if the metadata lacks the partition.
     fn check_leads(&self, id: TopicPartition) -> Result<Option<Replication>, ErrorCode>;
-    /// Whether consumers are sent to followers.
-    fn sends_to_followers(&self) -> bool;
+    /// Whether consumers may be redirected to followers (KIP-392).
+    fn has_follower_fetching(&self) -> bool;
 }
 
-/// What this broker is to a partition.
+/// This broker's role for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Clients write and read here.
-    Leads,
-    /// It has what its leader has, another broker of the cluster.
-    Follows,
-    /// It has what another cluster has; clients may read here.
-    Copies,
+    /// The replica is the leader, and serves producers and consumers.
+    Leader,
+    /// The replica follows another broker of the cluster, or waits to be elected.
+    Follower,
+    /// The replica mirrors another cluster, and is read-only for clients.
+    Shadow,
 }
 
-/// A follower that has all of a partition, and whose fetches leave it out.
+/// A caught-up follower whose incremental fetches skip this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IdleFollower {
     pub(crate) broker: BrokerId,
-    /// Where its session is, and which.
+    /// The shard and the ID of the follower's fetch session.
     pub(crate) shard: u16,
     pub(crate) session_id: i32,
 }
 
-/// Who waits for an append to reach its level.
+/// A produced batch whose response waits until the log is written or committed up to `end`.
 pub(super) struct AckWaiter {
     pub(super) end: Offset,
     pub(super) base: Offset,
     pub(super) token: Token,
     pub(super) index: u32,
-    /// The broker's own stamp, -1 if there is none.
+    /// The log append time, or -1 if the topic uses create time.
     pub(super) append_time: i64,
 }
 
-/// Who writes a marker.
+/// The origin of a transaction marker, which determines how it is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Writer {
+pub(crate) enum MarkerOrigin {
     Coordinator,
-    /// One of a cluster, whose marker begins an epoch of the producer (KIP-1228): what it sent twice may come late.
+    /// A coordinator in a cluster whose marker bumps the producer epoch (KIP-1228). A late
+    /// duplicate is detected, so that it cannot end the next transaction.
     CoordinatorWithNewEpoch,
-    /// By WriteTxnMarkers.
+    /// An operator who sends WriteTxnMarkers. The marker never raises the coordinator epoch, so
+    /// that it cannot fence the real coordinator.
     Operator,
 }
 
-/// A partition and everyone who waits for it.
+/// A replica with its log, its replication and producer state, and the requests that wait for it.
 pub(crate) struct HostedPartition {
     pub(crate) id: TopicPartition,
     /// The name in log lines, such as `orders-3`.
@@ -104,37 +109,42 @@ pub(crate) struct HostedPartition {
     pub(crate) log: Rc<Log>,
     pub(crate) producers: ProducerState,
     pub(crate) tier: Tier,
-    pub(crate) refusals: Refusals,
+    pub(crate) rejections: Rejections,
     pub(super) role: Cell<Role>,
-    /// Of a partition that is led here and that others have, too.
+    /// The ISR state. It is present only while this replica leads in a cluster.
     pub(super) in_sync: RefCell<Option<InSyncReplicas>>,
-    /// Its damage cannot be mended: it is told as lost and does not follow, to be copied anew (`copying::refill`).
-    pub(crate) is_given_up: Cell<bool>,
-    /// Fetches of followers that found nothing more.
+    /// Set by `repair` when the corruption cannot be repaired in place. The replica is then
+    /// reported as lost and stops fetching, so that it can be replicated from scratch.
+    pub(crate) needs_resync: Cell<bool>,
+    /// The replica fetches that wait for more written records.
     pub(super) replica_waiters: RefCell<Vec<Token>>,
     pub(super) idle_followers: RefCell<Vec<IdleFollower>>,
     pub(super) written_waiters: RefCell<VecDeque<AckWaiter>>,
     pub(super) committed_waiters: RefCell<VecDeque<AckWaiter>>,
     pub(super) fetch_waiters: RefCell<Vec<Token>>,
     pub(super) flushing: Cell<Flushing>,
-    pub(super) look_again: Cell<bool>,
-    /// Someone here waits until the log is durable up to this.
+    pub(super) settings_changed: Cell<bool>,
+    /// The offset up to which an fsync was requested. It falls back to the log end offset after a
+    /// failed flush.
     pub(super) durable_wanted: Cell<Offset>,
-    /// The HighWatermark moved, or a flush failed.
+    /// Notified when the high watermark advances, a flush fails, the leadership ends or the
+    /// partition closes.
     pub(super) settled: Notify,
-    /// How often a leadership has ended here.
+    /// The number of times that this replica has resigned as leader since it was opened.
     pub(super) term: Cell<u64>,
-    /// Flushes that failed and dropped what was appended.
+    /// Incremented when a flush fails or the leadership ends. Appended records may then be replaced
+    /// at the same offsets, so a waiter from before must fail.
     pub(super) failures: Cell<u64>,
-    /// When the oldest record that is not synced was appended.
+    /// The start of the `flush.ms` interval: the first append after the log was fully durable, or
+    /// the last fsync that left records behind.
     pub(super) unsynced_since: Cell<Option<Nanos>>,
     pub(super) flusher_runs: Cell<bool>,
-    /// When the flush task looks again by itself.
-    pub(super) flusher_rests_until: Cell<Nanos>,
+    /// The time at which the flush task's timer fires.
+    pub(super) flusher_wakes_at: Cell<Nanos>,
     pub(super) closing: Cell<bool>,
     quiet_until: Cell<Nanos>,
-    /// After a failure compaction lets the partition be for a while.
-    compaction_rests_until: Cell<Nanos>,
+    /// The end of the backoff after a failed or stopped compaction.
+    compaction_retry_at: Cell<Nanos>,
 }
 
 impl HostedPartition {
@@ -154,27 +164,27 @@ impl HostedPartition {
             log,
             producers,
             tier,
-            refusals: Refusals::default(),
+            rejections: Rejections::default(),
             role: Cell::new(role),
             in_sync: RefCell::default(),
-            is_given_up: Cell::new(false),
+            needs_resync: Cell::new(false),
             replica_waiters: RefCell::default(),
             idle_followers: RefCell::default(),
             written_waiters: RefCell::default(),
             committed_waiters: RefCell::default(),
             fetch_waiters: RefCell::default(),
             flushing: Cell::new(flushing),
-            look_again: Cell::new(false),
+            settings_changed: Cell::new(false),
             durable_wanted: Cell::default(),
             settled: Notify::default(),
             term: Cell::default(),
             failures: Cell::new(0),
             unsynced_since: Cell::new(None),
             flusher_runs: Cell::new(false),
-            flusher_rests_until: Cell::new(Nanos(u64::MAX)),
+            flusher_wakes_at: Cell::new(Nanos(u64::MAX)),
             closing: Cell::new(false),
             quiet_until: Cell::default(),
-            compaction_rests_until: Cell::default(),
+            compaction_retry_at: Cell::default(),
         }
     }
 
@@ -182,12 +192,12 @@ impl HostedPartition {
         self.leader.borrow().epoch()
     }
 
-    /// Whether clients may change it.
+    /// Checks that this replica is the leader, and so may accept writes.
     pub(crate) fn check_writable(&self) -> Result<(), ErrorCode> {
         match self.role.get() {
-            Role::Leads => Ok(()),
-            Role::Follows => Err(ErrorCode::NotLeaderOrFollower),
-            Role::Copies => Err(ErrorCode::PolicyViolation),
+            Role::Leader => Ok(()),
+            Role::Follower => Err(ErrorCode::NotLeaderOrFollower),
+            Role::Shadow => Err(ErrorCode::PolicyViolation),
         }
     }
 
@@ -195,7 +205,7 @@ impl HostedPartition {
         self.durable_wanted.set(self.durable_wanted.get().max(end));
     }
 
-    /// Has everything below `end` made durable.
+    /// Requests an fsync of all records below `end`, without waiting for it.
     pub(crate) fn sync_soon(&self, end: Offset) {
         self.want_durable(end);
         self.log.changed().notify();
@@ -216,15 +226,15 @@ impl HostedPartition {
         self.log.end_of_epoch_from(asked, self.log_start())
     }
 
-    /// First offset that readers of committed records may not see yet.
+    /// The first offset that `read_committed` consumers may not read yet.
     pub(crate) fn last_stable_offset(&self) -> Offset {
         let leader = self.leader.borrow();
         let stable = self.producers.borrow().last_stable_offset(leader.high_watermark());
-        // The start of an open transaction may have been deleted.
+        // The first records of an open transaction may have been deleted.
         stable.max(leader.log_start())
     }
 
-    /// First offset that a reader may not see yet.
+    /// The last stable offset for `read_committed`, and otherwise the high watermark.
     pub(crate) fn visible_end(&self, read_committed: bool) -> Offset {
         if read_committed {
             self.last_stable_offset()
@@ -233,18 +243,20 @@ impl HostedPartition {
         }
     }
 
-    /// Which leadership it is, counted from the start.
+    /// The number of times that this replica has resigned as leader.
     pub(crate) fn term(&self) -> u64 {
         self.term.get()
     }
 
-    /// How often appended records were dropped because the disk refused them.
+    /// A count that changes whenever appended records may be lost: after a failed flush, or when
+    /// the leadership ends.
     pub(crate) fn failures(&self) -> u64 {
         self.failures.get()
     }
 
-    /// Waits until everything below `end` is committed; `failures` is what `failures()` said when
-    /// it was appended.
+    /// Waits until the high watermark reaches `end`. `failures` is the value of `failures()` at the
+    /// time of the append. The wait fails if that changes, because other records may then take
+    /// these offsets.
     pub(crate) async fn until_committed(
         &self,
         end: Offset,
@@ -259,7 +271,8 @@ impl HostedPartition {
         self.settled.until(reached).await
     }
 
-    /// Waits until everything below `end` is on the disk here, whoever else has it; `failures` as for `until_committed`.
+    /// Waits until all records below `end` are fsynced on this replica, regardless of the others.
+    /// `failures` is as for `until_committed`.
     pub(crate) async fn until_durable(&self, end: Offset, failures: u64) -> Result<(), ErrorCode> {
         let over = || {
             let is_lost = self.failures.get() != failures || self.closing.get();
@@ -271,7 +284,7 @@ impl HostedPartition {
         self.log.changed().until(over).await
     }
 
-    /// Waits until all that was appended is written, or dropped because it cannot be.
+    /// Waits until every appended record is written, or dropped after a failed flush.
     pub(crate) async fn until_written(&self) -> Result<(), storage::StorageError> {
         let over = || {
             if self.log.is_offline() || self.closing.get() {
@@ -283,7 +296,7 @@ impl HostedPartition {
         self.log.changed().until(over).await
     }
 
-    /// Whether the partition ends, or has ended.
+    /// Whether the partition is closing or closed.
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.get()
     }
@@ -293,28 +306,28 @@ impl HostedPartition {
             self.producers.borrow_mut().on_high_watermark(advanced.to);
             self.settled.notify();
             self.wake_fetches(host);
-            if host.sends_to_followers() {
-                self.wake_copies(host);
+            if host.has_follower_fetching() {
+                self.wake_followers(host);
             }
         }
     }
 
-    /// Compaction failed here: it is tried again later.
-    pub(crate) fn rest_compaction(&self) {
-        self.compaction_rests_until.set(clock::now() + COMPACTION_RESTS);
+    /// Postpones the next compaction by `COMPACTION_BACKOFF`.
+    pub(crate) fn back_off_compaction(&self) {
+        self.compaction_retry_at.set(clock::now() + COMPACTION_BACKOFF);
     }
 
-    pub(crate) fn compaction_rests(&self) -> bool {
-        clock::now() < self.compaction_rests_until.get()
+    pub(crate) fn is_compaction_backing_off(&self) -> bool {
+        clock::now() < self.compaction_retry_at.get()
     }
 
-    /// Writes down what is known of the producers now; it is on the disk when this returns.
+    /// Takes a snapshot of the current producer state, and returns once it is durable.
     pub(crate) async fn save_producers_now(&self) -> Result<(), storage::StorageError> {
         let failures = self.failures.get();
         let end = self.log.log_end();
         let snapshot = self.producers.take(end);
         self.sync_soon(end);
-        // Of what is not durable yet a snapshot on the disk must not know.
+        // A snapshot on disk must not describe records that are not durable yet.
         let reached = || {
             let over =
                 self.failures.get() != failures || self.closing.get() || self.log.is_offline();
@@ -322,7 +335,8 @@ impl HostedPartition {
         };
         if self.log.changed().until(reached).await {
             if self.failures.get() != failures && !self.log.is_offline() && !self.closing.get() {
-                // There was no space: with a little of it, it can be tried again.
+                // The log is still online, so the disk was full. The caller can retry with reserved
+                // space.
                 return Err(storage::StorageError::Full {
                     path: self.log.home().path().to_owned(),
                 });
@@ -332,8 +346,9 @@ impl HostedPartition {
         self.producers.save(&self.log, snapshot).await
     }
 
-    /// Clients retry many times a second: one line in ten seconds says it.
-    pub(crate) fn complain(&self, what: &str) {
+    /// Logs a warning, at most once in ten seconds per partition, because clients retry many times
+    /// a second.
+    pub(crate) fn warn_limited(&self, what: &str) {
         let now = clock::now();
         if now >= self.quiet_until.get() {
             self.quiet_until.set(now + Duration::from_secs(10));

@@ -7,7 +7,7 @@ use partition::Proposal;
 #[derive(Clone, Debug)]
 pub(crate) struct IsrProposal {
     pub(crate) id: TopicPartition,
-    /// Of the leadership that proposes it.
+    /// The leader epoch in which the change was proposed.
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) proposal: Proposal,
 }

@@ -1,11 +1,11 @@
-//! Every batch of a log, in order: what state that follows from a log is read with.
+//! Iterates over a log's batches in order, to rebuild state that derives from the log.
 
 use model::{Offset, RecordBatch};
 use storage::{Log, Read, StorageError};
 
 const READ_BYTES: usize = 1024 * 1024;
 
-/// Visits the batches from the one that holds `from` up to `end`; returns their bytes.
+/// Visits the batches from the one that contains `from` up to `end`, and returns their total size.
 pub(crate) async fn walk(
     log: &Log,
     from: Offset,
@@ -15,17 +15,17 @@ pub(crate) async fn walk(
     walk_while(log, from, end, || true, visit).await
 }
 
-/// The same, as long as `goes_on`, which is asked before each read.
+/// Like `walk`, but stops once `should_continue` returns false. It is checked before each read.
 pub(crate) async fn walk_while(
     log: &Log,
     from: Offset,
     end: Offset,
-    goes_on: impl Fn() -> bool,
+    should_continue: impl Fn() -> bool,
     mut visit: impl FnMut(RecordBatch<'_>) -> Result<(), StorageError>,
 ) -> Result<u64, StorageError> {
     let (mut pieces, mut bytes) = (Vec::new(), Vec::new());
     let (mut offset, mut total) = (from, 0);
-    while offset < end && goes_on() {
+    while offset < end && should_continue() {
         pieces.clear();
         if log.read_cached(offset, READ_BYTES, end, &mut pieces) == Read::Miss {
             log.read_disk(offset, READ_BYTES, end, &mut pieces).await?;

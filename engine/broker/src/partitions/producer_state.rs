@@ -1,6 +1,8 @@
-//! A partition's producers, kept across starts: a snapshot beside its log, and the batches behind it.
+//! Persists a partition's producer state. Recovery loads a snapshot and replays the batches after
+//! it.
 //!
-//! A snapshot is written only once all it speaks of is durable: it never knows more than the log.
+//! A snapshot is written only once the log is durable up to its offset, so it is never ahead of the
+//! log.
 
 use crate::partitions::log_walk::{walk, walk_while};
 use config::logging::warning;
@@ -11,28 +13,33 @@ use runtime::notify::Notify;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use storage::{Log, StorageError};
 
-/// The file's name.
+/// The name of the snapshot file in the partition's directory.
 const FILE: &str = "producers";
-/// A start reads no more than about so much of a log, and what was appended while it was synced.
+/// The number of appended bytes between two snapshots. Recovery replays about this much, plus the
+/// appends during the snapshot's fsync.
 const SNAPSHOT_EVERY_BYTES: u64 = 64 * 1024 * 1024;
-/// What is not worth a snapshot when the broker stops, if no producer wrote any of it.
-const UNWORTHY_BYTES: u64 = 4 * 1024 * 1024;
+/// A shutdown skips the snapshot if the producer state is unchanged and fewer bytes were appended
+/// since the last one.
+const CLOSE_SNAPSHOT_BYTES_MIN: u64 = 4 * 1024 * 1024;
 
-/// A snapshot: not to be written before all it speaks of is durable.
+/// The encoded producer state as of `end`. It must not be written before the log is durable up to
+/// `end`.
 pub(crate) struct Snapshot {
     pub(crate) end: Offset,
     bytes: Vec<u8>,
     changes: u64,
 }
 
-/// What a partition knows of its producers, and how much of that is on the disk.
+/// A partition's producer state, and the progress of its snapshots.
 #[derive(Default)]
 pub(crate) struct ProducerState {
     producers: RefCell<Producers>,
-    /// Batches that it follows from have rotted.
+    /// Set if corrupt batches kept this state from being rebuilt, or a truncation failed on a
+    /// corrupt log. In a cluster the replica then neither leads nor fetches, until `repair`
+    /// resolves it.
     pub(crate) in_doubt: Cell<bool>,
     unsaved_bytes: Cell<u64>,
-    /// Up to where the snapshot on the disk goes.
+    /// The log offset that the snapshot on disk covers.
     saved_to: Cell<Offset>,
     saved_changes: Cell<u64>,
     due: RefCell<Option<Snapshot>>,
@@ -56,11 +63,12 @@ impl ProducerState {
         }
     }
 
-    /// What the snapshot and the log say, after a start. Batches that cannot be read cost what is known of
-    /// producers up to them, and readers of committed records are refused there (`Producers::unsure`).
+    /// Rebuilds the state from the snapshot and the log. Unreadable batches discard the producer
+    /// state before them, and `read_committed` consumers get an error in the affected range
+    /// (`Producers::uncertain_range`).
     pub(crate) async fn recover(log: &Log, name: &str, limit: usize) -> Self {
         let (start, end) = (log.log_start(), log.log_end());
-        let stored = match log.load_beside(FILE).await {
+        let stored = match log.load_side_file(FILE).await {
             Ok(stored) => stored,
             Err(error) => {
                 warning!(
@@ -72,32 +80,33 @@ impl ProducerState {
             }
         };
         let snapshot = stored.and_then(|bytes| Producers::decode(&bytes));
-        // A repair may have cut the log: then the snapshot knows too much.
+        // A repair may have truncated the log, and a snapshot beyond its end is invalid.
         let (mut producers, from) =
             snapshot.filter(|(_, to)| *to <= end).unwrap_or_else(|| (Producers::default(), start));
-        let (saved_changes, was_unsure) = (producers.changes(), producers.unsure().is_some());
+        let (saved_changes, was_unsure) =
+            (producers.changes(), producers.uncertain_range().is_some());
         producers.set_limit(limit);
         if from < start {
             producers.on_log_start_unread(start);
         }
         let now_ms = clock::unix_ms();
         let mut read = 0;
-        let mut count_in = |producers: &mut Producers, batch: RecordBatch<'_>| {
+        let mut replay = |producers: &mut Producers, batch: RecordBatch<'_>| {
             producers.on_batch(batch, batch.base_offset(), now_ms);
             producers.on_written(batch.base_offset());
             read += batch.bytes().len() as u64;
         };
         let shown =
-            log.show_while_indexing(from.max(start), |batch| count_in(&mut producers, batch));
+            log.visit_while_indexing(from.max(start), |batch| replay(&mut producers, batch));
         let (mut next, mut in_doubt) = (shown.await, false);
         while next < end {
             let walked = walk(log, next, end, |batch| {
-                count_in(&mut producers, batch);
+                replay(&mut producers, batch);
                 next = batch.last_offset().plus(1);
                 Ok(())
             });
             let Err(error) = walked.await else { break };
-            let behind = log.behind_damage(next).await;
+            let behind = log.offset_after_corruption(next).await;
             warning!(
                 "Part of the log is unreadable, so the producer state before this offset is lost. \
                  Retries of those batches are not deduplicated, and read_committed consumers can \
@@ -106,8 +115,8 @@ impl ProducerState {
                 offset = behind,
                 error = error
             );
-            producers.on_damaged(next..behind);
-            (next, in_doubt) = (behind, log.is_rotten());
+            producers.on_corrupt_range(next..behind);
+            (next, in_doubt) = (behind, log.is_corrupt());
         }
         producers.on_written(end);
         producers.on_high_watermark(end);
@@ -121,35 +130,35 @@ impl ProducerState {
             ..Self::default()
         };
         if was_unsure {
-            // It may have been repaired since.
+            // The log may have been repaired since the snapshot was taken.
             state.read_again(log, end, || true).await;
-            state.in_doubt.set(state.borrow().unsure().is_some() && log.is_rotten());
+            state.in_doubt.set(state.borrow().uncertain_range().is_some() && log.is_corrupt());
         }
         state
     }
 
-    /// Learns what was aborted where batches could not be read, if they can be by now. All below `committed` stays as
-    /// long as the log `is_served`.
+    /// Replays the range that was unreadable, to recover its aborted transactions. The records
+    /// below `committed` do not change while `is_served` returns true.
     pub(crate) async fn read_again(
         &self,
         log: &Log,
         committed: Offset,
         is_served: impl Fn() -> bool,
     ) {
-        let Some(unsure) = self.borrow().unsure() else { return };
+        let Some(unsure) = self.borrow().uncertain_range() else { return };
         let mut again = Producers::default();
-        let goes_on = || is_served() && self.borrow().unsure().is_some();
-        let count_in = |batch: RecordBatch<'_>| {
+        let goes_on = || is_served() && self.borrow().uncertain_range().is_some();
+        let replay = |batch: RecordBatch<'_>| {
             let next = batch.last_offset().plus(1);
             again.on_batch(batch, batch.base_offset(), 0);
             again.on_written(next);
             again.on_high_watermark(next);
-            self.borrow_mut().on_read_again(&again, next);
+            self.borrow_mut().on_rescan(&again, next);
             Ok(())
         };
-        // If it fails it stays unsure, and rot is noted in the log.
+        // After an error the range stays unknown, and the log records any corruption itself.
         let _ =
-            walk_while(log, unsure.start.max(log.log_start()), committed, goes_on, count_in).await;
+            walk_while(log, unsure.start.max(log.log_start()), committed, goes_on, replay).await;
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, Producers> {
@@ -160,8 +169,8 @@ impl ProducerState {
         self.producers.borrow_mut()
     }
 
-    /// A batch was appended; the log ends at `end` now. Returns up to where the log is to be made
-    /// durable for a snapshot that is due.
+    /// Applies an appended batch, after which the log ends at `end`. If a snapshot becomes due, it
+    /// returns the offset up to which the log must be fsynced first.
     pub(crate) fn on_appended(
         &self,
         batch: RecordBatch<'_>,
@@ -180,31 +189,31 @@ impl ProducerState {
         Some(end)
     }
 
-    /// What is known now, when the log ends at `end`.
+    /// Takes a snapshot of the current state. `end` must be the log end offset.
     pub(crate) fn take(&self, end: Offset) -> Snapshot {
         self.unsaved_bytes.set(0);
         let producers = self.borrow();
         Snapshot { end, bytes: producers.encode(end), changes: producers.changes() }
     }
 
-    /// The log's end was cut back to `end`.
+    /// Rolls the state back after a failed flush has dropped the records from `end` on.
     pub(crate) fn on_dropped(&self, end: Offset) {
         self.borrow_mut().on_dropped(end);
         self.due.borrow_mut().take_if(|due| due.end > end);
     }
 
-    /// Whether the log must not begin at `start` before there is another snapshot: what is deleted
-    /// says something that the one on the disk does not.
+    /// Whether a new snapshot is needed before the log start offset moves to `start`. Otherwise the
+    /// deletion could remove producer state that the snapshot on disk lacks.
     pub(crate) fn is_stale_at(&self, start: Offset) -> bool {
         self.saved_to.get() < start && self.borrow().changes() != self.saved_changes.get()
     }
 
-    /// Whether a snapshot may be written, now that the log is durable up to this.
+    /// Whether a pending snapshot may be written, now that the log is durable up to `durable`.
     pub(crate) fn is_due(&self, durable: Offset) -> bool {
         !self.saving.get() && self.due.borrow().as_ref().is_some_and(|due| due.end <= durable)
     }
 
-    /// Writes the snapshot that is due.
+    /// Writes the pending snapshot, if there is one.
     pub(crate) async fn save_due(&self, log: &Log) -> Result<(), StorageError> {
         let due = self.due.borrow_mut().take();
         match due {
@@ -213,11 +222,12 @@ impl ProducerState {
         }
     }
 
-    /// Writes a snapshot. One at a time: an older one never comes after.
+    /// Writes a snapshot. Writes are serialized, and a pending older snapshot is dropped, so that
+    /// it cannot overwrite this one.
     pub(crate) async fn save(&self, log: &Log, snapshot: Snapshot) -> Result<(), StorageError> {
         self.saved.until(|| (!self.saving.replace(true)).then_some(())).await;
         self.due.borrow_mut().take_if(|due| due.end <= snapshot.end);
-        let stored = log.store_beside(FILE, &snapshot.bytes).await;
+        let stored = log.store_side_file(FILE, &snapshot.bytes).await;
         self.saving.set(false);
         self.saved.notify();
         if stored.is_ok() {
@@ -227,8 +237,9 @@ impl ProducerState {
         stored
     }
 
-    /// As `Log::truncate`, which removes the snapshot. One that still holds is put back: without it all of the log is read,
-    /// and producers whose records are deleted are forgotten.
+    /// Runs `Log::truncate`, which removes the snapshot, and restores the snapshot if it is still
+    /// valid. Without it, recovery would replay the whole log and forget the producers whose
+    /// records were deleted.
     pub(crate) async fn truncate(
         &self,
         log: &Log,
@@ -236,21 +247,22 @@ impl ProducerState {
         to: Offset,
     ) -> Result<Offset, StorageError> {
         self.saved.until(|| (!self.saving.get()).then_some(())).await;
-        let stored = log.load_beside(FILE).await.ok().flatten().filter(|_| !self.in_doubt.get());
+        let stored = log.load_side_file(FILE).await.ok().flatten().filter(|_| !self.in_doubt.get());
         let end = log.truncate(to).await?;
         let holds = |bytes: &Vec<u8>| Producers::decode(bytes).is_some_and(|(_, to)| to <= end);
         if let Some(bytes) = stored.filter(holds)
-            && let Err(error) = log.store_beside(FILE, &bytes).await
+            && let Err(error) = log.store_side_file(FILE, &bytes).await
         {
             warning!("Failed to write the producer snapshot.", partition = name, error = error);
         }
         Ok(end)
     }
 
-    /// The log is closed at `end`, all of it durable: a start need not read it.
+    /// Writes a final snapshot, unless the replay would be short. The log must be closed and
+    /// durable at `end`.
     pub(crate) async fn close(&self, log: &Log, end: Offset) -> Result<(), StorageError> {
         let changed = self.borrow().changes() != self.saved_changes.get();
-        if !changed && self.unsaved_bytes.get() < UNWORTHY_BYTES {
+        if !changed && self.unsaved_bytes.get() < CLOSE_SNAPSHOT_BYTES_MIN {
             return Ok(());
         }
         self.save(log, self.take(end)).await

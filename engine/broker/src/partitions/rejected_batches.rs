@@ -10,56 +10,59 @@ use runtime::clock::{self, Nanos};
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// What was sent before its client heard of a refusal has come by then. So long a true gap is not told, either.
-const UNDER_WAY: Duration = Duration::from_secs(1);
-/// What a producer sent behind a batch of its own may wait for its coordinator first. That ends with its batch that is due.
-const UNDER_WAY_OF_ONE: Duration = Duration::from_secs(10);
-/// The oldest refusal makes room.
+/// The lifetime of a partition-wide rejection. Batches that were sent before the client saw the
+/// error arrive within this time. A real sequence gap also gets the retriable error meanwhile.
+const PARTITION_REJECTION_TTL: Duration = Duration::from_secs(1);
+/// The lifetime of one producer's rejection. It is longer because the later batches may first wait
+/// for the transaction coordinator. It ends early when the expected batch arrives.
+const PRODUCER_REJECTION_TTL: Duration = Duration::from_secs(10);
+/// The maximum number of rejections, beyond which the oldest is evicted.
 const KEPT_MAX: usize = 64;
 
-struct Refusal {
-    /// `None`: it was the partition's, and met any producer.
-    of: Option<ProducerId>,
+struct Rejection {
+    /// The affected producer, or `None` if the rejection applies to all.
+    producer: Option<ProducerId>,
     error: ErrorCode,
     until: Nanos,
 }
 
 /// A partition's recent temporary rejections, oldest first.
 #[derive(Default)]
-pub(crate) struct Refusals(RefCell<Vec<Refusal>>);
+pub(crate) struct Rejections(RefCell<Vec<Rejection>>);
 
-impl Refusals {
+impl Rejections {
     /// Takes all rejections, for another shard.
     pub(crate) fn hand_over(&self) -> Self {
         Self(self.0.take().into())
     }
 
-    /// A batch of this producer, or of any, was refused just now or may have been.
+    /// Records that a batch of this producer, or of any producer, may just have been rejected. Only
+    /// retriable errors are kept.
     pub(crate) fn note(&self, of: Option<ProducerId>, error: ErrorCode) {
         if !error.is_retriable() {
             return;
         }
         let mut all = self.0.borrow_mut();
-        all.retain(|one| one.of != of);
+        all.retain(|one| one.producer != of);
         if all.len() == KEPT_MAX {
             all.remove(0);
         }
-        let lasts = if of.is_some() { UNDER_WAY_OF_ONE } else { UNDER_WAY };
-        all.push(Refusal { of, error, until: clock::now() + lasts });
+        let lasts = if of.is_some() { PRODUCER_REJECTION_TTL } else { PARTITION_REJECTION_TTL };
+        all.push(Rejection { producer: of, error, until: clock::now() + lasts });
     }
 
-    /// A producer has sent the batch that is due.
+    /// Clears a producer's rejection, because its expected batch has arrived.
     pub(super) fn forget(&self, producer: ProducerId) {
-        self.0.borrow_mut().retain(|one| one.of != Some(producer));
+        self.0.borrow_mut().retain(|one| one.producer != Some(producer));
     }
 
-    /// Why a batch of this producer was refused, if what was sent behind it may still come.
+    /// The latest unexpired error that applies to this producer.
     pub(super) fn recent(&self, producer: ProducerId) -> Option<ErrorCode> {
         let mut all = self.0.borrow_mut();
         if !all.is_empty() {
             let now = clock::now();
             all.retain(|one| now < one.until);
         }
-        all.iter().rfind(|one| one.of.is_none_or(|of| of == producer)).map(|one| one.error)
+        all.iter().rfind(|one| one.producer.is_none_or(|of| of == producer)).map(|one| one.error)
     }
 }

@@ -149,7 +149,7 @@ impl Stored {
 
     async fn write(&self, log: &Log) -> Result<(), StorageError> {
         let (bytes, home) = (self.encode(), log.home());
-        with_reserve(home.reserve(), async || log.store_beside(FILE, &bytes).await).await
+        with_reserve(home.reserve(), async || log.store_side_file(FILE, &bytes).await).await
     }
 
     /// Brings the local log to the start that the file implies. Empty batches take the log to `end` and
@@ -177,7 +177,7 @@ impl Stored {
 /// appends them at `end`, so its head must list the transactions first.
 pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Marker, Aborted)> {
     let open = producers.iter().filter_map(|one| Some((one, one.open_since?)));
-    let abort = |((one, first), index): ((partition::ShownProducer, Offset), i64)| {
+    let abort = |((one, first), index): ((partition::ProducerDescription, Offset), i64)| {
         let (producer, coordinator_epoch) = (one.producer, one.coordinator_epoch);
         let aborted = Aborted { producer: producer.id, first, last: end.plus(index) };
         (Marker { producer, commit: false, coordinator_epoch }, aborted)
@@ -185,10 +185,10 @@ pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Mark
     open.zip(0..).map(abort).collect()
 }
 
-/// Appends these abort markers to a log that nothing else uses, durably.
+/// Appends these abort markers to a log that nothing else uses, and fsyncs them.
 ///
 /// # Errors
-/// The disk's.
+/// The write or the fsync fails.
 pub(crate) async fn abort(
     log: &Log,
     markers: &[Marker],
@@ -204,11 +204,12 @@ pub(crate) async fn abort(
     Ok(())
 }
 
-/// Makes a log that nothing else uses, and that ends below the head's end, continue there. `producers`
-/// is the state there. With `aborts_in`, the `open_transactions` get markers in that leader epoch.
+/// Makes a log that nothing else uses, and that ends below the head's end, continue there.
+/// `producers` is the state there. With `aborts_in`, the `open_transactions` get markers in that
+/// leader epoch.
 ///
 /// # Errors
-/// The disk's. If the file was written, `Tier::recover` finishes the installation.
+/// A disk operation fails. If the file was written, `Tier::recover` finishes the installation.
 pub(crate) async fn install(
     log: &Log,
     head: &Head,
@@ -224,7 +225,7 @@ pub(crate) async fn install(
         marker_epoch: aborts_in.max(head.last_epoch()).unwrap_or_default(),
         markers: open.into_iter().map(|(marker, _)| marker).collect(),
     };
-    log.store_beside("producers", &producers.encode(head.end)).await?;
+    log.store_side_file("producers", &producers.encode(head.end)).await?;
     stored.write(log).await?;
     stored.finish(log).await
 }
@@ -234,20 +235,22 @@ impl Tier {
         Self { has_store, recorded: Cell::new(recorded), ..Self::default() }
     }
 
-    /// Reads the file of a log that has just been opened, and finishes what a crash has interrupted.
+    /// Reads the file of a log that has just been opened, and finishes what a crash has
+    /// interrupted.
     ///
     /// # Errors
-    /// The disk's. The log may then have empty batches in place of records, and must not be served.
+    /// A disk operation fails. The log may then have empty batches in place of records, and must
+    /// not be served.
     pub(crate) async fn recover(
         log: &Log,
         name: &str,
         is_tiered: bool,
     ) -> Result<Recorded, StorageError> {
-        let [has_start, is_truncated] = log.has_beside([FILE, TRUNCATED_FILE]);
+        let [has_start, is_truncated] = log.has_side_files([FILE, TRUNCATED_FILE]);
         let mut recorded =
             Recorded { is_truncated: is_truncated && is_tiered, ..Recorded::default() };
         if is_truncated && !is_tiered {
-            log.remove_beside(TRUNCATED_FILE).await?;
+            log.remove_side_file(TRUNCATED_FILE).await?;
         }
         if has_start {
             recorded.start = Self::read_start(log, name).await?;
@@ -260,7 +263,7 @@ impl Tier {
     }
 
     async fn read_start(log: &Log, name: &str) -> Result<Option<Offset>, StorageError> {
-        let Some(bytes) = log.load_beside(FILE).await? else { return Ok(None) };
+        let Some(bytes) = log.load_side_file(FILE).await? else { return Ok(None) };
         let Some(mut stored) = Stored::decode(&bytes) else {
             warning!(
                 "The file `remote` is corrupt; the log start offset is taken from the bucket.",
@@ -288,7 +291,7 @@ impl Tier {
             return None;
         }
         let turn = self.changing.get_or_init(Rc::default).take(());
-        turn.come().await;
+        turn.wait().await;
         Some(turn)
     }
 
@@ -306,7 +309,7 @@ impl Tier {
     /// Notes that the log no longer depends on the bucket's records for what `weir repair` has removed.
     pub(crate) async fn forget_truncation(&self, log: &Log) -> Result<(), StorageError> {
         if self.recorded.get().is_truncated {
-            log.remove_beside(TRUNCATED_FILE).await?;
+            log.remove_side_file(TRUNCATED_FILE).await?;
             self.recorded.set(Recorded { is_truncated: false, ..self.recorded.get() });
         }
         Ok(())

@@ -18,68 +18,80 @@ impl HostedPartition {
         {
             let mut waiters = waiters.borrow_mut();
             while waiters.front().is_some_and(|waiter| waiter.end <= reached) {
-                let waiter = waiters.pop_front().expect("looked at above");
+                let waiter = waiters.pop_front().expect("the queue has a first waiter");
                 let result = ProduceResult::appended(waiter.base, log_start, waiter.append_time);
-                host.answer_produce(waiter.token, waiter.index, result);
+                host.complete_produce(waiter.token, waiter.index, result);
             }
         }
     }
 
     pub(super) fn refuse_waiters(&self, host: &impl Host) {
         let why = "The partition's disk is full or failed; see the broker's log.";
-        self.send_away(host, ErrorCode::KafkaStorageError, Some(why));
+        self.fail_produce_waiters(host, ErrorCode::KafkaStorageError, Some(why));
     }
 
-    /// Tells everyone who waits for an append that there is nothing to wait for.
-    pub(super) fn send_away(&self, host: &impl Host, error: ErrorCode, why: Option<&'static str>) {
-        self.refusals.note(None, error);
+    /// Fails every Produce request that waits for this partition with `error`.
+    pub(super) fn fail_produce_waiters(
+        &self,
+        host: &impl Host,
+        error: ErrorCode,
+        why: Option<&'static str>,
+    ) {
+        self.rejections.note(None, error);
         for waiters in [&self.written_waiters, &self.committed_waiters] {
             for waiter in waiters.borrow_mut().drain(..) {
                 let result = ProduceResult::refused(error, why);
-                host.answer_produce(waiter.token, waiter.index, result);
+                host.complete_produce(waiter.token, waiter.index, result);
             }
         }
     }
 
-    /// Tells `token` once when the HighWatermark moves. One entry a request slot at most.
+    /// Wakes the fetch with `token` once, when the high watermark advances. Each request slot has
+    /// at most one entry.
     pub(crate) fn wait_for_records(&self, token: Token) {
         token.wait_among(&mut self.fetch_waiters.borrow_mut());
     }
 
-    /// The same for a follower: once there is more that may be copied.
+    /// Wakes the replica fetch with `token` once, when more records are written or followers have
+    /// other updates.
     pub(crate) fn wait_for_written(&self, token: Token) {
         token.wait_among(&mut self.replica_waiters.borrow_mut());
     }
 
-    /// Tells a follower's session once when there is something at `from`, or anything else to learn.
+    /// Notifies a follower's session once, when a record is written at `from` or followers have
+    /// other updates.
     pub(crate) fn wait_idle(&self, host: &impl Host, follower: IdleFollower, from: Offset) {
         if from < self.leader.borrow().written() {
-            return host.tell_news(follower, self.id);
+            return host.notify_session(follower, self.id);
         }
         let mut idle = self.idle_followers.borrow_mut();
         match idle.iter_mut().find(|known| known.broker == follower.broker) {
             Some(known) if *known == follower => {}
-            // Either may be the one of a connection that was given up.
-            Some(known) => host.tell_news(std::mem::replace(known, follower), self.id),
+            // Either session may belong to an abandoned connection, so the replaced one is
+            // notified.
+            Some(known) => host.notify_session(std::mem::replace(known, follower), self.id),
             None => idle.push(follower),
         }
     }
 
-    /// Wakes every fetch that waits here, those of followers, too.
+    /// Wakes all waiting fetches of consumers and followers.
     pub(crate) fn wake_all(&self, host: &impl Host) {
-        self.wake_copies(host);
+        self.wake_followers(host);
         self.wake_fetches(host);
     }
 
-    /// Followers have something to learn.
-    pub(crate) fn wake_copies(&self, host: &impl Host) {
-        self.idle_followers.borrow_mut().drain(..).for_each(|idle| host.tell_news(idle, self.id));
-        self.replica_waiters.borrow_mut().drain(..).for_each(|token| host.answer_moved(token));
+    /// Wakes the waiting replica fetches, and notifies the sessions of idle followers.
+    pub(crate) fn wake_followers(&self, host: &impl Host) {
+        self.idle_followers
+            .borrow_mut()
+            .drain(..)
+            .for_each(|idle| host.notify_session(idle, self.id));
+        self.replica_waiters.borrow_mut().drain(..).for_each(|token| host.wake_fetch(token));
     }
 
     pub(super) fn wake_fetches(&self, host: &impl Host) {
         for token in self.fetch_waiters.borrow_mut().drain(..) {
-            host.answer_moved(token);
+            host.wake_fetch(token);
         }
     }
 }

@@ -44,7 +44,8 @@ pub(super) async fn check(
     // topic may differ in their batches without that.
     let image = shard.image();
     let topic = image.by_id.get(&hosted.id.topic_id);
-    let may_differ = shard.node.is_member() && topic.is_none_or(|topic| topic.compaction.is_some());
+    let may_differ =
+        shard.node.is_in_cluster() && topic.is_none_or(|topic| topic.compaction.is_some());
     if is_same && last >= local_start && !may_differ {
         let mut pieces = Vec::new();
         log.read_disk(last, 1, end, &mut pieces).await?;

@@ -25,7 +25,7 @@ pub(crate) async fn upload_below(
     tier.awaited_end.set(tier.awaited_end.get().max(end));
     while tier.head().map_or(Offset::ZERO, |head| head.end).max(hosted.log_start()) < end
         && tier.status.get().stall.is_none()
-        && hosted.role() == Role::Leads
+        && hosted.role() == Role::Leader
     {
         maintenance::hurry(shard, hosted);
         if clock::now() >= until {

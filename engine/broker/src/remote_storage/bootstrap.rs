@@ -25,7 +25,7 @@ pub(super) async fn discard(
     log_end_max: Offset,
 ) -> Result<(), Failure> {
     let precondition = resync::Precondition { epoch: Some(epoch), log_end_max };
-    resync::renew(shard, hosted.id, Some(precondition))
+    resync::recreate(shard, hosted.id, Some(precondition))
         .await
         .map_err(|why| Failure::Local(why.into()))?;
     shard.membership.changed.notify();
@@ -41,7 +41,7 @@ async fn install(
     aborts_in: Option<LeaderEpoch>,
 ) -> Result<(), Failure> {
     let _route = shard.routes.enter(Traffic::Fetch, Scope::Partition(hosted.id)).await;
-    if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() != log_end {
+    if hosted.role() != Role::Follower || hosted.is_closing() || hosted.log.log_end() != log_end {
         return Err(Failure::Ended);
     }
     shard.reopen(hosted, remote_log::install(&hosted.log, head, producers, aborts_in)).await?;
@@ -112,7 +112,7 @@ pub(super) async fn reconcile(
     let head = archive.swap(id, &stored, writer, head).await?.head;
     if is_prefix {
         // A standalone broker leads in an epoch above those in its log.
-        let aborts_in = if shard.node.is_member() { epoch } else { LeaderEpoch(0) };
+        let aborts_in = if shard.node.is_in_cluster() { epoch } else { LeaderEpoch(0) };
         return install(shard, (hosted, log_end), &head, &producers, Some(aborts_in)).await;
     }
     warning!(
@@ -154,14 +154,14 @@ async fn lead(
     list_as_aborted(&mut head, &open);
     archive.swap(hosted.id, stored, writer, head).await?;
     let _route = shard.routes.enter(Traffic::Fetch, Scope::Partition(hosted.id)).await;
-    if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() != log_end {
+    if hosted.role() != Role::Follower || hosted.is_closing() || hosted.log.log_end() != log_end {
         return Err(Failure::Ended);
     }
-    let epoch = match shard.node.is_member() {
+    let epoch = match shard.node.is_in_cluster() {
         true => writer.epoch,
         false => hosted.log.latest_epoch().unwrap_or_default(),
     };
-    if open.is_empty() && shard.node.is_member() {
+    if open.is_empty() && shard.node.is_in_cluster() {
         hosted.tier.forget_truncation(&hosted.log).await?;
         hosted.tier.compared_in.set(Some(epoch));
         if !hosted.is_closing() {

@@ -44,7 +44,7 @@ impl Compaction {
     /// Waits for the passes of other partitions, but at most until the next uploads are due.
     pub(super) async fn until_first(&self, timeout: Duration) {
         if let Some(job) = &self.job {
-            timer::before(Some(clock::now() + timeout), job.turn.come()).await;
+            timer::before(Some(clock::now() + timeout), job.turn.wait()).await;
         }
     }
 }
@@ -95,7 +95,7 @@ pub(super) async fn compact_if_due(
     compaction.is_attended = true;
     let (shard, hosted, job) = (leader.shard, leader.hosted, compaction.job.take());
     let is_running = job.as_ref().is_some_and(|job| job.pass.is_some());
-    let is_allowed = shard.node.config.compacts && !hosted.compaction_rests();
+    let is_allowed = shard.node.config.compacts && !hosted.is_compaction_backing_off();
     let step = async {
         if !is_allowed || !is_running && due(leader, rules).await?.is_none() {
             return Ok(None);
@@ -110,7 +110,7 @@ pub(super) async fn compact_if_due(
         Err(failure) if Failure::is_lost_object(&failure) => {
             shard.node.remote.count(&failure);
             warning!("Compaction in the bucket failed.", partition = hosted.name, error = failure);
-            hosted.rest_compaction();
+            hosted.back_off_compaction();
             leader.sweep_soon();
         }
         Err(failure) => return Err(failure),
@@ -124,7 +124,7 @@ async fn advance(
     rules: CompactionRules,
     job: &mut Job,
 ) -> Result<bool, Failure> {
-    if try_at_once(job.turn.come()).is_pending() {
+    if try_at_once(job.turn.wait()).is_pending() {
         return Ok(true);
     }
     leader.claim().await?;

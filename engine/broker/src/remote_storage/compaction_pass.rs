@@ -169,8 +169,8 @@ impl Pass {
             map_bytes: shard.node.config.cleaner_map_bytes,
             last_batches: hosted.producers.borrow().last_batches().collect(),
             aborted: Vec::new(),
-            stops: &|| false,
-            rest: &rest,
+            is_cancelled: &|| false,
+            pause: &rest,
         };
         if self.mapped_to < self.limit {
             self.map_step(leader, &mut plan).await?;

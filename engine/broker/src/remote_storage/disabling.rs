@@ -40,15 +40,15 @@ pub(super) async fn delete_remote_records(
     let PartitionImage { replicas, .. } =
         topic.placed(hosted.id.partition.0).ok_or(Failure::Ended)?;
     let mut starts = vec![(hosted.log.log_start(), shard.node.id())];
-    for broker in replicas.iter().filter(|_| shard.node.is_member()) {
+    for broker in replicas.iter().filter(|_| shard.node.is_in_cluster()) {
         starts.push((local_start(shard, hosted, *broker).await?, *broker));
     }
     starts.sort();
     let ((lowest, _), (highest, broker)) = (starts[0], starts[starts.len() - 1]);
     if lowest > hosted.log_start() {
         hosted.delete_records(Some(lowest)).await.map_err(|_| Failure::Ended)?;
-        hosted.wake_copies(&**shard);
-        hosted.complain(&event!(
+        hosted.wake_followers(&**shard);
+        hosted.warn_limited(&event!(
             "Tiering was disabled, which deleted the remote records.",
             log_start_offset = lowest
         ));
@@ -56,7 +56,7 @@ pub(super) async fn delete_remote_records(
         return Ok(false);
     }
     if highest > hosted.log_start() {
-        hosted.complain(&event!(
+        hosted.warn_limited(&event!(
             "Tiering was disabled, but the bucket keeps the records that a replica lacks; restart \
              that broker, so that it copies them from the leader.",
             broker = broker,
@@ -72,10 +72,10 @@ pub(super) async fn copy_again(
     hosted: &HostedPartition,
     epoch: LeaderEpoch,
 ) -> Result<(), Failure> {
-    let leader = peers::leader_elsewhere(shard, hosted.id).ok_or(Failure::Ended)?;
+    let leader = peers::remote_leader(shard, hosted.id).ok_or(Failure::Ended)?;
     let has_all = local_start(shard, hosted, leader).await? <= hosted.log_start();
     if has_all && shard.is_spare_replica(hosted.id, epoch) {
-        hosted.complain(&event!(
+        hosted.warn_limited(&event!(
             "Tiering was disabled, so the replica copies the leader's whole log."
         ));
         bootstrap::discard(shard, hosted, epoch, hosted.log.log_end()).await?;

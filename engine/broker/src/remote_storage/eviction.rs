@@ -62,11 +62,11 @@ pub(super) async fn evict(
 ) -> Result<bool, Failure> {
     let (retention, tier, now) = (topic.tiering.local_retention, &hosted.tier, clock::now());
     let polls = topic.compaction.is_some()
-        && hosted.role() != Role::Leads
+        && hosted.role() != Role::Leader
         && now >= tier.next_head_read.get();
     let is_compacted = tier.head().is_some_and(|head| compacted(hosted, &head).is_some());
     // A leader knows where the head ends, and a follower must look.
-    let known = hosted.tier.head().filter(|_| hosted.role() == Role::Leads);
+    let known = hosted.tier.head().filter(|_| hosted.role() == Role::Leader);
     let is_expired = expired(hosted, retention, known.map_or(Offset(i64::MAX), |head| head.end))
         .await?
         .is_some();

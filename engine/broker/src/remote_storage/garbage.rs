@@ -32,7 +32,7 @@ pub(super) async fn apply_retention(
     leader.check()?;
     if retained > start {
         hosted.delete_records(Some(retained)).await.map_err(|_| Failure::Ended)?;
-        hosted.wake_copies(&**leader.shard);
+        hosted.wake_followers(&**leader.shard);
         info!("Retention deleted records.", partition = hosted.name, log_start_offset = retained);
     }
     Ok(())
@@ -43,7 +43,7 @@ pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Res
     let (hosted, start) = (leader.hosted, purged_input::head_start(leader, topic.retention).await?);
     let is_behind = |head: &Head| !head.entries.is_empty() && head.start < start;
     leader.check()?;
-    if !is_behind(&leader.head()) || !hosted.all_begin_at(start) {
+    if !is_behind(&leader.head()) || !hosted.isr_has_deleted_below(start) {
         return Ok(());
     }
     leader.claim().await?;
@@ -58,7 +58,9 @@ pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Res
 /// Removes all objects from the head, because tiering was disabled with `remote.log.delete.on.disable`.
 /// The head then starts at its former end, which tells each replica that nothing below is remote.
 pub(super) async fn clear(leader: &mut Leadership<'_>) -> Result<(), Failure> {
-    if leader.head().entries.is_empty() || !leader.hosted.all_begin_at(leader.hosted.log_start()) {
+    if leader.head().entries.is_empty()
+        || !leader.hosted.isr_has_deleted_below(leader.hosted.log_start())
+    {
         return Ok(());
     }
     leader.claim().await?;

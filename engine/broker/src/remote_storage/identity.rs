@@ -63,7 +63,7 @@ pub(super) async fn establish(shard: Rc<Shard>) {
             }
             // The metadata may not show yet the broker that has just created the identity.
             Err(Failure::Foreign(_))
-                if shard.node.is_member()
+                if shard.node.is_in_cluster()
                     && as_of <= refused_at.get_or_insert_with(clock::now).0 => {}
             Err(failure) => {
                 identity.set_failure(failure);
@@ -91,7 +91,7 @@ async fn claims(shard: &Shard) -> Result<Claims, Failure> {
     let (image, me) = (shard.image(), shard.node.id());
     let own = shard.node.remote.identity.claim().unwrap_or_default();
     let mut claims = Claims { all: vec![own], may_create: true };
-    if !shard.node.is_member() {
+    if !shard.node.is_in_cluster() {
         return Ok(claims);
     }
     claims.may_create = image.brokers.get(&me).is_some_and(|broker| !broker.is_fenced);
@@ -100,7 +100,7 @@ async fn claims(shard: &Shard) -> Result<Claims, Failure> {
         ApiVersionsRequest { client_software_name, client_software_version: "1".to_owned() };
     let mut unreachable = None;
     for (id, _) in image.brokers.iter().filter(|(id, broker)| **id != me && !broker.is_fenced) {
-        match peers::ask::<_, ApiVersionsResponse>(shard, *id, &request, 3).await {
+        match peers::send::<_, ApiVersionsResponse>(shard, *id, &request, 3).await {
             Ok(ApiVersionsResponse { store_id: None, .. }) => {}
             Ok(ApiVersionsResponse { store_id: Some(text), .. }) => {
                 claims.all.push(Claim::parse(&text));
@@ -120,7 +120,7 @@ async fn claims(shard: &Shard) -> Result<Claims, Failure> {
 /// Returns whether the id is confirmed. False means that the broker waits for others.
 async fn attempt(shard: &Shard) -> Result<bool, Failure> {
     let (node, bucket) = (&shard.node, shard.remote.bucket()?);
-    if node.is_member() && node.cluster.metadata_as_of_ns.load(Relaxed) == 0 {
+    if node.is_in_cluster() && node.cluster.metadata_as_of_ns.load(Relaxed) == 0 {
         return Ok(false);
     }
     let (cluster_id, location) = (node.cluster_id(), node.remote.location());

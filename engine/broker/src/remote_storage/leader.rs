@@ -49,7 +49,7 @@ impl Leadership<'_> {
     pub(super) fn check(&self) -> Result<(), Failure> {
         let Self { shard, hosted, .. } = self;
         let leads =
-            hosted.role() == Role::Leads && hosted.leader.borrow().epoch() == self.state.epoch;
+            hosted.role() == Role::Leader && hosted.leader.borrow().epoch() == self.state.epoch;
         let is_open = !hosted.is_closing() && !hosted.log.is_offline() && !shard.stopping.get();
         if leads && is_open { Ok(()) } else { Err(Failure::Ended) }
     }
@@ -169,7 +169,7 @@ impl Leadership<'_> {
         assert!(self.state.is_claimed, "a leader claims the head before it uploads");
         self.check()?;
         let NewObject { entry, body } = object;
-        self.shard.node.remote.copy_throttle.on_copied(entry.object_bytes() as usize, clock::now());
+        self.shard.node.remote.copy_throttle.charge(entry.object_bytes() as usize, clock::now());
         self.archive
             .bucket
             .put(&self.archive.layout.object(self.hosted.id, entry.name), &body)

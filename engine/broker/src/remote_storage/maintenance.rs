@@ -79,7 +79,7 @@ async fn schedule(shard: Rc<Shard>) {
             if let Some(hosted) = shard.replica(id) {
                 consider(&shard, &hosted, is_round.then_some(&slots));
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         let is_same = || watch.is_current(&shard, &shard.image());
         let changed = shard.membership.changed.until(|| (!is_same()).then_some(()));
@@ -112,7 +112,7 @@ fn consider(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, slots: Option<&Rc<B
     if let Some(work) = urgent.filter(|work| is_rested || matches!(work, Urgent::Follow(_))) {
         tier.is_busy.set(true);
         spawn(run_urgent(Rc::clone(shard), Rc::clone(hosted), work));
-    } else if let Some(slots) = slots.filter(|_| is_rested && !hosted.is_in_doubt()) {
+    } else if let Some(slots) = slots.filter(|_| is_rested && !hosted.awaits_repair()) {
         tier.is_busy.set(true);
         spawn(run_routine(Rc::clone(shard), Rc::downgrade(hosted), Rc::clone(slots)));
     }
@@ -164,7 +164,7 @@ async fn run_routine(shard: Rc<Shard>, hosted: Weak<HostedPartition>, slots: Rc<
             has_more &= result.is_ok();
             compacts = compaction.continues(result.is_ok());
             settle(&shard, &hosted, result);
-            if hosted.role() == Role::Leads && topic.tiering.copies && !hosted.is_closing() {
+            if hosted.role() == Role::Leader && topic.tiering.copies && !hosted.is_closing() {
                 upload::report_lag(&hosted).await;
             }
             hosted.tier.is_working.set(false);
@@ -209,7 +209,7 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
 
 /// Notes whether the objects of a partition may be another process's, so that this one never deletes them.
 fn note_dispute(shard: &Shard, hosted: &HostedPartition, result: &Result<bool, Failure>) {
-    let (remote, is_standalone) = (&shard.node.remote, !shard.node.is_member());
+    let (remote, is_standalone) = (&shard.node.remote, !shard.node.is_in_cluster());
     match result {
         Ok(_) => _ = remote.disputed().remove(&hosted.id),
         Err(Failure::Fenced(Fenced::Cloned | Fenced::Deposed)) if is_standalone => {
@@ -236,7 +236,7 @@ async fn maintain(
         hosted.record_start().await?;
     }
     let state = hosted.tier.leader.take();
-    if hosted.role() == Role::Leads {
+    if hosted.role() == Role::Leader {
         let epoch = hosted.leader.borrow().epoch();
         let mut state =
             state.filter(|state| state.epoch == epoch).unwrap_or_else(|| new_state(shard, epoch));
@@ -252,7 +252,7 @@ async fn maintain(
     if !rules.is_enabled || hosted.log.log_end() == Offset::ZERO {
         return Ok(true);
     }
-    Ok(eviction::evict(shard, hosted, topic).await? || hosted.role() == Role::Leads)
+    Ok(eviction::evict(shard, hosted, topic).await? || hosted.role() == Role::Leader)
 }
 
 fn new_state(shard: &Shard, epoch: LeaderEpoch) -> Box<LeaderState> {

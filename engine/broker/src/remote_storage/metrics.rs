@@ -31,7 +31,7 @@ impl TierFigures {
         for hosted in partitions.iter().filter(|hosted| hosted.tier.has_store) {
             let status = hosted.tier.status.get();
             status.stall.inspect(|stall| figures.stalled[*stall as usize] += 1);
-            if hosted.role() == Role::Leads {
+            if hosted.role() == Role::Leader {
                 figures.lag_bytes += status.lag_bytes;
                 figures.stored_bytes += status.stored_bytes;
                 let lag_ns = status.due_since.map_or(0, |since| now.since(since));

@@ -34,7 +34,8 @@ pub(super) async fn head_start(
         return Ok(start);
     }
     if starts.back().is_none_or(|(_, last)| *last < start) {
-        starts.push_back((now_ms + CLOCK_SKEW_MS_MAX * i64::from(shard.node.is_member()), start));
+        starts
+            .push_back((now_ms + CLOCK_SKEW_MS_MAX * i64::from(shard.node.is_in_cluster()), start));
     }
     let cut_ms = shard.node.remote.cut_ms.load(Relaxed);
     let passed = starts.iter().take_while(|(ms, _)| *ms <= cut_ms).last();

@@ -118,7 +118,7 @@ fn request(shard: &Shard, id: TopicPartition, offset: Offset) -> Result<(), Erro
 pub(super) fn report(shard: &Shard, id: TopicPartition, offset: Offset, failure: &Failure) {
     shard.node.remote.count(failure);
     if let Some(hosted) = shard.replica(id).filter(|_| !matches!(failure, Failure::Ended)) {
-        hosted.complain(&event!(
+        hosted.warn_limited(&event!(
             "Failed to read from the bucket.",
             offset = offset,
             error = failure
@@ -146,7 +146,7 @@ pub(super) async fn head(
     is_enough: impl Fn(&Head) -> bool,
 ) -> Result<Rc<Head>, Failure> {
     let turn = shard.remote.reading.take((id, None));
-    turn.come().await;
+    turn.wait().await;
     let known = shard.replica(id).ok_or(Failure::Ended)?.tier.head();
     if let Some(known) = known.filter(|known| is_enough(known)) {
         return Ok(known);
@@ -163,7 +163,7 @@ pub(super) async fn footer(
     entry: &Entry,
 ) -> Result<Rc<Footer>, Failure> {
     let (cache, turn) = (&shard.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
-    turn.come().await;
+    turn.wait().await;
     if let Some(footer) = cache.footer(id, entry.name) {
         return Ok(footer);
     }
@@ -237,7 +237,7 @@ async fn load_small(
     window: usize,
 ) -> Result<(), Failure> {
     let (cache, turn) = (&shard.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
-    turn.come().await;
+    turn.wait().await;
     if cache.footer(id, entry.name).is_some() {
         return Ok(());
     }
@@ -262,7 +262,7 @@ async fn begin_download(shard: &Rc<Shard>, bytes: usize) {
     while throttle.is_spent(clock::now()) {
         timer::sleep(THROTTLE_WAIT).await;
     }
-    throttle.on_copied(bytes, clock::now());
+    throttle.charge(bytes, clock::now());
 }
 
 /// Downloads consecutive chunks of an object into the cache.

@@ -51,7 +51,7 @@ async fn load(shard: &Shard) {
 /// Changes the list of deleted topics durably. A failure must not prevent a deletion on a full disk.
 async fn change(shard: &Shard, change: impl FnOnce(&mut Deleted)) {
     let turn = shard.remote.noting_deletions.take(());
-    turn.come().await;
+    turn.wait().await;
     load(shard).await;
     change(&mut shard.remote.deleted_topics.borrow_mut());
     let line = |(id, entry): (&TopicId, &Option<TopicEntry>)| {
@@ -194,7 +194,7 @@ async fn review(shard: &Shard) -> Result<(), Failure> {
         let Some(as_of_ms) = shard.node.metadata_as_of_ms() else { continue };
         let age = Duration::from_millis(as_of_ms.saturating_sub(deleted_ms).max(0).unsigned_abs());
         if let Some(topic) = shard.image().by_id.get(&id) {
-            if !shard.node.is_member() || age.as_millis() as i64 > CLOCK_SKEW_MS_MAX {
+            if !shard.node.is_in_cluster() || age.as_millis() as i64 > CLOCK_SKEW_MS_MAX {
                 archive.bucket.delete(&[object.key]).await?;
                 warning!(
                     "The bucket marked a topic as deleted that this cluster has, so its objects stay.",

@@ -121,7 +121,7 @@ pub(super) async fn upload_due(
 ) -> Result<bool, Failure> {
     let (hosted, from, now_ms) = (leader.hosted, next_base(leader), clock::unix_ms());
     let (committed, stable) = (hosted.visible_end(false), hosted.last_stable_offset());
-    let decided = hosted.producers.borrow().sure_end(from, stable).unwrap_or(from);
+    let decided = hosted.producers.borrow().read_committed_end(from, stable).unwrap_or(from);
     if hosted.log.log_end() <= from {
         leader.state.pending_since_ms = Some(now_ms);
     } else if leader.state.pending_since_ms.is_none() && committed > from {
@@ -164,7 +164,8 @@ pub(super) async fn upload_due(
         }
     }
     if head.entries.is_empty() || head.end < start {
-        if !hosted.all_begin_at(start) || !head.entries.is_empty() && !leader.may_delete() {
+        if !hosted.isr_has_deleted_below(start) || !head.entries.is_empty() && !leader.may_delete()
+        {
             return Ok(false);
         }
         head.start_at(start);
@@ -217,7 +218,7 @@ async fn producers_at_end(leader: &mut Leadership<'_>, head: &Head) -> Result<Pr
     match leader.archive.producers(leader.hosted.id, last).await {
         Err(failure) if failure.is_lost_object() => {
             leader.shard.node.remote.count(&failure);
-            leader.hosted.complain(&event!(
+            leader.hosted.warn_limited(&event!(
                 "New replicas will not know the producers that wrote only before this offset.",
                 offset = head.end,
                 error = failure
@@ -266,7 +267,7 @@ async fn cut(
             last_header_crc = header_crc(batch);
         }
         pieces.clear();
-        slice.rest().await;
+        slice.yield_if_over().await;
         if builder.end() == from {
             break;
         }

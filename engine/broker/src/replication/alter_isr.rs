@@ -9,7 +9,7 @@ use client::ClientError;
 use client::Connection;
 use config::logging::warning_of;
 use model::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
-use partition::{Decision, LOOKS_UNTIL_SLOW};
+use partition::{CHECKS_UNTIL_SLOW, Decision};
 use runtime::timer;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,39 +20,42 @@ use wire::messages::{
     AlteredPartition, InSyncBroker,
 };
 
-/// A controller that has not answered by then is asked no more.
-const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// The timeout of AlterPartition, after which the broker finds the active controller again.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(50);
-/// Proposals in one request: the controller decides them without a pause, and takes no frame above 4 MiB.
-const ASKED_AT_ONCE: usize = 5_000;
-/// Followers are looked at so often at most.
-const LOOK_MIN: Duration = Duration::from_millis(20);
+/// The maximum number of proposals per request. The controller processes a request without
+/// yielding, and accepts no frame above 4 MiB.
+const PROPOSALS_PER_REQUEST: usize = 5_000;
+/// The minimum interval between two checks of the followers.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Looks for followers that have fallen behind, for ever.
-pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
+/// Checks all leaders for lagging followers, twice per `replica.lag.time.max.ms`.
+pub(crate) async fn check_lagging_followers(shard: Rc<Shard>) {
     let lag_ms = shard.node.config.member.as_ref().map_or(0, |member| member.lag_ms_max);
-    let every = Duration::from_millis(lag_ms / 2).max(LOOK_MIN);
+    let every = Duration::from_millis(lag_ms / 2).max(CHECK_INTERVAL_MIN);
     loop {
         timer::sleep(every).await;
-        for hosted in shard.all_hosted().iter().filter(|hosted| hosted.role() == Role::Leads) {
-            hosted.settle_others(&*shard);
+        for hosted in shard.all_hosted().iter().filter(|hosted| hosted.role() == Role::Leader) {
+            hosted.update_high_watermark_and_isr(&*shard);
         }
     }
 }
 
-/// Looks for replicas that hold up the others, for ever.
-pub(crate) async fn look_for_slow(shard: Rc<Shard>) {
+/// Periodically checks the watched partitions for slow followers and for a slow leader disk.
+pub(crate) async fn check_slow_replicas(shard: Rc<Shard>) {
     let Some(after) = shard.node.config.member.as_ref().and_then(|member| member.slow_after) else {
         return;
     };
     loop {
-        timer::sleep((after / u32::from(LOOKS_UNTIL_SLOW)).max(LOOK_MIN)).await;
+        timer::sleep((after / u32::from(CHECKS_UNTIL_SLOW)).max(CHECK_INTERVAL_MIN)).await;
         for id in shard.membership.watched.take() {
             let Some(hosted) = shard.replica(id) else { continue };
-            hosted.look_for_slow(&*shard);
-            if hosted.gives_way() && directories::are_known(&shard.image()) {
-                hosted.complain("The leader's disk is slow; moving leadership to another replica.");
-                shard.membership.has_failed.set(true);
+            hosted.check_slow_replicas(&*shard);
+            if hosted.should_step_down() && directories::are_supported(&shard.image()) {
+                hosted.warn_limited(
+                    "The leader's disk is slow; moving leadership to another replica.",
+                );
+                shard.membership.needs_directory_scan.set(true);
                 shard.membership.changed.notify();
             }
         }
@@ -61,10 +64,10 @@ pub(crate) async fn look_for_slow(shard: Rc<Shard>) {
 
 type Waiting = BTreeMap<TopicPartition, IsrProposal>;
 
-/// Takes proposals to the controller, many at a time, for ever.
-pub(crate) async fn propose_for_ever(shard: Rc<Shard>) {
+/// Sends the queued ISR proposals to the controller in batches, and applies the responses.
+pub(crate) async fn send_proposals(shard: Rc<Shard>) {
     let mut connection = None;
-    let (mut waiting, mut last_asked) = (Waiting::new(), None);
+    let (mut waiting, mut last_sent) = (Waiting::new(), None);
     loop {
         let come = || {
             let proposed = std::mem::take(&mut *shard.membership.proposed.borrow_mut());
@@ -80,9 +83,9 @@ pub(crate) async fn propose_for_ever(shard: Rc<Shard>) {
         if waiting.is_empty() {
             continue;
         }
-        let asked = next_of(&waiting, last_asked);
-        last_asked = asked.last().map(|one| one.id);
-        match ask(&shard, &mut connection, &asked, &waiting).await {
+        let batch = next_of(&waiting, last_sent);
+        last_sent = batch.last().map(|one| one.id);
+        match send_alter_partition(&shard, &mut connection, &batch, &waiting).await {
             Ok(decided) => {
                 waiting.retain(|id, _| !decided.contains_key(id));
                 for (proposed, decision) in decided.into_values() {
@@ -105,32 +108,34 @@ pub(crate) async fn propose_for_ever(shard: Rc<Shard>) {
     }
 }
 
-/// What was proposed of an older state is decided, by the metadata. Asked for both, the controller would refuse one of them,
-/// and nobody could tell which.
+/// Queues new proposals in place of older ones for the same partition, which newer metadata has
+/// already settled. If a request had both, the controller would reject one, and the response would
+/// not show which.
 fn replace_older(waiting: &mut Waiting, come: Vec<IsrProposal>) {
     waiting.extend(come.into_iter().map(|newer| (newer.id, newer)));
 }
 
-/// As many as one request takes, from behind the last one asked: some may be refused and proposed again for long.
-fn next_of(waiting: &Waiting, last_asked: Option<TopicPartition>) -> Vec<&IsrProposal> {
-    let is_behind = |one: &&IsrProposal| Some(one.id) > last_asked;
+/// The proposals for one request, starting after the last one sent. The rotation keeps repeatedly
+/// rejected proposals from starving the others.
+fn next_of(waiting: &Waiting, last_sent: Option<TopicPartition>) -> Vec<&IsrProposal> {
+    let is_behind = |one: &&IsrProposal| Some(one.id) > last_sent;
     let before = waiting.values().filter(|one| !is_behind(one));
-    waiting.values().filter(is_behind).chain(before).take(ASKED_AT_ONCE).collect()
+    waiting.values().filter(is_behind).chain(before).take(PROPOSALS_PER_REQUEST).collect()
 }
 
-/// The partition, if it is still led in the epoch of the proposal.
+/// The partition, if this broker still leads it in the proposal's leader epoch.
 fn leader_of(shard: &Shard, proposed: &IsrProposal) -> Option<Rc<HostedPartition>> {
     let hosted = shard.replica(proposed.id)?;
     let is_same = hosted.leader.borrow().epoch() == proposed.leader_epoch;
-    (hosted.role() == Role::Leads && is_same && !hosted.is_closing()).then_some(hosted)
+    (hosted.role() == Role::Leader && is_same && !hosted.is_closing()).then_some(hosted)
 }
 
 type Decided = BTreeMap<TopicPartition, (IsrProposal, Decision)>;
 
-async fn ask(
+async fn send_alter_partition(
     shard: &Rc<Shard>,
     connection: &mut Option<Connection>,
-    asked: &[&IsrProposal],
+    batch: &[&IsrProposal],
     waiting: &Waiting,
 ) -> Result<Decided, ClientError> {
     let connection = match connection {
@@ -138,7 +143,7 @@ async fn ask(
         None => connection.insert(controllers::open(shard).await?),
     };
     let mut topics: BTreeMap<TopicId, Vec<AlterPartitionData>> = BTreeMap::new();
-    for IsrProposal { id, leader_epoch, proposal } in asked {
+    for IsrProposal { id, leader_epoch, proposal } in batch {
         let of =
             |(id, epoch): &(BrokerId, i64)| InSyncBroker { broker_id: id.0, broker_epoch: *epoch };
         topics.entry(id.topic_id).or_default().push(AlterPartitionData {
@@ -157,35 +162,36 @@ async fn ask(
         topics: topics.into_iter().map(topic).collect(),
     };
     let version = connection.version(ApiKey::AlterPartition, 3)?;
-    let answer: AlterPartitionResponse =
-        connection.ask_within(&request, version, ANSWER_WITHIN).await?;
-    if answer.error_code != 0 {
-        return Err(ErrorCode::from_code(answer.error_code).into());
+    let response: AlterPartitionResponse =
+        connection.request_in_version(&request, version, REQUEST_TIMEOUT).await?;
+    if response.error_code != 0 {
+        return Err(ErrorCode::from_code(response.error_code).into());
     }
     let mut decided = Decided::new();
-    for topic in answer.topics {
-        for told in topic.partitions {
-            let partition = PartitionIndex(told.partition_index);
+    for topic in response.topics {
+        for result in topic.partitions {
+            let partition = PartitionIndex(result.partition_index);
             let id = TopicPartition { topic_id: topic.topic_id, partition };
             let Some(proposed) = waiting.get(&id) else { continue };
-            decided.insert(id, (proposed.clone(), decision_of(&told)?));
+            decided.insert(id, (proposed.clone(), decision_of(&result)?));
         }
     }
     Ok(decided)
 }
 
-/// What the answer for one partition means.
+/// Interprets one partition's result. Most errors leave the outcome unknown, because an earlier
+/// attempt may have succeeded.
 ///
 /// # Errors
-/// Another controller is to be asked: this one knows less than this broker.
-fn decision_of(told: &AlteredPartition) -> Result<Decision, ClientError> {
-    Ok(match ErrorCode::from_code(told.error_code) {
+/// The controller is not the active one, so the request must be sent again.
+fn decision_of(result: &AlteredPartition) -> Result<Decision, ClientError> {
+    Ok(match ErrorCode::from_code(result.error_code) {
         ErrorCode::None => Decision::Now {
-            partition_epoch: told.partition_epoch,
-            in_sync: told.isr.iter().copied().map(BrokerId).collect(),
+            partition_epoch: result.partition_epoch,
+            in_sync: result.isr.iter().copied().map(BrokerId).collect(),
         },
         error @ ErrorCode::NotController => return Err(error.into()),
-        // Somebody proposed cannot be in sync now: nothing was changed.
+        // A proposed replica is not eligible, so the ISR is certainly unchanged.
         ErrorCode::IneligibleReplica => Decision::Refused,
         _ => Decision::Unknown,
     })
@@ -206,10 +212,10 @@ mod tests {
     }
 
     #[test]
-    fn of_more_than_a_request_takes_each_has_its_turn() {
+    fn proposals_beyond_the_request_limit_are_sent_in_rotation() {
         let mut waiting = Waiting::new();
         replace_older(&mut waiting, (0..6_000).map(|index| proposed(index, 1)).collect());
-        let indexes = |asked: &[&IsrProposal]| asked.iter().map(|one| one.id.partition.0).collect();
+        let indexes = |batch: &[&IsrProposal]| batch.iter().map(|one| one.id.partition.0).collect();
         let first = next_of(&waiting, None);
         let second = next_of(&waiting, first.last().map(|one| one.id));
         let expected: [Vec<i32>; 2] =
@@ -219,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_asked_for_once_however_many_proposals_come_together() {
+    fn newer_proposal_replaces_the_queued_one_of_its_partition() {
         let mut waiting = Waiting::new();
         replace_older(&mut waiting, vec![proposed(0, 3)]);
         replace_older(&mut waiting, vec![proposed(1, 4), proposed(0, 4), proposed(1, 5)]);

@@ -12,10 +12,11 @@ use std::hash::BuildHasher;
 use std::rc::Rc;
 use storage::directory::high_watermarks::{self, HighWatermarks};
 
-/// Notes it from time to time, for ever; on the first shard.
-pub(crate) async fn note_for_ever(shard: Rc<Shard>) {
-    let every = shard.node.config.member.as_ref().map(|member| member.note_committed_every);
-    let every = every.expect("only members have others to wait for");
+/// Writes the checkpoint periodically if a high watermark has changed. It runs on shard 0.
+pub(crate) async fn write_periodically(shard: Rc<Shard>) {
+    let every =
+        shard.node.config.member.as_ref().map(|member| member.high_watermark_checkpoint_interval);
+    let every = every.expect("only a broker in a cluster checkpoints high watermarks");
     let (mut fails, mut before) = (false, Vec::new());
     while !shard.stopping.get() {
         timer::sleep(every).await;
@@ -27,7 +28,7 @@ pub(crate) async fn note_for_ever(shard: Rc<Shard>) {
             continue;
         }
         before = now;
-        let noted = note(&shard).await;
+        let noted = write(&shard).await;
         if let Err(why) = &noted
             && !fails
         {
@@ -41,7 +42,8 @@ pub(crate) async fn note_for_ever(shard: Rc<Shard>) {
     }
 }
 
-/// Differs whenever there is something new to note: a HighWatermark only grows while its partition is served.
+/// A fingerprint of the shard's high watermarks and directory moves. It changes with any progress,
+/// because a high watermark only grows while its partition is open.
 fn progress(shard: &Shard) -> impl PartialEq + Send + use<> {
     let weighted = |hosted: &Rc<HostedPartition>| {
         let weight = FxBuildHasher.hash_one(hosted.id) | 1;
@@ -50,21 +52,25 @@ fn progress(shard: &Shard) -> impl PartialEq + Send + use<> {
     (shard.all_hosted().iter().map(weighted).fold(0, u64::wrapping_add), shard.moves.done.get())
 }
 
-/// Notes it, on the first shard. What is less than was noted before is durable once this returns: other records may come
-/// in its place.
+/// Writes the checkpoint of each log directory. It must run on shard 0.
+///
+/// If an entry was lowered or removed, the write is fsynced. Otherwise a crash could restore the
+/// old value, and new records at those offsets would count as committed.
 ///
 /// # Errors
-/// The disk's.
-pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), BrokerError> {
-    assert!(shard.id() == 0, "one shard writes");
-    let turn = shard.membership.noting.take(());
-    turn.come().await;
+/// A write fails.
+pub(crate) async fn write(shard: &Rc<Shard>) -> Result<(), BrokerError> {
+    assert!(shard.id() == 0, "only shard 0 writes the checkpoint");
+    let turn = shard.membership.checkpoint_turns.take(());
+    turn.wait().await;
     let mut dirs = vec![HighWatermarks::new(); shard.node.dirs.len()];
     for to in 0..shard.mailbox.shards() {
-        for (id, (number, offset)) in shard.call(to, async |shard| known(&shard)).await {
+        for (id, (number, offset)) in
+            shard.call(to, async |shard| collect_high_watermarks(&shard)).await
+        {
             // A zero is needed only to override an older entry.
             let is_noted =
-                || shard.membership.noted.borrow().iter().any(|dir| dir.contains_key(&id));
+                || shard.membership.checkpointed.borrow().iter().any(|dir| dir.contains_key(&id));
             if offset > Offset::ZERO || is_noted() {
                 dirs[number].insert(id, offset);
             }
@@ -72,7 +78,7 @@ pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     }
     for (number, known) in dirs.into_iter().enumerate() {
         let dir = &shard.node.dirs[number];
-        let all = &shard.membership.noted;
+        let all = &shard.membership.checkpointed;
         let is_same = all.borrow().get(number).map_or(known.is_empty(), |before| *before == known);
         if is_same || dir.health.is_offline() {
             continue;
@@ -82,20 +88,20 @@ pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), BrokerError> {
         let durably = all.borrow().get(number).is_some_and(|before| before.iter().any(is_less));
         let written = high_watermarks::write(&dir.path, &known, durably).await;
         written?;
-        shard.membership.noted.borrow_mut()[number] = known;
+        shard.membership.checkpointed.borrow_mut()[number] = known;
     }
     Ok(())
 }
 
-/// What a shard knows of its partitions. Of one that is not open, for now or because the broker stops, that is what was
-/// known before.
-fn known(shard: &Shard) -> Vec<(TopicPartition, (usize, Offset))> {
+/// The directory number and high watermark of each partition of the shard. A partition that is not
+/// open, temporarily or during the shutdown, keeps its last known value.
+fn collect_high_watermarks(shard: &Shard) -> Vec<(TopicPartition, (usize, Offset))> {
     let mut committed = shard.membership.committed.borrow_mut();
     let image = shard.image();
     committed
         .retain(|id, _| image.by_id.get(&id.topic_id).is_some_and(|topic| shard.has(topic, *id)));
     for hosted in shard.all_hosted() {
-        let number = shard.logs.number_of(&hosted.log);
+        let number = shard.logs.dir_index_of(&hosted.log);
         committed.insert(hosted.id, (number, hosted.leader.borrow().high_watermark()));
     }
     committed.iter().map(|(id, known)| (*id, *known)).collect()

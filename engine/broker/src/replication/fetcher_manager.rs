@@ -8,7 +8,7 @@ use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
 use model::{BrokerId, TopicPartition};
-use partition::Manner;
+use partition::FetchMode;
 use runtime::{Slice, spawn};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -39,7 +39,7 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
                     source.partitions.insert(id, new);
                 }
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         counts.retain(|_, count| *count > 0);
         let address = |id: &i32| {
@@ -48,12 +48,12 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
             Some((*id, format!("{host}:{port}")))
         };
         source.brokers = counts.keys().filter_map(address).collect();
-        view.see(&shard, source.clone());
+        view.update(&shard, source.clone());
         for &leader in source.brokers.keys() {
-            if view.copied.borrow_mut().insert(leader) {
+            if view.fetchers.borrow_mut().insert(leader) {
                 let (shard, view) = (Rc::clone(&shard), Rc::clone(&view));
                 let settings = controllers::settings_by(&shard, &member.to_brokers);
-                spawn(ReplicaFetcher::run(shard, view, settings, leader, Manner::Replica));
+                spawn(ReplicaFetcher::run(shard, view, settings, leader, FetchMode::Replica));
             }
         }
         let is_new = || {

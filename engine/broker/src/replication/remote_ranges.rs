@@ -5,7 +5,7 @@
 //! its own connection, takes the partition over and fetches as a consumer up to the leader's local
 //! log start offset. The leader's other partitions never wait for its remote storage.
 
-use crate::replication::session::Wanted;
+use crate::replication::session::FetchTarget;
 use client::ClientError;
 use client::Connection;
 use model::{Offset, TopicPartition};
@@ -108,7 +108,7 @@ impl Lane {
     pub(crate) async fn find_ends(
         &self,
         connection: &mut Connection,
-        wanted: &[Wanted],
+        wanted: &[FetchTarget],
     ) -> Result<(), ClientError> {
         for one in wanted {
             if self.ranges.ends.borrow().get(&one.id) != Some(&None) {
@@ -121,7 +121,7 @@ impl Lane {
             }];
             let topics = vec![ListOffsetsTopic { name: one.topic.to_string(), partitions }];
             let request = ListOffsetsRequest { topics, ..Default::default() };
-            let response: ListOffsetsResponse = connection.ask(&request).await?;
+            let response: ListOffsetsResponse = connection.request(&request).await?;
             let mut found = response.topics.iter().flat_map(|topic| &topic.partitions);
             let found = found.find(|found| found.error_code == 0 && found.offset >= 0);
             let end = Offset(found.map_or(i64::MAX, |found| found.offset));

@@ -25,79 +25,88 @@ use std::time::Duration;
 use storage::Refilled;
 use wire::metadata_records::LOST;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// So long a partition that is in doubt waits for the others. From then on they are asked once in that time.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// A replica that was needed is not given up again for so long: two that are damaged would hand the lead to each other all the time.
-const RESTS: Duration = Duration::from_secs(60);
-/// Of damage in one piece.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The time for which a repair is retried at every check. After that the fallbacks apply, and the
+/// repair is tried once per this interval.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
+/// The backoff after a resync was cancelled because the replica is needed. Without it, two corrupt
+/// replicas would keep handing the leadership to each other.
+const RESYNC_BACKOFF: Duration = Duration::from_secs(60);
+/// The maximum size of one corrupt range that is repaired.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Mends what reads have met, for ever.
-pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
-    // Since when each is known, and when it is tried next.
+/// Periodically repairs the corruption that reads have detected.
+pub(crate) async fn run(shard: Rc<Shard>) {
+    // For each corrupt replica, the time of detection and the time of the next attempt.
     let mut known: BTreeMap<TopicPartition, (Nanos, Nanos)> = BTreeMap::new();
     loop {
-        timer::sleep(LOOK_EVERY).await;
-        let mut ids: BTreeSet<_> = shard.homes().iter().flat_map(|home| home.rotten()).collect();
-        // One that was cut while it was mended is in doubt still.
+        timer::sleep(CHECK_INTERVAL).await;
+        let mut ids: BTreeSet<_> =
+            shard.log_dirs().iter().flat_map(|home| home.corrupt_partitions()).collect();
+        // A replica that was truncated during its repair may no longer be corrupt, but can still
+        // have incomplete producer state.
         ids.extend(known.keys());
-        let is_hurt = |hosted: Rc<HostedPartition>| {
-            hosted.log.is_rotten() || hosted.is_in_doubt() || hosted.is_given_up.get()
+        let needs_repair = |hosted: Rc<HostedPartition>| {
+            hosted.log.is_corrupt() || hosted.awaits_repair() || hosted.needs_resync.get()
         };
-        ids.retain(|id| shard.replica(*id).is_some_and(is_hurt) && !shard.stopping.get());
+        ids.retain(|id| shard.replica(*id).is_some_and(needs_repair) && !shard.stopping.get());
         known.retain(|id, _| ids.contains(id));
         for id in ids {
             let now = clock::now();
             let (since, due) = known.entry(id).or_insert((now, now));
             let Some(hosted) = shard.replica(id) else { continue };
-            if hosted.is_given_up.get() && !may_go(&shard, &hosted) {
-                give_up(&shard, &hosted, false);
-                *due = now + RESTS;
+            if hosted.needs_resync.get() && !may_report_lost(&shard, &hosted) {
+                set_needs_resync(&shard, &hosted, false);
+                *due = now + RESYNC_BACKOFF;
             }
             if now < *due {
                 continue;
             }
-            let is_late = now >= *since + PATIENCE;
+            let is_late = now >= *since + REPAIR_TIMEOUT;
             if is_late {
-                *due = now + PATIENCE;
+                *due = now + REPAIR_TIMEOUT;
             }
-            let was_in_doubt = hosted.is_in_doubt();
-            look_after(&shard, &hosted, is_late).await;
-            if was_in_doubt && !hosted.is_in_doubt() {
-                // Once it leads the others learn what is committed, and can give that.
+            let awaited_repair = hosted.awaits_repair();
+            repair_or_fall_back(&shard, &hosted, is_late).await;
+            if awaited_repair && !hosted.awaits_repair() {
+                // The timeout starts again. Once this replica leads, the followers learn the high
+                // watermark and can serve the committed batches.
                 known.remove(&id);
             }
         }
     }
 }
 
-async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bool) {
+async fn repair_or_fall_back(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bool) {
     let (id, me) = (hosted.id, shard.node.id());
     let placed = || shard.image().by_id.get(&id.topic_id)?.placed(id.partition.0).cloned();
     let mut others = placed().map_or(Vec::new(), |placed| placed.replicas.to_vec());
     others.retain(|other| *other != me);
-    let mended = mend(shard, hosted, &others).await;
+    let repaired = repair_in_place(shard, hosted, &others).await;
     if hosted.is_closing() || shard.stopping.get() {
         return;
     }
-    if hosted.is_given_up.get() {
-        // It has not fetched since the last look, so no leader is about to take it for in sync.
+    if hosted.needs_resync.get() {
+        // The replica has not fetched since the last check, so no leader is about to add it to the
+        // ISR.
         let lost = placed().filter(|placed| placed.directory_on(me) == Some(LOST));
-        if let (Err(why), Some(placed)) = (&mended, lost)
-            && is_had_by(shard, hosted, placed.leader).await
-            && directories::is_spare(&shard.image(), id, me)
+        if let (Err(why), Some(placed)) = (&repaired, lost)
+            && is_served_by(shard, hosted, placed.leader).await
+            && directories::is_redundant(&shard.image(), id, me)
         {
-            resync::renew_if_spared(shard, id, &format!("the repair failed: {why}")).await;
+            resync::recreate_if_safe(shard, id, &format!("the repair failed: {why}")).await;
         }
-        return give_up(shard, hosted, false);
+        return set_needs_resync(shard, hosted, false);
     }
-    match mended {
-        // Nothing is cut: its producers are read again.
-        Ok(()) if hosted.is_in_doubt() => drop(shard.cut(hosted, hosted.log.log_end()).await),
-        Ok(()) => hosted.make_sure().await,
+    match repaired {
+        // This truncation removes nothing. It reopens the partition, which rebuilds the producer
+        // state.
+        Ok(()) if hosted.awaits_repair() => {
+            drop(shard.truncate(hosted, hosted.log.log_end()).await)
+        }
+        Ok(()) => hosted.rebuild_aborted_transactions().await,
         Err(_) if !is_late && !others.is_empty() => {}
-        Err(why) if !hosted.is_in_doubt() => {
+        Err(why) if !hosted.awaits_repair() => {
             error!(
                 "The replica is corrupt and cannot be repaired in place. It will be replicated \
                  from scratch once two other in-sync replicas have the affected records. To rely \
@@ -107,8 +116,8 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
                 error = why
             );
             for other in placed().map_or(Vec::new(), |placed| placed.in_sync.to_vec()) {
-                if may_go(shard, hosted) && is_had_by(shard, hosted, other).await {
-                    return give_up(shard, hosted, true);
+                if may_report_lost(shard, hosted) && is_served_by(shard, hosted, other).await {
+                    return set_needs_resync(shard, hosted, true);
                 }
             }
         }
@@ -117,38 +126,42 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
             retake_role(shard, hosted);
         }
         Err(why) => {
-            // A leader that cannot give it may need what is here.
-            let from = hosted.log.rotten_from().await.ok().flatten();
+            // The replica is discarded only if the leader can serve the offset or reports it as out
+            // of range. Otherwise the leader may need this replica's records.
+            let from = hosted.log.corrupt_from().await.ok().flatten();
             let leader = placed().map_or(me, |placed| placed.leader);
-            let given = peers::fetch(shard, leader, id, from.unwrap_or_default()).await;
-            if matches!(given, Ok(_) | Err(ErrorCode::OffsetOutOfRange)) && !hosted.is_closing() {
-                resync::renew_if_spared(shard, id, &format!("the log is corrupt: {why}")).await;
+            let fetched = peers::fetch(shard, leader, id, from.unwrap_or_default()).await;
+            if matches!(fetched, Ok(_) | Err(ErrorCode::OffsetOutOfRange)) && !hosted.is_closing() {
+                resync::recreate_if_safe(shard, id, &format!("the log is corrupt: {why}")).await;
             }
         }
     }
 }
 
-/// Whether another broker gives the place that is damaged here.
-async fn is_had_by(shard: &Shard, hosted: &HostedPartition, other: BrokerId) -> bool {
-    let from = hosted.log.rotten_from().await.ok().flatten();
+/// Whether another broker serves records from the first corrupt offset of this replica.
+async fn is_served_by(shard: &Shard, hosted: &HostedPartition, other: BrokerId) -> bool {
+    let from = hosted.log.corrupt_from().await.ok().flatten();
     let Some(from) = from.filter(|_| other != shard.node.id()) else { return false };
-    let given = peers::fetch(shard, other, hosted.id, from).await;
-    given.is_ok_and(|batches| !batches.is_empty()) && !hosted.is_closing()
+    let fetched = peers::fetch(shard, other, hosted.id, from).await;
+    fetched.is_ok_and(|batches| !batches.is_empty()) && !hosted.is_closing()
 }
 
-/// Whether controllers would hear that it is lost, and readers gain by that or nobody needs it.
-fn may_go(shard: &Shard, hosted: &HostedPartition) -> bool {
+/// Whether the replica may be reported as lost. The controller must be reachable and support
+/// directory assignments. The replica must be redundant, or be the leader, whose consumers benefit
+/// from a new one.
+fn may_report_lost(shard: &Shard, hosted: &HostedPartition) -> bool {
     let image = shard.image();
-    let is_spare = directories::is_spare(&image, hosted.id, shard.node.id());
-    directories::are_known(&image)
-        && !shard.node.is_cut_off()
-        && (is_spare || hosted.role() == Role::Leads)
+    let is_spare = directories::is_redundant(&image, hosted.id, shard.node.id());
+    directories::are_supported(&image)
+        && !shard.node.is_session_expired()
+        && (is_spare || hosted.role() == Role::Leader)
 }
 
-/// Has the controllers told that it is lost, or that it is back.
-fn give_up(shard: &Rc<Shard>, hosted: &HostedPartition, is_given_up: bool) {
-    hosted.is_given_up.set(is_given_up);
-    shard.membership.has_failed.set(true);
+/// Sets or clears `needs_resync`, and triggers the report to the controller that the replica is
+/// lost or back.
+fn set_needs_resync(shard: &Rc<Shard>, hosted: &HostedPartition, needs_resync: bool) {
+    hosted.needs_resync.set(needs_resync);
+    shard.membership.needs_directory_scan.set(true);
     retake_role(shard, hosted);
 }
 
@@ -159,13 +172,13 @@ fn retake_role(shard: &Rc<Shard>, hosted: &HostedPartition) {
     shard.membership.changed.notify();
 }
 
-async fn mend(
+async fn repair_in_place(
     shard: &Shard,
     hosted: &HostedPartition,
     others: &[BrokerId],
 ) -> Result<(), BrokerError> {
     let mut before = None;
-    while let Some(from) = hosted.log.rotten_from().await? {
+    while let Some(from) = hosted.log.corrupt_from().await? {
         if before.replace(from) == Some(from) {
             return Err(BrokerError::Corrupt(format!(
                 "the data at offset {from} is still corrupt after it was rewritten"
@@ -174,7 +187,7 @@ async fn mend(
         let mut taken = Err(BrokerError::Corrupt("there is no other replica".to_owned()));
         for &other in others {
             if taken.is_err() {
-                taken = take(shard, hosted, other, from).await;
+                taken = repair_range(shard, hosted, other, from).await;
                 taken = taken.map_err(|why| {
                     why.context(format!("cannot repair offset {from} from broker {other}"))
                 });
@@ -185,8 +198,8 @@ async fn mend(
     Ok(())
 }
 
-/// Mends one place with what a broker has.
-async fn take(
+/// Repairs the corrupt range at `from` with batches from another broker.
+async fn repair_range(
     shard: &Shard,
     hosted: &HostedPartition,
     other: BrokerId,
@@ -212,13 +225,13 @@ async fn take(
                 );
                 return Ok(());
             }
-            Refilled::Lacks(lacked) if lacked > next => next = lacked,
-            Refilled::Lacks(_) => {
+            Refilled::NeedsMore(lacked) if lacked > next => next = lacked,
+            Refilled::NeedsMore(_) => {
                 return Err(BrokerError::Unavailable(
                     "the offset is not committed on that replica".to_owned(),
                 ));
             }
-            Refilled::Unfit => {
+            Refilled::Mismatch => {
                 return Err(BrokerError::Corrupt(
                     "that replica's batches do not match the corrupt range".to_owned(),
                 ));

@@ -5,15 +5,16 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
-/// Who is to give the records from an offset on to a consumer that stands in `rack_id`: the replica there that is
-/// furthest; `None`: the leader, who is asked here.
-pub(crate) fn nearer(
+/// Selects the preferred read replica for a consumer in `rack_id`: the most advanced ISR follower
+/// in that rack that can serve `from`. Returns `None` if the consumer should stay with the leader.
+pub(crate) fn preferred_read_replica(
     shard: &Shard,
     hosted: &HostedPartition,
     rack_id: &str,
     from: Offset,
 ) -> Option<BrokerId> {
-    let member = shard.node.config.member.as_ref().filter(|member| member.sends_to_nearest)?;
+    let member =
+        shard.node.config.member.as_ref().filter(|member| member.selects_replica_by_rack)?;
     if member.rack.as_deref() == Some(rack_id) {
         return None;
     }
@@ -24,11 +25,12 @@ pub(crate) fn nearer(
     hosted.furthest_follower(from, is_there)
 }
 
-/// Whether a follower may answer a consumer that reads from an offset on, and believes in a leader's epoch.
+/// Checks that a follower can serve a consumer's offset and leader epoch.
 ///
 /// # Errors
-/// One of the two knows an older epoch; or the follower has less than the consumer, which asks the leader then: its own
-/// offset is not to be thought out of range.
+/// The epochs differ, or the offset is outside the log. An offset beyond the log end gets
+/// OFFSET_NOT_AVAILABLE, so that the consumer returns to the leader and does not reset its
+/// position.
 pub(crate) fn check_follower(
     shard: &Shard,
     hosted: &HostedPartition,

@@ -17,54 +17,61 @@ use std::time::Duration;
 use storage::StorageError;
 use wire::metadata_records::MIGRATING;
 
-/// What could not be begun anew is tried again after this long.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// The interval at which failed replicas are checked again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Looks for partitions that cannot be opened, and has those copied that others have, for ever.
-pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
+/// Recreates the replicas whose logs cannot be opened, where that is safe, and retries interrupted
+/// recreations.
+pub(crate) async fn run(shard: Rc<Shard>) {
     loop {
         let image = shard.image();
-        // What is on a disk that is away may come back with it.
+        // Nothing is recreated while a directory is offline, because a missing replica may return
+        // with that disk.
         if shard.node.dirs.iter().all(|dir| !dir.health.is_offline()) {
             for refusal in shard.logs.refusals() {
                 let id = refusal.id;
-                if refusal.is_nowhere() && is_to_lead_empty(&image, id, shard.node.id()) {
+                if refusal.is_missing() && is_to_lead_empty(&image, id, shard.node.id()) {
                     warning!(
                         "The partition restarts empty after a lost disk and an unclean leader \
                          election.",
                         partition = partition_name(&shard.image(), id)
                     );
-                    try_to_renew(&shard, id).await;
+                    try_to_recreate(&shard, id).await;
                 } else if is_lost(&refusal.error) {
-                    renew_if_spared(&shard, id, "the log could not be opened").await;
+                    recreate_if_safe(&shard, id, "the log could not be opened").await;
                 }
             }
-            shard.membership.given_up.borrow_mut().retain(|id| shard.replica(*id).is_none());
-            let given_up = shard.membership.given_up.borrow().clone();
-            for id in given_up {
-                try_to_renew(&shard, id).await;
+            shard
+                .membership
+                .pending_recreation
+                .borrow_mut()
+                .retain(|id| shard.replica(*id).is_none());
+            let pending = shard.membership.pending_recreation.borrow().clone();
+            for id in pending {
+                try_to_recreate(&shard, id).await;
             }
         }
         let is_new = || (!Arc::ptr_eq(&image, &shard.image())).then_some(());
-        let again_at = clock::now() + AGAIN_AFTER;
+        let again_at = clock::now() + RETRY_INTERVAL;
         timer::before(Some(again_at), shard.membership.changed.until(is_new)).await;
     }
 }
 
-/// Has a replica copied anew if its leader does not count on it. It must not be fetching: it might be about to be in sync.
-pub(crate) async fn renew_if_spared(shard: &Rc<Shard>, id: TopicPartition, which: &str) {
-    let Some(leader) = leader_with_all(shard, &shard.image(), id) else { return };
+/// Replicates a replica from scratch if the leader does not rely on it. The replica must not be
+/// fetching, because it might be about to join the ISR.
+pub(crate) async fn recreate_if_safe(shard: &Rc<Shard>, id: TopicPartition, which: &str) {
+    let Some(leader) = independent_leader(shard, &shard.image(), id) else { return };
     warning!(
         "Discarding the replica and replicating from scratch.",
         partition = partition_name(&shard.image(), id),
         leader = leader,
         reason = which
     );
-    try_to_renew(shard, id).await;
+    try_to_recreate(shard, id).await;
 }
 
-async fn try_to_renew(shard: &Rc<Shard>, id: TopicPartition) {
-    if let Err(why) = renew(shard, id, None).await {
+async fn try_to_recreate(shard: &Rc<Shard>, id: TopicPartition) {
+    if let Err(why) = recreate(shard, id, None).await {
         error!(
             "Failed to recreate the replica; retrying.",
             partition = partition_name(&shard.image(), id),
@@ -73,12 +80,13 @@ async fn try_to_renew(shard: &Rc<Shard>, id: TopicPartition) {
     }
 }
 
-/// Whether nothing but a copy brings a partition back.
+/// Whether the error is permanent, so that only replication can restore the replica.
 fn is_lost(error: &StorageError) -> bool {
-    !error.is_passing() && !matches!(error, StorageError::Offline)
+    !error.is_transient() && !matches!(error, StorageError::Offline)
 }
 
-/// Whether somebody has had this broker elected for a partition that is in none of its directories.
+/// Whether an operator's unclean election has made this broker the leader although it lost the
+/// replica's disk.
 fn is_to_lead_empty(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> bool {
     let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
     placed.is_some_and(|one| {
@@ -86,8 +94,13 @@ fn is_to_lead_empty(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> 
     })
 }
 
-/// Who leads a partition without counting on what this broker has of it.
-fn leader_with_all(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> Option<BrokerId> {
+/// The partition's leader, if it is another unfenced broker and this replica is in neither the ISR
+/// nor the ELR.
+fn independent_leader(
+    shard: &Shard,
+    image: &MetadataImage,
+    id: TopicPartition,
+) -> Option<BrokerId> {
     let placed = image.by_id.get(&id.topic_id)?.placed(id.partition.0)?;
     let is_there = image.brokers.get(&placed.leader).is_some_and(|leader| !leader.is_fenced);
     let me = shard.node.id();
@@ -102,7 +115,8 @@ fn leader_with_all(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> 
     (is_there && placed.leader != me && !placed.in_sync.contains(&me)).then_some(placed.leader)
 }
 
-/// The state that justified discarding a replica. `renew` may wait, and checks it again afterwards.
+/// The state that justified discarding a replica. `recreate` may wait, and checks it again
+/// afterwards.
 #[derive(Clone, Copy)]
 pub(crate) struct Precondition {
     /// The leader of a later epoch may count on the replica.
@@ -123,17 +137,17 @@ impl Precondition {
 /// Replaces one of the shard's replicas with an empty one, unless the precondition no longer holds.
 ///
 /// # Errors
-/// The disk's.
-pub(crate) async fn renew(
+/// A disk operation fails.
+pub(crate) async fn recreate(
     shard: &Rc<Shard>,
     id: TopicPartition,
     precondition: Option<Precondition>,
 ) -> Result<(), BrokerError> {
     let owner = shard.id();
     let body = move |first: Rc<Shard>| async move {
-        // Nobody else makes or removes partitions meanwhile.
+        // The catalog's turn keeps other tasks from creating or removing partitions meanwhile.
         let turn = first.catalogue().turns.take(());
-        turn.come().await;
+        turn.wait().await;
         let dropped = first.call(owner, move |shard| async move {
             let holds = precondition.is_none_or(|precondition| precondition.holds(&shard, id));
             if holds { shard.drop_replica(id).await } else { Ok(false) }
@@ -141,11 +155,13 @@ pub(crate) async fn renew(
         if !dropped.await? {
             return Ok(());
         }
-        // What was committed of the old records says nothing of those that come.
-        if let Err(why) = checkpoint::note(&first).await {
-            // It is neither served nor refused now: nobody else would think of it.
+        // The old high watermark must leave the checkpoint first, because it does not apply to the
+        // new records.
+        if let Err(why) = checkpoint::write(&first).await {
+            // The replica is now neither open nor listed as failed, so only this entry causes a
+            // retry.
             let keep = move |shard: Rc<Shard>| async move {
-                shard.membership.given_up.borrow_mut().insert(id)
+                shard.membership.pending_recreation.borrow_mut().insert(id)
             };
             first.call(owner, keep).await;
             return Err(why);

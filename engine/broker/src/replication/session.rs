@@ -10,15 +10,15 @@ use std::rc::{Rc, Weak};
 use wire::fetch::next_session_epoch;
 
 /// A partition that the fetcher replicates.
-pub(crate) struct Wanted {
+pub(crate) struct FetchTarget {
     pub(crate) id: TopicPartition,
     pub(crate) topic: TopicName,
     pub(crate) hosted: Rc<HostedPartition>,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
 }
 
-impl Wanted {
-    /// If that broker leads it, and this shard has a copy that can go on.
+impl FetchTarget {
+    /// Returns the partition if that broker leads it and this shard's replica is able to fetch.
     pub(crate) fn of(
         shard: &Shard,
         source: &Source,
@@ -27,11 +27,11 @@ impl Wanted {
     ) -> Option<Self> {
         let led = source.partitions.get(&id).filter(|one| one.leader == broker)?;
         let hosted = shard.replica(id)?;
-        let is_copy =
-            hosted.role() != Role::Leads && !hosted.log.is_offline() && !hosted.is_in_doubt();
+        let can_fetch =
+            hosted.role() != Role::Leader && !hosted.log.is_offline() && !hosted.awaits_repair();
         let (topic, leader_epoch) = (led.topic.clone(), led.leader_epoch);
         let waits = leader_epoch.is_some_and(|epoch| shard.awaits_bootstrap(&hosted, epoch));
-        (is_copy && !waits).then_some(Self { id, topic, hosted, leader_epoch })
+        (can_fetch && !waits).then_some(Self { id, topic, hosted, leader_epoch })
     }
 
     pub(crate) fn position(&self) -> Position {
@@ -40,7 +40,7 @@ impl Wanted {
         Position { id, leader_epoch, start, end, latest_epoch }
     }
 
-    /// Where the records of an epoch, and of all before it, end.
+    /// The local end offset of the largest leader epoch up to `epoch`.
     pub(crate) fn end_of(&self, epoch: LeaderEpoch) -> Offset {
         self.hosted.log.end_of_epoch(epoch).1
     }
@@ -52,40 +52,41 @@ impl Wanted {
 
 /// A partition in the leader's session. Its reference is weak, so that the partition can be handed
 /// over to another shard while a fetch waits.
-pub(crate) struct Asked {
+pub(crate) struct SessionPartition {
     pub(crate) topic: TopicName,
     hosted: Weak<HostedPartition>,
     pub(crate) from: Offset,
     /// The log start offset, which tiered storage keeps below the local one in `at`.
     pub(crate) log_start: Offset,
-    /// The copy as it was then. What comes belongs right there, or nowhere.
+    /// The replica's position at the time of the request. A response applies only if the log still
+    /// ends there.
     pub(crate) at: Position,
 }
 
-impl Asked {
+impl SessionPartition {
     /// The partition, if this shard still has it.
-    pub(crate) fn wanted(&self) -> Option<Wanted> {
+    pub(crate) fn target(&self) -> Option<FetchTarget> {
         let (Position { id, leader_epoch, .. }, topic) = (self.at, self.topic.clone());
-        Some(Wanted { id, topic, hosted: self.hosted.upgrade()?, leader_epoch })
+        Some(FetchTarget { id, topic, hosted: self.hosted.upgrade()?, leader_epoch })
     }
 }
 
 /// The partitions that the next fetch request adds, updates or removes.
 #[derive(Default)]
 pub(crate) struct Changes {
-    pub(crate) asked: Vec<Rc<Asked>>,
+    pub(crate) updated: Vec<Rc<SessionPartition>>,
     pub(crate) forgotten: Vec<TopicPartition>,
 }
 
 /// The fetcher's record of what the leader's session holds, so that requests carry only changes.
 #[derive(Default)]
 pub(crate) struct Session {
-    /// 0: the source has given none.
+    /// The session ID, or 0 if the leader has assigned none.
     pub(crate) id: i32,
-    /// Of the next request; 0: it names everything, and asks for a new session.
+    /// The epoch of the next request. Epoch 0 is a full fetch that opens a new session.
     pub(crate) epoch: i32,
-    pub(crate) asked: BTreeMap<TopicPartition, Rc<Asked>>,
-    /// Partitions that may not be any more as they were asked for.
+    pub(crate) partitions: BTreeMap<TopicPartition, Rc<SessionPartition>>,
+    /// The partitions whose state may differ from what the leader's session holds.
     pub(crate) touched: BTreeSet<TopicPartition>,
     /// As of the last request: the leaders, the number of changes of the shard's partitions, and the
     /// number of failed directories.
@@ -116,33 +117,35 @@ impl Session {
         changed
     }
 
-    /// Asks for a partition, unless the source knows that much.
-    pub(crate) fn ask(&mut self, one: Wanted, from: Offset, changes: &mut Changes) {
+    /// Adds a partition to the next request, unless the leader's session already has the same
+    /// position.
+    pub(crate) fn update(&mut self, one: FetchTarget, from: Offset, changes: &mut Changes) {
         let (at, log_start) = (one.position(), one.hosted.log_start());
-        let is_same = |old: &Rc<Asked>| {
+        let is_same = |old: &Rc<SessionPartition>| {
             (old.from, old.at, old.log_start) == (from, at, log_start)
                 && old.hosted.as_ptr() == Rc::as_ptr(&one.hosted)
         };
-        if !self.asked.get(&one.id).is_some_and(is_same) {
+        if !self.partitions.get(&one.id).is_some_and(is_same) {
             let hosted = Rc::downgrade(&one.hosted);
-            let asked = Rc::new(Asked { topic: one.topic, hosted, from, log_start, at });
-            self.asked.insert(one.id, Rc::clone(&asked));
-            changes.asked.push(asked);
+            let entry = Rc::new(SessionPartition { topic: one.topic, hosted, from, log_start, at });
+            self.partitions.insert(one.id, Rc::clone(&entry));
+            changes.updated.push(entry);
         }
     }
 
     pub(crate) fn forget(&mut self, id: TopicPartition, changes: &mut Changes) {
-        changes.forgotten.extend(self.asked.remove(&id).map(|_| id));
+        changes.forgotten.extend(self.partitions.remove(&id).map(|_| id));
     }
 
-    /// An answer came, which names this session.
-    pub(crate) fn on_answer(&mut self, id: i32) {
+    /// Advances the session after a response with this session ID.
+    pub(crate) fn on_response(&mut self, id: i32) {
         self.id = id;
         self.epoch = if id == 0 { 0 } else { next_session_epoch(self.epoch) };
     }
 
-    /// The source may remember something else than was asked.
-    pub(crate) fn begin_anew(&mut self) {
+    /// Makes the next request a full fetch, because the leader's session may differ from this
+    /// record.
+    pub(crate) fn reset(&mut self) {
         self.epoch = 0;
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct SourceTopic {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Source {
     pub(crate) cluster_id: String,
-    /// HOST:PORT by id.
+    /// The `HOST:PORT` of each broker, by ID.
     pub(crate) brokers: BTreeMap<i32, String>,
     /// Only a shadow has them.
     pub(crate) topics: BTreeMap<TopicId, SourceTopic>,

@@ -51,7 +51,7 @@ async fn attempt(owner: &Shard, id: TopicPartition, pass: &mut Scrub) -> Attempt
             }
             Attempt::Done(step)
         }
-        Err(error) if error.is_passing() => Attempt::Retry,
+        Err(error) if error.is_transient() => Attempt::Retry,
         Err(_) => Attempt::Skip,
     }
 }

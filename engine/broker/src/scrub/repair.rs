@@ -21,10 +21,12 @@ pub(super) async fn attempt(shard: &Rc<Shard>, id: TopicPartition, corruption: &
     let is_own_mark = hosted.log.mark_for_repair(corruption);
     if shard.is_tiered(id) {
         match from_bucket(shard, &hosted).await {
-            Ok(()) => return hosted.make_sure().await,
+            Ok(()) => return hosted.rebuild_aborted_transactions().await,
             Err(why) => {
-                hosted
-                    .complain(&event!("Cannot repair corrupt data from the bucket.", error = why));
+                hosted.warn_limited(&event!(
+                    "Cannot repair corrupt data from the bucket.",
+                    error = why
+                ));
             }
         }
     }
@@ -37,7 +39,7 @@ pub(super) async fn attempt(shard: &Rc<Shard>, id: TopicPartition, corruption: &
 
 async fn from_bucket(shard: &Rc<Shard>, hosted: &HostedPartition) -> Result<(), BrokerError> {
     let log = &hosted.log;
-    let Some(from) = log.rotten_from().await? else {
+    let Some(from) = log.corrupt_from().await? else {
         return Ok(());
     };
     let (mut batches, mut next) = (Vec::new(), from);
@@ -58,9 +60,9 @@ async fn from_bucket(shard: &Rc<Shard>, hosted: &HostedPartition) -> Result<(), 
                     bytes = bytes
                 );
                 // This clears the mark once the batches verify.
-                return log.rotten_from().await.map(drop).map_err(BrokerError::from);
+                return log.corrupt_from().await.map(drop).map_err(BrokerError::from);
             }
-            Refilled::Lacks(lacked) if lacked > next => next = lacked,
+            Refilled::NeedsMore(lacked) if lacked > next => next = lacked,
             Refilled::Later => {
                 return Err(BrokerError::Unavailable(
                     "a write to the corrupt range is in progress".to_owned(),

@@ -2,7 +2,7 @@
 
 use crate::api::dispatch::start as start_request;
 use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit};
-use crate::network::handoff::{ClientConnection, Moving, Places};
+use crate::network::handoff::{ClientConnection, Moving, Permits};
 use crate::network::memory::HeldResponse;
 use crate::network::slots::Slot;
 use crate::server::revocation::Access;
@@ -32,36 +32,38 @@ pub(crate) struct Acceptor {
 
 struct Peer {
     socket: Rc<Socket>,
-    /// How many receives had ended when it was last looked at.
+    /// The socket's count of completed receives at the last sweep.
     receives: Cell<u64>,
-    /// The send that was under way then, what was not acknowledged, and for how many looks both stayed the same.
+    /// The send in progress and its unacknowledged bytes at the last sweep, and the number of
+    /// sweeps without a change.
     unread: Cell<(Option<u64>, i32, u64)>,
-    /// Its answers other than fetches that are made and not sent.
+    /// The budget share of the connection's unsent responses, except those of fetches.
     unsent: Rc<HeldResponse>,
     access: Rc<Access>,
 }
 
-/// Connections that were silent for so long, and up to twice that, give back the memory they receive in.
-const SILENT: Duration = Duration::from_secs(1);
-/// Memory that nobody needed for so many times `SILENT` goes back to the system. (Each second instead, a bulk load
-/// on a disk that stalls now and then had twice the page faults.)
-const TRIM_TURNS: u64 = 10;
-/// Who has not read an answer for so many times `SILENT` is let go when memory for answers is short.
-const UNREAD_TURNS: u64 = 5;
+/// The interval of the sweep over all connections. A connection that is idle for one to two
+/// intervals releases its receive buffer.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Unused receive buffers return to the system after this many sweeps. Doing so every second
+/// doubled the page faults of a bulk load on a disk that stalls occasionally.
+const TRIM_SWEEPS: u64 = 10;
+/// A client that reads nothing for this many sweeps is disconnected if response memory is short.
+const UNREAD_SWEEPS: u64 = 5;
 /// A shard delays the close of at most this many rejected connections, because each takes a file.
 const DELAYED_MAX: usize = 32;
 
 impl Peer {
-    /// Whether the same answer has been on its way for long; to be asked once in `SILENT`.
+    /// Whether a send has made no progress for `UNREAD_SWEEPS`. It must be called once per sweep.
     fn does_not_read(&self) -> bool {
-        let send = self.socket.send_under_way();
-        // Who reads slowly takes long for a send, and acknowledges some of it meanwhile.
+        let send = self.socket.pending_send();
+        // A slow reader also takes long for one send, but acknowledges some bytes meanwhile.
         let left = send.map_or(0, |_| self.socket.unacknowledged_bytes());
         let (before, left_before, looks) = self.unread.get();
         let is_same = send.is_some() && (send, left) == (before, left_before);
         let looks = if is_same { looks + 1 } else { 0 };
         self.unread.set((send, left, looks));
-        looks >= UNREAD_TURNS
+        looks >= UNREAD_SWEEPS
     }
 }
 
@@ -77,8 +79,8 @@ impl Acceptor {
 
     /// Serves connections until the shard is stopped.
     pub(crate) async fn serve(self: Rc<Self>, shard: &Rc<Shard>) {
-        spawn(Rc::clone(&self).rest_silent_for_ever(Rc::clone(shard)));
-        spawn(Rc::clone(&self).take_over_for_ever(Rc::clone(shard)));
+        spawn(Rc::clone(&self).sweep_connections(Rc::clone(shard)));
+        spawn(Rc::clone(&self).serve_moved_connections(Rc::clone(shard)));
         spawn(Rc::clone(&self).close_revoked(Rc::clone(shard)));
         for listener in 0..self.listeners.len() {
             let (shard, acceptor) = (Rc::clone(shard), Rc::clone(&self));
@@ -86,7 +88,8 @@ impl Acceptor {
         }
         shard.changed.until(|| shard.stopping.get().then_some(())).await;
         self.stop();
-        // The thread ends when its shard was stopped and has answered.
+        // The thread ends only after the shard has closed its partitions and reported that to shard
+        // 0.
         shard.changed.until(|| shard.stopped.get().then_some(())).await;
         timer::sleep(Duration::from_millis(1)).await;
     }
@@ -98,11 +101,11 @@ impl Acceptor {
         }
     }
 
-    /// Looks after a connection from now on; returns its number.
-    fn note(&self, shard: &Shard, socket: &Rc<Socket>) -> u64 {
+    /// Starts to track a connection, and returns its number.
+    fn register(&self, shard: &Shard, socket: &Rc<Socket>) -> u64 {
         let number = self.next.replace(self.next.get() + 1);
         let peer = Peer {
-            unsent: Rc::new(shard.other_answer_memory.hold()),
+            unsent: Rc::new(shard.response_memory.hold()),
             socket: Rc::clone(socket),
             receives: Cell::new(0),
             unread: Cell::default(),
@@ -112,23 +115,23 @@ impl Acceptor {
         number
     }
 
-    /// Serves a connection that was noted, until it ends or another shard has it.
-    async fn attend(
+    /// Serves a registered connection until it closes or moves to another shard.
+    async fn serve_connection(
         &self,
         shard: &Rc<Shard>,
         number: u64,
         stream: Stream,
-        visitor: ClientConnection,
-        places: Places,
+        client: ClientConnection,
+        permits: Permits,
     ) {
         let unsent = Rc::clone(&self.peers.borrow()[&number].unsent);
         let access = Rc::clone(&self.peers.borrow()[&number].access);
         let leaves =
-            connection::serve(shard, &stream, visitor, unsent, &access, start_request).await;
+            connection::serve(shard, &stream, client, unsent, &access, start_request).await;
         self.peers.borrow_mut().remove(&number);
-        let Some((to, visitor)) = leaves else { return stream.shutdown() };
-        let session = shard.fetch_sessions.hand_over(visitor.fetch_session);
-        let moving = Moving { stream: stream.pack(), visitor, places };
+        let Some((to, client)) = leaves else { return stream.shutdown() };
+        let session = shard.fetch_sessions.hand_over(client.fetch_session);
+        let moving = Moving { stream: stream.pack(), client, permits };
         let arrive = |there: &Rc<Shard>| {
             session.into_iter().for_each(|session| there.fetch_sessions.take_over(session));
             there.arrivals.push(moving);
@@ -136,18 +139,20 @@ impl Acceptor {
         shard.mailbox.send(to, Message::Call(Box::new(arrive)));
     }
 
-    /// Serves the connections that other shards send.
-    async fn take_over_for_ever(self: Rc<Self>, shard: Rc<Shard>) {
+    /// Serves the connections that other shards hand over.
+    async fn serve_moved_connections(self: Rc<Self>, shard: Rc<Shard>) {
         loop {
-            let Moving { stream, visitor, places } = shard.arrivals.next().await;
+            let Moving { stream, client: visitor, permits: places } = shard.arrivals.next().await;
             if shard.stopping.get() {
                 continue;
             }
             shard.request_counts().on_moved_here();
             let stream = stream.unpack(&shard.receive_pool);
-            let number = self.note(&shard, stream.socket());
+            let number = self.register(&shard, stream.socket());
             let (me, shard) = (Rc::clone(&self), Rc::clone(&shard));
-            spawn(async move { me.attend(&shard, number, stream, visitor, places).await });
+            spawn(
+                async move { me.serve_connection(&shard, number, stream, visitor, places).await },
+            );
         }
     }
 
@@ -197,15 +202,15 @@ impl Acceptor {
         None
     }
 
-    async fn rest_silent_for_ever(self: Rc<Self>, shard: Rc<Shard>) {
+    async fn sweep_connections(self: Rc<Self>, shard: Rc<Shard>) {
         for turn in 1u64.. {
-            timer::sleep(SILENT).await;
-            if turn.is_multiple_of(TRIM_TURNS) {
+            timer::sleep(SWEEP_INTERVAL).await;
+            if turn.is_multiple_of(TRIM_SWEEPS) {
                 shard.receive_pool.borrow_mut().trim();
             }
             shard.release_excess();
             shard.fetch_sessions.evict_if_slots_are_taken();
-            let is_short = shard.other_answer_memory.take_was_short();
+            let is_short = shard.response_memory.take_was_short();
             for peer in self.peers.borrow().values() {
                 peer.access.check_certificate(&peer.socket);
                 let receives = peer.socket.receives();
@@ -218,7 +223,7 @@ impl Acceptor {
                         address,
                         "Closed a connection that did not read its response while others waited \
                          for memory.",
-                        unread_seconds = UNREAD_TURNS
+                        unread_seconds = UNREAD_SWEEPS
                     );
                     peer.socket.shutdown();
                 }
@@ -229,12 +234,12 @@ impl Acceptor {
 
 /// Whether this is the inter-broker listener, and clients have another one.
 fn is_only_for_brokers(shard: &Shard, listener: usize) -> bool {
-    shard.node.config.listeners.len() > 1 && shard.node.is_for_brokers(listener as u16)
+    shard.node.config.listeners.len() > 1 && shard.node.is_inter_broker_listener(listener as u16)
 }
 
-/// Waits until there is a place for one more connection; `None` when the shard stops before. Others wait in
-/// the listener's queue meanwhile, as in Kafka.
-async fn until_place(shard: &Shard, listener: usize) -> Option<(Slot, ConnectionPermit)> {
+/// Waits until the connection limits admit one more connection. Returns `None` if the shard stops
+/// first. As in Kafka, further connections wait in the listener's backlog meanwhile.
+async fn acquire_permits(shard: &Shard, listener: usize) -> Option<(Slot, ConnectionPermit)> {
     let (files, config) = (&shard.node.open_files, &shard.node.config);
     let listener_max = config.listener_limits[listener].connections_max;
     // As in Kafka, clients at the limit cannot keep other brokers or the operator out.
@@ -243,7 +248,7 @@ async fn until_place(shard: &Shard, listener: usize) -> Option<(Slot, Connection
         true => files.connect_exempt().ok_or(files.connection_files),
         false => files.connect().ok_or_else(|| files.connections_max()),
     };
-    let mut told_at = None;
+    let mut logged_at = None;
     loop {
         let limit = match shard.node.peers.connect(Scope::Listener(listener), listener_max) {
             Some(of_listener) => match connect() {
@@ -253,8 +258,8 @@ async fn until_place(shard: &Shard, listener: usize) -> Option<(Slot, Connection
             None => listener_max,
         };
         let now = clock::now();
-        if told_at.is_none_or(|at| now >= at + Duration::from_secs(10)) {
-            told_at = Some(now);
+        if logged_at.is_none_or(|at| now >= at + Duration::from_secs(10)) {
+            logged_at = Some(now);
             warning!(
                 "Connections wait at the limit; raise max.connections or `ulimit -n`.",
                 limit = limit,
@@ -280,7 +285,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                 };
                 let of_address = match address.map(|address| count(address.ip().to_canonical())) {
                     Some(None) => {
-                        let ip = address.expect("looked at above").ip();
+                        let ip = address.expect("a counted connection has an address").ip();
                         warning_of!(
                             address,
                             "Rejected a connection over max.connections.per.ip.",
@@ -289,7 +294,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         continue;
                     }
                     Some(place) => place,
-                    // It is gone already.
+                    // The peer has already disconnected.
                     None => None,
                 };
                 let socket = Rc::new(socket);
@@ -301,8 +306,8 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         continue;
                     }
                 }
-                let number = acceptor.note(shard, &socket);
-                let places = (until_place(shard, listener).await, of_address);
+                let number = acceptor.register(shard, &socket);
+                let permits = (acquire_permits(shard, listener).await, of_address);
                 let (shard, acceptor) = (Rc::clone(shard), Rc::clone(acceptor));
                 spawn(async move {
                     let listener_security = &shard.node.config.listener_security[listener];
@@ -310,8 +315,10 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         Ok((stream, login)) => {
                             logins::on_connected(&shard, listener, address, &login);
                             let listener = listener as u16;
-                            let visitor = ClientConnection::new(listener, login);
-                            acceptor.attend(&shard, number, stream, visitor, places).await;
+                            let client = ClientConnection::new(listener, login);
+                            acceptor
+                                .serve_connection(&shard, number, stream, client, permits)
+                                .await;
                         }
                         Err(why) => {
                             if why != AdmissionError::Closed {
@@ -326,7 +333,8 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
             Err(_) if shard.stopping.get() => break,
             Err(error) if error.kind() == ErrorKind::InvalidInput => break,
             Err(error) => {
-                // Out of descriptors, most likely: others may close theirs.
+                // The likely cause is a lack of file descriptors, which other connections may
+                // release.
                 warning_of!(None, "Failed to accept a connection.", error = error);
                 timer::sleep(Duration::from_millis(100)).await;
             }

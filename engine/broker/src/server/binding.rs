@@ -71,8 +71,8 @@ async fn may_have_crashed(config: &Config) -> bool {
     false
 }
 
-/// How many brokers clients are told of.
-fn told_as(config: &Config, shards: usize) -> Result<usize, String> {
+/// The number of brokers that this node advertises.
+fn advertised_count(config: &Config, shards: usize) -> Result<usize, String> {
     let told_as = if config.shards_as_brokers { shards } else { 1 };
     let last_id = advertised_id(config.node_id, told_as - 1);
     last_id.map(|_| told_as).ok_or_else(|| {
@@ -84,8 +84,8 @@ fn told_as(config: &Config, shards: usize) -> Result<usize, String> {
     })
 }
 
-/// Where the shards listen that are told as brokers, each alone there: the first where the setting says, the others on
-/// the ports behind it.
+/// Binds an exclusive port for each advertised shard: the configured port for the first, and the
+/// following ports for the others.
 async fn own_ports(
     setting: &ListenerSetting,
     shards: usize,
@@ -111,7 +111,7 @@ async fn own_ports(
     Ok(own)
 }
 
-/// A listener, and what its clients are told: `ports` has one for each broker that they are told of.
+/// Derives a listener's advertised endpoints. `ports` has one address per advertised broker.
 pub(super) fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> ServedListener {
     let address = ports[0];
     let own = Endpoint { host: setting.host.clone(), port: address.port() };
@@ -129,12 +129,12 @@ pub(super) fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> Serv
         );
     }
     let at = Endpoint { host: setting.host.clone(), port: address.port() };
-    let is_fixed = setting.advertised.as_ref().is_some_and(|told| told.port > 0);
-    let told = |(shard, port): (usize, &SocketAddr)| Endpoint {
+    let is_fixed = setting.advertised.as_ref().is_some_and(|endpoint| endpoint.port > 0);
+    let endpoint_of = |(shard, port): (usize, &SocketAddr)| Endpoint {
         host: advertised.host.clone(),
         port: if is_fixed { advertised.port.saturating_add(shard as u16) } else { port.port() },
     };
-    let advertised = ports.iter().enumerate().map(told).collect();
+    let advertised = ports.iter().enumerate().map(endpoint_of).collect();
     ServedListener { name: setting.name.clone(), protocol: setting.protocol, at, advertised }
 }
 
@@ -153,16 +153,17 @@ pub(super) struct Bound {
 }
 
 pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, String> {
-    let told_as = told_as(config, shards)?;
-    // Without SO_REUSEPORT first: another program on the port is an error, not a partner.
+    let count = advertised_count(config, shards)?;
+    // The ports are first bound without SO_REUSEPORT, so that another program on a port causes an
+    // error instead of sharing it.
     let mut probes = Vec::new();
     for listener in &config.listeners {
-        probes.push(own_ports(listener, told_as, config).await?);
+        probes.push(own_ports(listener, count, config).await?);
     }
     let addresses = probes.iter().map(|own| addresses_of(own)).collect::<Result<Vec<_>, _>>()?;
     let controller = bind_controller(config).await?;
     drop(probes);
-    // Shards that are not told as brokers share a port.
+    // Shards that are not advertised as brokers share one port.
     let of_shard = |shard: usize| {
         let at = |ports: &Vec<SocketAddr>| ports[shard % ports.len()];
         let bind =
@@ -173,15 +174,15 @@ pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, St
     Ok(Bound { addresses, listeners, controller })
 }
 
-/// Where the controller of this process listens, and what others are told.
+/// Binds the listener of this process's controller, and derives its advertised endpoint.
 pub(super) async fn bind_controller(
     config: &Config,
 ) -> Result<Option<(Listener, Endpoint)>, String> {
     let Some(here) = &config.controller else { return Ok(None) };
     let listener = bind_alone(here.listener.address, "listeners", config).await?;
     let address = listener.local_address().map_err(|error| error.to_string())?;
-    let told = served_at(&here.listener, &[address]).advertised.remove(0);
-    Ok(Some((listener, told)))
+    let advertised = served_at(&here.listener, &[address]).advertised.remove(0);
+    Ok(Some((listener, advertised)))
 }
 
 pub(super) fn addresses_of(listeners: &[Listener]) -> Result<Vec<SocketAddr>, String> {

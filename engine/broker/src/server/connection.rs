@@ -9,7 +9,7 @@ use crate::network::memory::HeldResponse;
 use crate::network::request::{Request, RequestPrincipal};
 use crate::network::shared_budget::HeldBytes;
 use crate::server::close_reason::CloseReason;
-use crate::server::large_request::LARGE_LOOK;
+use crate::server::large_request::LARGE_CHECK_INTERVAL;
 use crate::server::large_request::LARGE_STALLS_MAX;
 use crate::server::large_request::Large;
 use crate::server::logins;
@@ -44,17 +44,18 @@ use wire::ApiKey;
 use wire::frame::PREFIX_BYTES;
 use wire::header::RequestHeader;
 
-/// A client is looked after so often while its request waits.
-const PEER_LOOK: Duration = Duration::from_secs(1);
+/// The interval at which a blocked connection checks whether its client has disconnected.
+const HANGUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A request waits this long for the earlier responses, so that its connection can change shards.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// After that wait has timed out, no request waits for this long.
 const DRAIN_BACKOFF: Duration = Duration::from_secs(30);
-/// A request of an API with small ones that is larger than this is not read beside others.
+/// A larger request, other than a produce or a fetch, needs one of the shard's slots for large
+/// responses to start.
 const LARGE_CONTROL_BYTES: usize = 64 * 1024;
 
-/// Serves a connection until either side ends it, or it is to go on at another shard: then says where. `start` is what begins
-/// its requests.
+/// Serves a connection until either side closes it or it moves. For a move, it returns the target
+/// shard and the connection's state. `start` creates the future of each request.
 pub(crate) async fn serve<F: Future<Output = Outcome>>(
     shard: &Rc<Shard>,
     stream: &Stream,
@@ -68,13 +69,13 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     let mut buffer = ReceiveBuffer::with(&unread, &mut shard.receive_pool.borrow_mut());
     let steering = Steering::new(number, !unread.is_empty());
     drop(unread);
-    // Of a connection that was reset the kernel does not know it any more.
+    // The address is read now, because the kernel no longer reports it after a reset.
     let peer = stream.socket().peer_address();
-    let mut reading = Reading {
+    let mut reading = ReadHalf {
         shard,
         listener,
         stream,
-        asker: asker_of(shard, listener, &login),
+        principal: principal_of(shard, listener, &login),
         steering,
         may_drain_at: Nanos::default(),
         leaves: None,
@@ -84,19 +85,19 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         pipeline: &pipeline,
         start: &start,
         large: None,
-        silent_since: None,
+        idle_since: None,
         slice: Slice::begin(),
     };
     let ended = {
         let mut read = pin!(reading.all(&mut buffer));
         let mut respond = pin!(respond(shard, stream, &pipeline));
-        // Neither side is cancelled by the other: when one ends the socket is shut down, which
-        // completes what the other has in flight.
+        // Neither half cancels the other. When one ends, the socket is shut down, which completes
+        // the other's pending I/O.
         poll_fn(|cx| {
             let (reads, responds) = (read.as_mut().poll(cx), respond.as_mut().poll(cx));
             let polled = if reads.is_ready() { reads } else { responds };
-            if pipeline.is_sending.get() || shard.places_are_taken() {
-                pipeline.go_on(cx);
+            if pipeline.is_sending.get() || shard.is_contended() {
+                pipeline.poll_all(cx);
             }
             polled
         })
@@ -132,33 +133,34 @@ fn end_sessions(shard: &Rc<Shard>, peer: Option<SocketAddr>) {
 }
 
 /// The read half of a connection, which authenticates the client and starts its requests.
-struct Reading<'a, F, S> {
+struct ReadHalf<'a, F, S> {
     shard: &'a Rc<Shard>,
     listener: u16,
     stream: &'a Stream,
     login: Login,
     access: &'a Access,
-    asker: Option<Arc<RequestPrincipal>>,
+    principal: Option<Arc<RequestPrincipal>>,
     peer: Option<SocketAddr>,
     pipeline: &'a Pipeline<F>,
     start: &'a S,
     steering: Steering,
     may_drain_at: Nanos,
-    /// Where it is to go on, with which frame, and with which fetch session.
+    /// The target shard, the unprocessed frame and the fetch session ID, once the connection is to
+    /// move.
     leaves: Option<(usize, SharedBytes, i32)>,
-    /// The request that is being received, if it does not fit a receive chunk.
+    /// The request that is being received, if it exceeds a receive chunk.
     large: Option<Large>,
-    silent_since: Option<Nanos>,
+    idle_since: Option<Nanos>,
     slice: Slice,
 }
 
-impl<F, S> Reading<'_, F, S>
+impl<F, S> ReadHalf<'_, F, S>
 where
     F: Future<Output = Outcome>,
     S: Fn(Rc<Shard>, ApiKey, Request) -> F,
 {
     async fn all(&mut self, buffer: &mut ReceiveBuffer) -> Result<(), CloseReason> {
-        while let Some(wanted) = self.begin_whole(buffer).await? {
+        while let Some(wanted) = self.start_buffered_requests(buffer).await? {
             if self.login.deadline().is_some_and(|at| clock::now() >= at) {
                 return Err(CloseReason::NotAuthenticatedInTime);
             }
@@ -170,23 +172,25 @@ where
             match self.receive(buffer, wanted).await? {
                 Ok(0) => break,
                 Ok(bytes) => self.on_bytes(bytes, wanted)?,
-                // Silent for a while: a chunk that once held a large request is not kept for the next one.
+                // The acceptor's sweep has interrupted an idle receive, so that the buffer can be
+                // released.
                 Err(error) if was_interrupted(&error) => {
-                    if self.on_silence(buffer, wanted).await? {
-                        // As in Kafka: who wants to go on connects again.
+                    if self.on_idle(buffer, wanted).await? {
+                        // As in Kafka, an idle connection is closed, and the client reconnects when
+                        // it needs to.
                         break;
                     }
                 }
-                // A peer that resets is gone like one that closes.
+                // A reset is treated like a close.
                 Err(_) => break,
             }
         }
         Ok(())
     }
 
-    /// Begins the requests that are there whole. Returns how many bytes the next one takes, 0 if nothing of it is
-    /// there; `None`: the client has gone, or the connection leaves.
-    async fn begin_whole(
+    /// Starts all complete requests in the buffer. Returns the size of the next frame, or 0 if that
+    /// is not known yet. Returns `None` if the connection ends or moves.
+    async fn start_buffered_requests(
         &mut self,
         buffer: &mut ReceiveBuffer,
     ) -> Result<Option<usize>, CloseReason> {
@@ -203,12 +207,12 @@ where
             }
             let frame = buffer.take(total);
             let payload = frame.slice(PREFIX_BYTES..total);
-            if !self.passes(&payload).await? {
+            if !self.authenticate_frame(&payload).await? {
                 self.large = None;
                 if !until_room(shard, socket, pipeline, ApiKey::SaslAuthenticate, false).await? {
                     return Ok(None);
                 }
-                self.slice.rest().await;
+                self.slice.yield_if_over().await;
                 continue;
             }
             let (key, mut request) = self.parse(payload)?;
@@ -237,7 +241,8 @@ where
             if !shard.mailbox.has_room() {
                 shard.mailbox.until_room().await;
             }
-            // What names very much has a turn of its own: it is read, and its answer made, in one go.
+            // A large request starts in its own iteration of the event loop, because decoding it
+            // does not yield.
             let place = match key {
                 ApiKey::Produce => {
                     // Requests that waited at the gate together could resume in any order.
@@ -246,7 +251,7 @@ where
                 }
                 ApiKey::Fetch | ApiKey::ShareFetch => None,
                 _ if total <= LARGE_CONTROL_BYTES => None,
-                _ => match while_connected(socket, shard.large_answers.take(1)).await {
+                _ => match while_connected(socket, shard.large_response_slots.take(1)).await {
                     None => return Ok(None),
                     place => place,
                 },
@@ -256,8 +261,8 @@ where
             }
             self.start_request(key, request, held, to_wait).await;
             drop(place);
-            // Whoever sends many requests at once does not keep the shard from others.
-            self.slice.rest().await;
+            // A client that pipelines many requests must not starve the shard's other connections.
+            self.slice.yield_if_over().await;
         }
         Ok(Some(0))
     }
@@ -271,7 +276,7 @@ where
     ) {
         let charge = self.pipeline.throttling.begin(key, &request);
         // The future has kilobytes, so it is created in its final place.
-        let mut future = self.pipeline.take_place();
+        let mut future = self.pipeline.take_future_box();
         future.as_mut().set(Some((self.start)(Rc::clone(self.shard), key, request)));
         let request = Some(held);
         let in_flight = InFlight { future, outcome: None, bytes: 0, key, request, charge };
@@ -289,12 +294,12 @@ where
             && !self.access.is_revoked()
     }
 
-    /// Whether a frame is a request as any other. What belongs to a login is answered here, and nothing of its connection goes
-    /// on meanwhile.
+    /// Passes a frame through authentication, and returns whether it is an ordinary request. SASL
+    /// frames get their responses here, and the connection starts no other request meanwhile.
     ///
     /// # Errors
-    /// Nobody has logged in.
-    async fn passes(&mut self, payload: &SharedBytes) -> Result<bool, CloseReason> {
+    /// The client has not authenticated, or violates the SASL exchange.
+    async fn authenticate_frame(&mut self, payload: &SharedBytes) -> Result<bool, CloseReason> {
         if let Some(pause) = self.login.pause_before(payload) {
             pause.await;
         }
@@ -305,24 +310,24 @@ where
         match turn.map_err(CloseReason::Admission)? {
             Turn::Passes => return Ok(true),
             Turn::Answered(frame) => {
-                self.asker = asker_of(self.shard, self.listener, &self.login);
+                self.principal = principal_of(self.shard, self.listener, &self.login);
                 self.access.on_login(self.shard, &self.login, self.stream.socket());
-                self.pipeline.answer(frame);
+                self.pipeline.push_sasl_response(frame);
             }
             Turn::Refused(frame, why) => {
                 let listener_security =
                     &self.shard.node.config.listener_security[usize::from(self.listener)];
-                timer::sleep(listener_security.refuses_after).await;
-                self.pipeline.answer(frame);
+                timer::sleep(listener_security.failed_authentication_delay).await;
+                self.pipeline.push_sasl_response(frame);
                 self.pipeline.push(Outcome::Close(format!("authentication failed: {why}")));
-                // The side that answers ends the connection.
+                // The write half closes the connection after it has sent the error.
                 std::future::pending::<()>().await;
             }
         }
         Ok(false)
     }
 
-    /// The shard that is to begin this request, and all behind it, if that is another one.
+    /// The shard to which the connection should move before this request starts, if any.
     async fn better_shard(&mut self, key: ApiKey, request: &Request) -> Option<usize> {
         let (to, pipeline) = (self.steering.better_shard(self.shard, key, request)?, self.pipeline);
         let may_drain = self.large.is_none() && clock::now() >= self.may_drain_at;
@@ -333,7 +338,8 @@ where
                 self.may_drain_at = clock::now() + DRAIN_BACKOFF;
             }
         }
-        // Else answers would be lost, or memory uncounted. Perhaps with the next one.
+        // A move with requests in flight would lose their responses, and one with a large request
+        // would lose its memory accounting. A later request can try again.
         Some(to).filter(|_| self.pipeline.is_idle() && self.large.is_none())
     }
 
@@ -347,17 +353,17 @@ where
             body_at: (payload.len() - body.rest().len()) as u32,
             payload,
             peer: self.peer,
-            asker: self.asker.clone(),
+            principal: self.principal.clone(),
             listener: self.listener,
             may_wait: true,
         };
         Ok((key, request))
     }
 
-    /// Waits for bytes.
+    /// Waits for more bytes.
     ///
     /// # Errors
-    /// A large request comes too slowly.
+    /// A large request arrives too slowly.
     async fn receive(
         &mut self,
         buffer: &mut ReceiveBuffer,
@@ -365,7 +371,7 @@ where
     ) -> Result<io::Result<usize>, CloseReason> {
         let mut receive = pin!(self.stream.receive(buffer, wanted));
         loop {
-            let look_at = self.large.as_ref().map(|_| clock::now() + LARGE_LOOK);
+            let look_at = self.large.as_ref().map(|_| clock::now() + LARGE_CHECK_INTERVAL);
             if let Some(received) = timer::before(look_at, receive.as_mut()).await {
                 return Ok(received);
             }
@@ -378,7 +384,7 @@ where
     }
 
     fn on_bytes(&mut self, bytes: usize, wanted: usize) -> Result<(), CloseReason> {
-        self.silent_since = None;
+        self.idle_since = None;
         self.slice = Slice::begin();
         if let Some(large) = &mut self.large {
             large.on_bytes(bytes);
@@ -386,7 +392,7 @@ where
         self.check_pace(wanted)
     }
 
-    /// Whether a large request comes as fast as is expected of it.
+    /// Fails if a large request arrives too slowly.
     fn check_pace(&mut self, wanted: usize) -> Result<(), CloseReason> {
         match self.large.as_mut().and_then(|large| large.is_too_slow(self.shard)) {
             Some(why) => Err(CloseReason::SlowRequest(format!(
@@ -396,49 +402,51 @@ where
         }
     }
 
-    /// Nothing came for a while. True: the connection is idle, and ends.
-    async fn on_silence(
+    /// Handles a period without received bytes. Returns true if the connection has been idle for
+    /// too long and must close.
+    async fn on_idle(
         &mut self,
         buffer: &mut ReceiveBuffer,
         wanted: usize,
     ) -> Result<bool, CloseReason> {
         self.check_pace(wanted)?;
         let idle_max = self.shard.node.config.listener_limits[usize::from(self.listener)].idle_max;
-        let idle_until = *self.silent_since.get_or_insert(clock::now()) + idle_max;
+        let idle_until = *self.idle_since.get_or_insert(clock::now()) + idle_max;
         let idle_until = self.login.deadline().map_or(idle_until, |at| at.min(idle_until));
         let is_idle = if buffer.bytes().is_empty() {
-            buffer.rest(&mut self.shard.receive_pool.borrow_mut());
-            self.stream.rest();
+            buffer.release_chunk(&mut self.shard.receive_pool.borrow_mut());
+            self.stream.release_buffer();
             let until_readable = self.stream.socket().until_readable();
             let readable = timer::before(Some(idle_until), until_readable).await;
-            self.stream.wake();
-            buffer.wake(&mut self.shard.receive_pool.borrow_mut());
+            self.stream.acquire_buffer();
+            buffer.acquire_chunk(&mut self.shard.receive_pool.borrow_mut());
             readable.is_none()
         } else {
             clock::now() >= idle_until
         };
-        let is_answering =
+        let is_responding =
             !self.pipeline.waiting.borrow().is_empty() || self.pipeline.unsent_bytes() > 0;
-        // What was sent meanwhile counts as well.
-        if self.pipeline.has_sent.replace(false) || is_answering {
-            self.silent_since = None;
+        // Responses and throttling also count as activity.
+        if self.pipeline.has_sent.replace(false) || is_responding {
+            self.idle_since = None;
             return Ok(false);
         }
         Ok(is_idle)
     }
 }
 
-/// Who asks by a connection, where somebody has to know.
-fn asker_of(shard: &Shard, listener: u16, login: &Login) -> Option<Arc<RequestPrincipal>> {
+/// The connection's principal, unless the listener is plaintext and neither an authorizer nor an
+/// audit log needs it.
+fn principal_of(shard: &Shard, listener: u16, login: &Login) -> Option<Arc<RequestPrincipal>> {
     let config = &shard.node.config;
     let is_plain = config.listener_security[usize::from(listener)].protocol == Protocol::Plaintext;
-    let (who, guard) = (Arc::clone(login.who()), config.guard.clone());
+    let (who, guard) = (Arc::clone(login.identity()), config.authorizer.clone());
     let counts = Arc::clone(&shard.node.security);
     (guard.is_some() || !is_plain || config.audit_log.is_some())
-        .then(|| Arc::new(RequestPrincipal { who, guard, counts }))
+        .then(|| Arc::new(RequestPrincipal { identity: who, guard, counts }))
 }
 
-/// Waits until a request may begin. False: its client has gone meanwhile.
+/// Waits until the pipeline admits a request. Returns false if the client disconnects meanwhile.
 async fn until_room<F>(
     shard: &Shard,
     socket: &Socket,
@@ -447,10 +455,11 @@ async fn until_room<F>(
     is_large: bool,
 ) -> Result<bool, CloseReason> {
     let until = clock::now() + LARGE_STALLS_MAX;
-    // Looked at again also unasked: what others of the shard have taken tells nobody when it is given back.
+    // The loop also polls, because other connections release the shard's budgets without a
+    // notification.
     while pipeline.is_full(shard, key) {
         let room = pipeline.changed.until(|| (!pipeline.is_full(shard, key)).then_some(()));
-        if timer::before(Some(clock::now() + PEER_LOOK), room).await.is_some() {
+        if timer::before(Some(clock::now() + HANGUP_CHECK_INTERVAL), room).await.is_some() {
             break;
         }
         if socket.has_hung_up() {
@@ -463,16 +472,16 @@ async fn until_room<F>(
     Ok(true)
 }
 
-/// What this gives, unless the client goes before.
+/// Awaits `future`. Returns `None` if the client disconnects first.
 async fn while_connected<T>(socket: &Socket, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
-    // Nearly always it is there at once.
+    // The future is almost always ready at once.
     let at_once = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await;
     if let Poll::Ready(done) = at_once {
         return Some(done);
     }
     loop {
-        let look_at = Some(clock::now() + PEER_LOOK);
+        let look_at = Some(clock::now() + HANGUP_CHECK_INTERVAL);
         if let Some(done) = timer::before(look_at, future.as_mut()).await {
             return Some(done);
         }

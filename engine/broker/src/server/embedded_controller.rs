@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Whether it goes on is looked at so often.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The interval at which the controller is checked for a failure.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The handle with which the server observes and stops the controller thread.
 pub(crate) struct EmbeddedController {
@@ -42,11 +42,11 @@ fn settings(
         // Existing topics must never join a cluster that does not know them.
         servers: if owner.brings { Vec::new() } else { here.servers.clone() },
         ids: here.ids.clone(),
-        joins: here.joins,
+        auto_join: here.auto_joins,
         new_cluster_id,
         required_cluster_id: config.cluster_id.clone(),
         member_of: owner.member_of.clone(),
-        brings: owner.brings,
+        has_initial_records: owner.brings,
         election_timeout_ms: here.election_timeout_ms,
         fetch_timeout_ms: here.fetch_timeout_ms,
         snapshot_after_bytes: here.snapshot_after_bytes,
@@ -54,7 +54,7 @@ fn settings(
         connections_max: here.connections_max,
         listener_security: here.listener_security.clone(),
         to_controllers: Arc::clone(&here.to_controllers),
-        guard: config.guard.clone(),
+        authorizer: config.authorizer.clone(),
         initial_users: match owner.has_initial_users {
             true => SecurityMetadata::default(),
             false => config.initial_users.clone(),
@@ -69,7 +69,7 @@ fn settings(
             balance_every_ms: here.balance_every_ms,
             mutation_burst_s: config.mutation_burst_s,
         },
-        tell: Arc::new(|is_warning, text| {
+        log_line: Arc::new(|is_warning, text| {
             line(if is_warning { Level::Warn } else { Level::Info }, COMPONENT, text)
         }),
         report: log,
@@ -100,10 +100,10 @@ fn log(report: Report<'_>) {
 }
 
 impl EmbeddedController {
-    /// Starts it. Others are told that it is at `at`.
+    /// Starts the controller thread, which advertises the endpoint `at`.
     ///
     /// # Errors
-    /// There is no room for a thread.
+    /// The thread cannot be started.
     pub(crate) fn start(
         config: &Config,
         listener: Listener,
@@ -112,7 +112,7 @@ impl EmbeddedController {
         owner: &Owner,
         threads: &mut Threads,
     ) -> Result<Self, String> {
-        let here = config.controller.as_ref().expect("only started where it is set");
+        let here = config.controller.as_ref().expect("the node has the controller role");
         let settings = settings(config, here, at, new_cluster_id, owner);
         let handle = Arc::new(Handle::default());
         let its = Arc::clone(&handle);
@@ -126,7 +126,7 @@ impl EmbeddedController {
         Arc::clone(&self.handle)
     }
 
-    /// Has it hand over what it leads, and waits for its end.
+    /// Asks the controller to hand over its leadership and stop, and waits for its thread.
     pub(crate) async fn stop(self) {
         self.handle.stop.store(true, Ordering::Relaxed);
         self.thread.join().await;
@@ -134,17 +134,17 @@ impl EmbeddedController {
     }
 }
 
-/// Waits until a controller cannot go on, and says why.
+/// Waits until the controller fails, and returns the reason.
 pub(crate) async fn until_failed(handle: &Handle) -> String {
     loop {
         if let Some(why) = handle.failure.get() {
             return format!("the controller failed: {why}");
         }
-        timer::sleep(LOOK_EVERY).await;
+        timer::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// An id for a cluster that nobody has.
+/// Generates a random cluster ID.
 pub(crate) fn fresh_cluster_id() -> String {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&random::seed().to_be_bytes());

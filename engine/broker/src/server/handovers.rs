@@ -50,7 +50,7 @@ pub(crate) async fn batches(first: &Rc<Shard>) -> Vec<Vec<TopicPartition>> {
                 .map(|hosted| Rc::clone(&hosted.log))
                 .filter(|log| log.log_end() > Offset::ZERO);
             own.push((Reverse(log.map(|log| log.last_write_at(log.log_end()))), id));
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         own.sort_unstable();
         own
@@ -75,7 +75,7 @@ pub(crate) async fn set_active(first: &Rc<Shard>, active: usize) {
     for (owner, ids) in owned.into_iter().enumerate() {
         for id in ids.into_iter().filter(|id| shard_of(*id, active) != owner) {
             placement.pending.insert(id, owner);
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
     }
     install(first, placement, Vec::new()).await;
@@ -130,7 +130,7 @@ async fn drain(
         let partitions = partitions.clone();
         async move |shard: Rc<Shard>| {
             shard.routes.pause(traffic, &partitions);
-            (shard.routes.drain(traffic, deadline).await, shard.unpacked.is_used())
+            (shard.routes.drain(traffic, deadline).await, shard.decompression_budget.is_used())
         }
     };
     let (mut busy, mut older, mut is_working) = (BTreeSet::new(), 0, false);
@@ -180,9 +180,9 @@ async fn transfer(first: &Rc<Shard>, mut ready: Named, timeout: Duration) -> usi
 /// of them visits the shards one by one, and would miss a partition that moves meanwhile.
 async fn exclude_metadata_changes(first: &Shard) -> [Turn<()>; 2] {
     let catalog = first.catalogue().turns.take(());
-    catalog.come().await;
-    let checkpoint = first.membership.noting.take(());
-    checkpoint.come().await;
+    catalog.wait().await;
+    let checkpoint = first.membership.checkpoint_turns.take(());
+    checkpoint.wait().await;
     [catalog, checkpoint]
 }
 
@@ -266,7 +266,7 @@ async fn install(first: &Rc<Shard>, placement: Placement, mut released: Vec<Hand
 
 fn take_over(shard: &Rc<Shard>, handover: Handover) {
     let hosted = shard.take_over(handover);
-    for shared in shard.shared.of_partition(hosted.id) {
-        maintenance::look_after(shard, &hosted, &shared);
+    for shared in shard.share_partitions.of_partition(hosted.id) {
+        maintenance::start_lock_timer(shard, &hosted, &shared);
     }
 }

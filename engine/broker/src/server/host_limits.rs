@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use storage::directory::data_dir::DataDir;
 
-/// Where a machine has memory that outlives processes.
+/// The default directory of the shared-memory tail cache.
 const MEMORY_DIR: &str = "/dev/shm";
 /// Below this limit, the broker spends some CPU time to return freed memory at once.
 const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
@@ -32,17 +32,18 @@ pub(crate) fn shard_thread(shard: usize) -> String {
 
 /// The resources that the host, real or simulated, provides to a broker.
 pub struct HostResources {
-    /// Threads that serve.
+    /// The number of shards.
     pub shards: usize,
-    /// Files that may be open.
+    /// The open file limit.
     pub open_files: u64,
     /// The source from which the broker learns how many shards the load needs.
     pub utilization: Utilization,
     /// The threads of the other shards and of the controller, if they were started in advance.
     pub threads: Threads,
-    /// A directory in memory that outlives the process.
+    /// The directory of the shared-memory tail cache, if there is one.
     pub memory_dir: Option<PathBuf>,
-    /// Called, on any thread, when no data directory is left: the broker is to end at once.
+    /// Called on any thread when the last log directory goes offline. It must stop the broker
+    /// immediately.
     pub on_no_directory: Arc<dyn Fn() + Send + Sync>,
 }
 
@@ -215,7 +216,7 @@ fn log_sizes(config: &Config, host: &Host, warnings: &[String]) {
 pub(super) fn memory_dir_of(setting: &TailShared) -> Option<PathBuf> {
     match setting {
         TailShared::In(dir) => Some(dir.clone()),
-        // A container's memory may end with its first process, which we may be.
+        // A container's shared memory may vanish with its first process, which may be this broker.
         TailShared::Auto if !process::is_contained() => Some(PathBuf::from(MEMORY_DIR)),
         TailShared::Auto | TailShared::Nowhere => None,
     }

@@ -16,10 +16,12 @@ use crate::shard::shard::Shard;
 use runtime::spawn;
 use std::rc::Rc;
 
-/// Joins the cluster: returns once every shard knows its metadata, with this broker in it.
+/// Joins the cluster. Returns once every shard has applied metadata that contains this broker's
+/// registration.
 ///
 /// # Errors
-/// The controllers refuse it, or tell what this program does not understand.
+/// The controller rejects the broker, has lost committed metadata, or sends metadata that the
+/// broker cannot apply.
 pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
     let handle = shard.node.controller.clone();
     let failed = async {
@@ -29,7 +31,8 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
         }
     };
     let registered = async {
-        // First: controllers that are not obeyed are to change nothing here.
+        // The rollback check comes first, so that controllers with outdated metadata change nothing
+        // on this broker.
         rollback_guard::check(shard).await?;
         Ok(registration::register(shard).await?)
     };
@@ -40,16 +43,17 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
         spawn(async move { member.fail(embedded_controller::until_failed(&handle).await) });
     }
     spawn(metadata_listener::observe(Rc::clone(shard), Rc::clone(&member)));
-    spawn(registration::tell_that_it_lives(Rc::clone(shard), Rc::clone(&member)));
+    spawn(registration::send_heartbeats(Rc::clone(shard), Rc::clone(&member)));
     member.until(|member| member.is_caught_up.get()).await?;
-    // A power cut may have taken records that were committed: what comes in their place is not, yet.
-    if let Err(why) = checkpoint::note(shard).await {
+    // A power loss may have removed records below the checkpointed high watermark. The checkpoint
+    // is lowered now, because the records that replace them are not committed yet.
+    if let Err(why) = checkpoint::write(shard).await {
         warning!("Failed to checkpoint high watermarks.", error = why);
     }
     Ok(member)
 }
 
-/// Waits until the broker may lead, which is soon after its clients may come.
+/// Waits until the controller unfences the broker, unless it is configured to stay fenced.
 ///
 /// # Errors
 /// As `join`.
@@ -65,7 +69,8 @@ pub(crate) async fn until_unfenced(shard: &Shard, member: &Member) -> Result<(),
     }
     member.until(|member| member.is_unfenced.get()).await?;
     overridden::reconcile(shard).await;
-    // It leads by then what nobody else can lead: clients find it ready.
+    // After catching up, the broker leads the partitions that waited for it, so clients find them
+    // available.
     forward::catch_up(shard).await;
     info!(
         "The broker is unfenced and serves clients.",
@@ -75,22 +80,23 @@ pub(crate) async fn until_unfenced(shard: &Shard, member: &Member) -> Result<(),
     Ok(())
 }
 
-/// Does what each shard does by itself.
-pub(crate) fn look_after(shard: &Rc<Shard>) {
+/// Spawns a shard's replication and cluster tasks.
+pub(crate) fn spawn_tasks(shard: &Rc<Shard>) {
     spawn(fetcher_manager::follow(Rc::clone(shard)));
-    spawn(alter_isr::propose_for_ever(Rc::clone(shard)));
-    spawn(alter_isr::look_for_ever(Rc::clone(shard)));
-    spawn(alter_isr::look_for_slow(Rc::clone(shard)));
-    spawn(producer_ids::ask_for_ever(Rc::clone(shard)));
-    spawn(directories::tell_for_ever(Rc::clone(shard)));
-    spawn(repair::look_for_ever(Rc::clone(shard)));
-    spawn(resync::look_for_ever(Rc::clone(shard)));
+    spawn(alter_isr::send_proposals(Rc::clone(shard)));
+    spawn(alter_isr::check_lagging_followers(Rc::clone(shard)));
+    spawn(alter_isr::check_slow_replicas(Rc::clone(shard)));
+    spawn(producer_ids::prefetch_blocks(Rc::clone(shard)));
+    spawn(directories::run_reporter(Rc::clone(shard)));
+    spawn(repair::run(Rc::clone(shard)));
+    spawn(resync::run(Rc::clone(shard)));
     if shard.id() == 0 {
-        spawn(checkpoint::note_for_ever(Rc::clone(shard)));
+        spawn(checkpoint::write_periodically(Rc::clone(shard)));
     }
 }
 
-/// Has others lead what this broker leads, as far as there are others.
+/// Runs the controlled shutdown, which moves this broker's leaderships to other replicas where
+/// possible.
 pub(crate) async fn leave(member: &Member) {
-    registration::leave(member).await;
+    registration::controlled_shutdown(member).await;
 }

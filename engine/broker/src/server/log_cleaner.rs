@@ -10,10 +10,11 @@ use runtime::{clock, timer};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
-use storage::{AbortedSpan, CompactionPlan, Dirt};
+use storage::{AbortedSpan, CompactionPlan, DirtyStats};
 
-/// How much a log wants to be compacted: the dirty part of it; `None` while it need not be.
-fn urgency(rules: &CompactionRules, dirt: Dirt, now_ms: i64) -> Option<f64> {
+/// The priority of a log's compaction: its dirty ratio, plus 1 after `max.compaction.lag.ms`.
+/// Returns `None` if no compaction is due.
+fn urgency(rules: &CompactionRules, dirt: DirtyStats, now_ms: i64) -> Option<f64> {
     let ratio = dirt.dirty_bytes as f64 / (dirt.dirty_bytes + dirt.clean_bytes).max(1) as f64;
     let is_late =
         dirt.dirty_since_ms.is_some_and(|at| now_ms.saturating_sub(at) > rules.lag_ms_max);
@@ -21,8 +22,8 @@ fn urgency(rules: &CompactionRules, dirt: Dirt, now_ms: i64) -> Option<f64> {
     is_due.then_some(if is_late { 1.0 + ratio } else { ratio })
 }
 
-/// Looks for logs to compact, for ever.
-pub(crate) async fn look_after(shard: Rc<Shard>) {
+/// Periodically compacts all logs that are due.
+pub(crate) async fn run(shard: Rc<Shard>) {
     let every = Duration::from_millis(shard.node.config.cleaner_backoff_ms);
     loop {
         timer::sleep(every).await;
@@ -46,12 +47,12 @@ async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionR
         if is_tiered
             || hosted.is_closing()
             || hosted.log.is_offline()
-            || hosted.compaction_rests()
-            || hosted.is_in_doubt()
+            || hosted.is_compaction_backing_off()
+            || hosted.awaits_repair()
         {
             continue;
         }
-        let dirt = hosted.log.dirt(decided_end(&hosted), now_ms, rules.lag_ms_min).await;
+        let dirt = hosted.log.dirty_stats(decided_end(&hosted), now_ms, rules.lag_ms_min).await;
         match dirt {
             Ok(dirt) => {
                 let urgency = urgency(&rules, dirt, now_ms);
@@ -62,20 +63,21 @@ async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionR
                 }
             }
             Err(error) => {
-                hosted.complain(&event!("Failed to compute the dirty ratio.", error = error))
+                hosted.warn_limited(&event!("Failed to compute the dirty ratio.", error = error))
             }
         }
     }
     found.map(|(_, hosted, rules)| (hosted, rules))
 }
 
-/// Below it every record is known to be committed, or aborted: only the first kind may take the place of another.
+/// The offset below which every record is known to be committed or aborted. Compaction stops there,
+/// because only a committed record may replace an earlier one.
 fn decided_end(hosted: &HostedPartition) -> Offset {
     let (start, stable) = (hosted.log.log_start(), hosted.last_stable_offset());
-    hosted.producers.borrow().sure_end(start, stable).unwrap_or(start)
+    hosted.producers.borrow().read_committed_end(start, stable).unwrap_or(start)
 }
 
-/// Compacts one log. False: the shard stops.
+/// Compacts one log. Returns false if the shard is stopping.
 async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: CompactionRules) -> bool {
     let began = clock::now();
     let stops = || hosted.is_closing() || shard.stopping.get();
@@ -100,8 +102,8 @@ async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: Compact
         map_bytes: shard.node.config.cleaner_map_bytes,
         last_batches,
         aborted,
-        stops: &stops,
-        rest: &rest,
+        is_cancelled: &stops,
+        pause: &rest,
     };
     let forget = async |markers: &[Offset]| {
         hosted.producers.borrow_mut().forget_aborted(markers);
@@ -109,7 +111,7 @@ async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: Compact
     };
     match hosted.log.compact(&plan, forget).await {
         Ok(done) if done.stopped => {
-            hosted.rest_compaction();
+            hosted.back_off_compaction();
             !shard.stopping.get()
         }
         Ok(done) => {
@@ -124,10 +126,10 @@ async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: Compact
             true
         }
         Err(error) => {
-            // A topic that is being deleted takes its files away.
+            // An error is expected while the topic is being deleted, because its files disappear.
             if !hosted.is_closing() {
                 warning!("Log compaction failed.", partition = hosted.name, error = error);
-                hosted.rest_compaction();
+                hosted.back_off_compaction();
             }
             true
         }
@@ -139,14 +141,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_dirty_part_and_the_longest_wait_decide() {
+    fn compaction_priority_follows_dirty_ratio_and_maximum_lag() {
         let rules = CompactionRules {
             dirty_ratio_min: 0.5,
             lag_ms_min: 0,
             lag_ms_max: 1_000,
             delete_retention_ms: 0,
         };
-        let dirt = |clean_bytes, dirty_bytes| Dirt {
+        let dirt = |clean_bytes, dirty_bytes| DirtyStats {
             clean_bytes,
             dirty_bytes,
             dirty_since_ms: (dirty_bytes > 0).then_some(5_000),

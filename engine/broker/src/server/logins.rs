@@ -17,12 +17,12 @@ pub(super) fn on_connected(
 ) {
     if login.is_by_certificate {
         let listener = &shard.node.listeners[listener].name;
-        audit::authenticated(listener, login.who(), Attempt::TLS.mechanism);
+        audit::authenticated(listener, login.identity(), Attempt::TLS.mechanism);
     }
     log_at!(
         Debug,
         "Accepted a connection.",
-        principal = login.who().principal,
+        principal = login.identity().principal,
         listener = shard.node.listeners[listener].name,
         address = address_of(peer)
     );
@@ -49,18 +49,18 @@ pub(super) fn record(
     let is_handshake = payload.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes());
     if turn.is_ok() {
         let key = if is_handshake { ApiKey::SaslHandshake } else { ApiKey::SaslAuthenticate };
-        shard.request_counts().begun(key);
+        shard.request_counts().on_request(key);
     }
     let attempt = login.attempt();
     match failure {
         Some(reason) => shard.node.security.on_login_failed(listener, peer, attempt, &reason),
-        None if login.is_known() && !login.is_authenticating() && !is_handshake => {
+        None if login.is_authenticated() && !login.is_authenticating() && !is_handshake => {
             let name = &shard.node.listeners[listener].name;
-            audit::authenticated(name, login.who(), attempt.mechanism);
+            audit::authenticated(name, login.identity(), attempt.mechanism);
             log_at!(
                 Debug,
                 "Authenticated a client.",
-                principal = login.who().principal,
+                principal = login.identity().principal,
                 mechanism = attempt.mechanism,
                 listener = shard.node.listeners[listener].name,
                 address = address_of(peer)

@@ -15,7 +15,7 @@ const PARTITIONS_PER_LINE: usize = 500;
 /// Logs the end offset of each partition if the tail is lost, and records whether this run has a shared-memory tail.
 pub(crate) async fn report(shard: &Rc<Shard>, catalog: &Catalog, left: &LeftTails) {
     let node = &shard.node;
-    if node.memory_dir.is_none() || node.told_of_memory.load(Ordering::Relaxed) {
+    if node.memory_dir.is_none() || node.has_logged_memory_failure.load(Ordering::Relaxed) {
         for dir in &node.dirs {
             // If this write fails, the only effect is a needless warning after a crash.
             let _ = LeftTails::note_unused(&dir.path).await;

@@ -31,6 +31,6 @@ mod throttling;
 
 pub use host_limits::HostResources;
 pub use host_plan::HostPlan;
-pub use run::{Happens, Ready, run, serve};
+pub use run::{LocalFuture, Ready, run, serve};
 pub use scaling::Utilization;
 pub use startup_checks::check_role;

@@ -30,14 +30,14 @@ const IN_FLIGHT_MAX: usize = 32;
 /// While answers of so many bytes are not sent, nothing more of a connection begins.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 
-/// Responses sent together hold at most about this many pieces.
+/// The approximate maximum number of buffers in one send.
 const SEND_PIECES_MAX: usize = 256;
 
 /// A request in progress. Its allocation is reused for later requests.
 pub(super) struct InFlight<F> {
     pub(super) future: Pin<Box<Option<F>>>,
     pub(super) outcome: Option<Outcome>,
-    /// Of its answer.
+    /// The size of the response, once it is encoded.
     pub(super) bytes: usize,
     pub(super) key: ApiKey,
     pub(super) request: Option<HeldBytes>,
@@ -48,20 +48,21 @@ pub(super) struct Pipeline<F> {
     pub(super) waiting: RefCell<VecDeque<InFlight<F>>>,
     spare: RefCell<Vec<Pin<Box<Option<F>>>>>,
     pub(super) changed: Notify,
-    /// Bytes of answers to fetches that are made and not sent.
+    /// The bytes of fetch responses that are encoded and not yet sent.
     unsent_fetched: HeldFetch,
-    /// The same of all other answers; whoever looks after connections knows it as well.
+    /// The bytes of all other unsent responses. The acceptor also reads this.
     unsent: Rc<HeldResponse>,
-    /// Fetches begun whose answers are not sent. One at a time: what many would read at once nobody may
-    /// ever take.
+    /// The number of fetches whose responses are not yet sent. The limit is one, because a client
+    /// might never read the records of many.
     fetches: Cell<usize>,
-    /// The same of joins and syncs of groups, which wait for other members.
+    /// The same count for JoinGroup and SyncGroup, which wait for other members.
     joins: Cell<usize>,
-    /// The same of all others but produces. Another one begins beside them only while nothing large is made.
+    /// The same count for all other requests except Produce. The limit is one while the shard is
+    /// contended.
     others: Cell<usize>,
-    /// Answers are on their way. A client that does not read them keeps them there.
+    /// Set during a send, which lasts as long as the client does not read.
     pub(super) is_sending: Cell<bool>,
-    /// An answer was sent since it was last asked.
+    /// Set after each send, and cleared by the idle check.
     pub(super) has_sent: Cell<bool>,
     pub(super) throttling: Throttling,
 }
@@ -71,7 +72,7 @@ pub(super) fn is_fetch(key: ApiKey) -> bool {
     matches!(key, ApiKey::Fetch | ApiKey::ShareFetch)
 }
 
-/// Runs a request up to its first wait, which fixes its order, and queues it.
+/// Polls a request once, which fixes its order, and queues it.
 pub(super) async fn begin<F: Future<Output = Outcome>>(
     pipeline: &Pipeline<F>,
     mut in_flight: InFlight<F>,
@@ -85,7 +86,7 @@ pub(super) async fn begin<F: Future<Output = Outcome>>(
     })
     .await;
     if in_flight.outcome.is_none() {
-        // What waits as long as its client likes keeps nothing from others.
+        // A request whose wait the client controls must not hold the request budget.
         match key {
             ApiKey::Fetch | ApiKey::ShareFetch if to_wait.is_some() => in_flight.request = to_wait,
             ApiKey::JoinGroup | ApiKey::SyncGroup => in_flight.request = None,
@@ -97,16 +98,16 @@ pub(super) async fn begin<F: Future<Output = Outcome>>(
 }
 
 impl<F: Future<Output = Outcome>> Pipeline<F> {
-    /// Goes on with every request, also behind an answer that its client does not read: it may hold memory or a place
-    /// that others of the shard wait for, or be the next to get one.
-    pub(super) fn go_on(&self, cx: &mut std::task::Context<'_>) {
+    /// Polls every request, including those behind a response that the client does not read. Such a
+    /// request may hold, or be next in line for, memory or a slot that other connections need.
+    pub(super) fn poll_all(&self, cx: &mut std::task::Context<'_>) {
         for in_flight in &mut *self.waiting.borrow_mut() {
             in_flight.poll(self, cx);
         }
     }
 
-    /// Goes on with produces alone, until what they sent is appended: whoever sends without waiting for answers may have
-    /// gone by then, and their bytes stay counted as long as they are here.
+    /// Completes the Produce requests and drops all others. An `acks=0` client may disconnect
+    /// before its batches are appended, and their memory must stay accounted for until then.
     pub(super) async fn until_appended(&self) {
         poll_fn(|cx| {
             let mut waiting = self.waiting.borrow_mut();
@@ -140,29 +141,29 @@ impl<F> Pipeline<F> {
         }
     }
 
-    /// Whether every request is answered, and the kernel has all of that.
+    /// Whether every request has its response, and the kernel has accepted all of them.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.borrow().is_empty() && !self.is_sending.get()
     }
 
-    /// Memory for a request's future: that of one before, if there is any.
-    pub(super) fn take_place(&self) -> Pin<Box<Option<F>>> {
+    /// Returns an allocation for a request's future, and reuses an earlier one if possible.
+    pub(super) fn take_future_box(&self) -> Pin<Box<Option<F>>> {
         self.spare.borrow_mut().pop().unwrap_or_else(|| Box::pin(None))
     }
 
-    /// Answers part of a login.
-    pub(super) fn answer(&self, frame: Vec<u8>) {
+    /// Queues a response of the SASL exchange.
+    pub(super) fn push_sasl_response(&self, frame: Vec<u8>) {
         if !frame.is_empty() {
             self.push(Outcome::Respond(vec![SharedBytes::copy_of(&frame)]));
         }
     }
 
-    /// Queues what was done at once.
+    /// Queues an outcome that is already complete.
     pub(super) fn push(&self, outcome: Outcome) {
         let (key, bytes) = (ApiKey::SaslAuthenticate, outcome.bytes());
         self.change_unsent(key, |unsent| unsent + bytes);
         self.count(key, 1);
-        let (future, outcome) = (self.take_place(), Some(outcome));
+        let (future, outcome) = (self.take_future_box(), Some(outcome));
         self.waiting.borrow_mut().push_back(InFlight {
             future,
             outcome,
@@ -186,18 +187,18 @@ impl<F> Pipeline<F> {
         self.unsent_fetched.bytes() + self.unsent.bytes()
     }
 
-    /// Whether a request of this kind must wait until answers before it are sent.
+    /// Whether a request of this API must wait until earlier responses are sent.
     pub(super) fn is_full(&self, shard: &Shard, key: ApiKey) -> bool {
-        // Behind what waits as long as its client likes nothing begins, as in Kafka: what it took, and its answer,
-        // would be held as long.
+        // As in Kafka, nothing starts behind a request whose wait the client controls. The later
+        // request and its response would hold their memory for just as long.
         let is_waiting = self.fetches.get() + self.joins.get() > 0;
         is_waiting
             || self.waiting.borrow().len() >= IN_FLIGHT_MAX
             || self.unsent_bytes() >= UNSENT_BYTES_MAX
-            || self.has_its_one(key, shard)
+            || self.is_at_kind_limit(key, shard)
     }
 
-    /// Of requests of a kind that are counted.
+    /// The counter for requests of this API. Produce has none.
     fn counter(&self, key: ApiKey) -> Option<&Cell<usize>> {
         match key {
             ApiKey::Fetch | ApiKey::ShareFetch => Some(&self.fetches),
@@ -207,10 +208,10 @@ impl<F> Pipeline<F> {
         }
     }
 
-    /// Whether a connection has a request of this kind already, and is to have one at a time.
-    fn has_its_one(&self, key: ApiKey, shard: &Shard) -> bool {
+    /// Whether the connection already has a request of this kind, and is limited to one.
+    fn is_at_kind_limit(&self, key: ApiKey, shard: &Shard) -> bool {
         let Some(counter) = self.counter(key) else { return false };
-        let one_at_a_time = !std::ptr::eq(counter, &self.others) || shard.places_are_taken();
+        let one_at_a_time = !std::ptr::eq(counter, &self.others) || shard.is_contended();
         counter.get() > 0 && one_at_a_time
     }
 
@@ -222,7 +223,7 @@ impl<F> Pipeline<F> {
 }
 
 impl<F: Future<Output = Outcome>> InFlight<F> {
-    /// True once it is done; its answer is then among the unsent.
+    /// Polls the request, and returns true once it is complete. Its response then counts as unsent.
     pub(super) fn poll(&mut self, pipeline: &Pipeline<F>, cx: &mut std::task::Context<'_>) -> bool {
         if self.outcome.is_none()
             && let Some(future) = self.future.as_mut().as_pin_mut()
@@ -268,9 +269,10 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
 ) -> Result<(), CloseReason> {
     let mut pieces: Vec<SharedBytes> = Vec::new();
     let mut files: Vec<(usize, FileRange)> = Vec::new();
-    let mut answered: Vec<(ApiKey, usize)> = Vec::new();
+    let mut completed: Vec<(ApiKey, usize)> = Vec::new();
     loop {
-        // Wait for the oldest request, then take along whatever else is done behind it.
+        // The loop waits for the oldest request, and then also sends the completed responses that
+        // directly follow it.
         let there = || !pipeline.waiting.borrow().is_empty();
         pipeline.changed.until(|| there().then_some(())).await;
         poll_fn(|cx| {
@@ -286,10 +288,10 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
                 && close.is_none()
                 && waiting.front_mut().is_some_and(|oldest| oldest.poll(pipeline, cx))
             {
-                let done = waiting.pop_front().expect("looked at above");
+                let done = waiting.pop_front().expect("the queue has a first request");
                 pipeline.spare.borrow_mut().push(done.future);
-                answered.push((done.key, done.bytes));
-                match done.outcome.expect("polled to its end") {
+                completed.push((done.key, done.bytes));
+                match done.outcome.expect("a completed request has an outcome") {
                     Outcome::Respond(mut response) => {
                         pieces.append(&mut response);
                         shard.give_back_pieces(response);
@@ -299,7 +301,7 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
                         pieces.append(&mut response);
                         shard.give_back_pieces(response);
                     }
-                    Outcome::Silence => {}
+                    Outcome::NoResponse => {}
                     Outcome::Close(why) => close = Some(why),
                 }
             }
@@ -318,7 +320,7 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
             pipeline.has_sent.set(true);
             shard.stages().ended(Stage::Send, began);
         }
-        for (key, bytes) in answered.drain(..) {
+        for (key, bytes) in completed.drain(..) {
             pipeline.change_unsent(key, |unsent| unsent - bytes);
             pipeline.count(key, -1);
         }

@@ -34,12 +34,12 @@ impl Access {
             let credential =
                 login.credential().filter(|_| shard.node.config.closes_deleted_users)?;
             let Mechanism::Scram(hash) = login.mechanism()? else { return None };
-            let user = login.who().principal.strip_prefix("User:")?;
+            let user = login.identity().principal.strip_prefix("User:")?;
             Some((hash, user.to_owned(), credential.clone()))
         };
         let (scram, certificate) = (scram(), login.certificate.clone());
         if scram.is_some() || certificate.is_some() {
-            let who = Arc::clone(login.who());
+            let who = Arc::clone(login.identity());
             self.proof.replace(Some(Box::new(Proof { who, scram, certificate })));
             self.check_credential(shard, socket);
             self.check_certificate(socket);

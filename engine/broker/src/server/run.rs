@@ -39,7 +39,9 @@ use crate::server::monitor::thread::Monitor;
 use crate::server::oauth_refresh::OauthRefresh;
 use crate::server::reload::{self, TlsUsers};
 use crate::server::scaling::{Scaling, Utilization};
-use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
+use crate::server::startup_checks::{
+    Owner, check_owner, log_previous_tail_cache, log_recovery_results,
+};
 use crate::shadow;
 use crate::shard::disk_space;
 use crate::shard::node::Node;
@@ -73,7 +75,7 @@ use storage::directory::reserve::Reserve;
 use storage::directory::topic_changes::CatalogStore;
 use storage::{Health, LeftTails, StorageError};
 
-/// A journal that could not begin for want of space is tried again so much later.
+/// The backoff after a journal could not be started for lack of disk space.
 const JOURNAL_RETRY: Duration = Duration::from_secs(5);
 
 /// A callback that receives the listener and metrics addresses once clients can connect.
@@ -81,58 +83,62 @@ pub type Ready<'a> = Box<dyn FnOnce(&[SocketAddr], Option<SocketAddr>) + 'a>;
 
 /// A one-time event. It is boxed so that the broker's entry points are not generic and are compiled
 /// only once, in this crate.
-pub type Happens<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// Serves until SIGINT or SIGTERM.
+/// Runs the node until SIGINT or SIGTERM.
 ///
 /// # Errors
-/// Why it could not start, and what to do; one line.
+/// One line with the cause of the failure and its remedy.
 pub fn run(mut config: Config, ready: Ready<'_>) -> Result<(), String> {
     let signals = StopSignals::listen_with_reload()
         .map_err(|error| format!("cannot install signal handlers: {error}"))?;
-    // Only then: a thread that began before would be ended by them.
-    let (means, runtime) = HostResources::of_this_machine(&mut config)?;
+    // Threads start only after the signal handling is set up. A signal could otherwise reach an
+    // earlier thread and kill the process.
+    let (resources, runtime) = HostResources::of_this_machine(&mut config)?;
     let stop = reload::until_stop(signals, TlsUsers::of(&config));
-    let served = serve(config, means, Box::pin(stop), ready);
-    runtime.block_on(served).expect("only the twin stops")
+    let served = serve(config, resources, Box::pin(stop), ready);
+    runtime.block_on(served).expect("only a simulated runtime stops")
 }
 
-/// Serves on the calling thread, which has a runtime, and on others, until `stop` happens. Fails as `run` does.
+/// Runs the node until `stop` completes, on the calling thread's runtime and on further threads. It
+/// fails as `run` does.
 #[must_use]
 pub fn serve<'a>(
     config: Config,
-    means: HostResources,
-    stop: Happens<'a, ()>,
+    resources: HostResources,
+    stop: LocalFuture<'a, ()>,
     ready: Ready<'a>,
-) -> Happens<'a, Result<(), String>> {
-    Box::pin(serve_until(config, means, stop, ready))
+) -> LocalFuture<'a, Result<(), String>> {
+    Box::pin(serve_until(config, resources, stop, ready))
 }
 
 async fn serve_until(
     mut config: Config,
-    mut means: HostResources,
-    stop: Happens<'_, ()>,
+    mut resources: HostResources,
+    stop: LocalFuture<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
     if let Some(here) = &mut config.controller {
-        // log.dirs may be in another order than when it was made.
+        // The order of `log.dirs` may have changed since the metadata log was created.
         if config.set.get("metadata.log.dir").is_none_or(|dir| dir.is_empty())
             && let Some(dir) = config.data_dirs.iter().find(|dir| quorum::has_log_in(dir))
         {
             here.dir.clone_from(dir);
         }
-        here.connections_max = open_files::of_controller(means.open_files);
-        means.open_files = means.open_files.saturating_sub(here.connections_max as u64);
+        here.connections_max = open_files::of_controller(resources.open_files);
+        resources.open_files = resources.open_files.saturating_sub(here.connections_max as u64);
     }
     if config.remote.store.is_some() {
-        means.open_files -= open_files::of_store(means.open_files, means.shards);
+        resources.open_files -= open_files::of_store(resources.open_files, resources.shards);
     }
-    let (seats, guest) = mesh_with_guest(means.shards);
-    let monitor = Monitor::start(&config, means.shards, guest, &mut means.threads).await?;
-    let oauth = OauthRefresh::start(&config, &mut means.threads)?;
+    let (seats, guest) = mesh_with_guest(resources.shards);
+    let monitor = Monitor::start(&config, resources.shards, guest, &mut resources.threads).await?;
+    let oauth = OauthRefresh::start(&config, &mut resources.threads)?;
     let served = match config.controller.is_some() && config.member.is_none() {
-        true => serve_controller(config.into(), &mut means.threads, &monitor, stop, ready).await,
-        false => serve_broker(config, means, seats, &monitor, stop, ready).await,
+        true => {
+            serve_controller(config.into(), &mut resources.threads, &monitor, stop, ready).await
+        }
+        false => serve_broker(config, resources, seats, &monitor, stop, ready).await,
     };
     oauth.stop().await;
     monitor.stop().await;
@@ -142,42 +148,43 @@ async fn serve_until(
 /// Serves as a broker, and perhaps also as a controller.
 async fn serve_broker(
     config: Config,
-    mut means: HostResources,
+    mut resources: HostResources,
     seats: Vec<MeshSeat<Message>>,
     monitor: &Monitor,
-    stop: Happens<'_, ()>,
+    stop: LocalFuture<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
-    let mut started = start(config, &mut means).await?;
+    let mut started = start(config, &mut resources).await?;
     monitor.show_broker(&started.node);
-    let beside = started.beside.take();
-    let served = serve_started(started, means, seats, monitor, stop, ready).await;
-    if let Some(beside) = beside {
-        // Its brokers had to tell it that they go.
-        beside.stop().await;
+    let controller = started.embedded_controller.take();
+    let served = serve_started(started, resources, seats, monitor, stop, ready).await;
+    if let Some(controller) = controller {
+        // The controller stops last, because the broker's controlled shutdown needs it.
+        controller.stop().await;
     }
     served
 }
 
-/// Serves as a controller alone.
+/// Runs a node that has only the controller role.
 async fn serve_controller(
     config: Arc<Config>,
     threads: &mut Threads,
     monitor: &Monitor,
-    stop: Happens<'_, ()>,
+    stop: LocalFuture<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
-    let (listener, at) = bind_controller(&config).await?.expect("it is one");
+    let (listener, at) = bind_controller(&config).await?.expect("the node has the controller role");
     let address = listener.local_address().map_err(|error| error.to_string())?;
     let id = config.cluster_id.clone().unwrap_or_else(embedded_controller::fresh_cluster_id);
-    let beside = EmbeddedController::start(&config, listener, at, id, &Owner::default(), threads)?;
+    let controller =
+        EmbeddedController::start(&config, listener, at, id, &Owner::default(), threads)?;
     info!(
         "The controller is listening.",
         node = config.node_id,
         address = address,
         io = io_backend::selected().name()
     );
-    let handle = beside.handle();
+    let handle = controller.handle();
     monitor.show_controller(config, Arc::clone(&handle));
     monitor.enter(Phase::Serving);
     ready(&[address], monitor.address());
@@ -188,11 +195,12 @@ async fn serve_controller(
     };
     let ended = runtime::race(failed, stopped).await;
     monitor.enter(Phase::Stopping);
-    beside.stop().await;
+    controller.stop().await;
     ended
 }
 
-/// Starts it, and has this broker ask it, too: the others may not be where they were.
+/// Starts the embedded controller, and adds it to this broker's bootstrap controllers, because the
+/// configured ones may have moved.
 fn start_controller(
     config: &mut Config,
     bound: Option<(Listener, Endpoint)>,
@@ -213,25 +221,26 @@ fn start_controller(
 
 async fn serve_started(
     mut started: Started,
-    mut means: HostResources,
+    mut resources: HostResources,
     mut seats: Vec<MeshSeat<Message>>,
     monitor: &Monitor,
-    stop: Happens<'_, ()>,
+    stop: LocalFuture<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
     let image = started.node.first_image(&started.catalog)?;
     let mut threads = Vec::new();
-    for shard in (1..means.shards).rev() {
-        let seat = seats.pop().expect("one seat a shard");
-        let listeners = started.listeners.pop().expect("each shard has its own");
+    for shard in (1..resources.shards).rev() {
+        let seat = seats.pop().expect("each shard has a seat");
+        let listeners = started.listeners.pop().expect("each shard has listeners");
         let (node, image) = (Arc::clone(&started.node), Arc::clone(&image));
         let recovery = Arc::clone(&started.recovery);
-        let follow = move || follow(node, seat, image, recovery, listeners);
-        let thread = means.threads.start(&shard_thread(shard), follow);
+        let follow = move || run_other_shard(node, seat, image, recovery, listeners);
+        let thread = resources.threads.start(&shard_thread(shard), follow);
         threads.push(thread.map_err(|error| error.to_string())?);
     }
     let seat = seats.pop().expect("shard 0 has a seat");
-    let (clean, dirs) = lead(started, seat, image, means.utilization, monitor, stop, ready).await?;
+    let (clean, dirs) =
+        run_first_shard(started, seat, image, resources.utilization, monitor, stop, ready).await?;
     for thread in threads {
         thread.join().await;
     }
@@ -246,56 +255,59 @@ async fn serve_started(
     Ok(())
 }
 
-/// What a shard other than the first does from its beginning to its end.
-async fn follow(
+/// Runs a shard other than shard 0, from recovery to shutdown.
+async fn run_other_shard(
     node: Arc<Node>,
     seat: MeshSeat<Message>,
     image: Arc<MetadataImage>,
     recovery: Arc<Recovery>,
     listeners: Vec<Listener>,
 ) {
-    let shard = begin(node, seat, &recovery);
+    let shard = create_shard(node, seat, &recovery);
     shard.open_all(image, &recovery).await;
     drop(recovery);
     let acceptor = Acceptor::new(listeners);
     shard.ready.set(true);
     shard.changed.notify();
-    // A member may be stopped before it has joined its cluster.
+    // A broker may be stopped before it has joined its cluster.
     shard.changed.until(|| (shard.begun.get() || shard.stopping.get()).then_some(())).await;
     acceptor.serve(&shard).await;
 }
 
-/// What shard 0 does: it leads the start of all, and their end. Whether all of them ended cleanly.
-async fn lead(
+/// Runs shard 0, which also directs the startup and shutdown of all shards. Returns whether the
+/// shutdown was clean, and the log directories.
+async fn run_first_shard(
     started: Started,
     seat: MeshSeat<Message>,
     image: Arc<MetadataImage>,
     utilization: Utilization,
     monitor: &Monitor,
-    mut stop_asked: Happens<'_, ()>,
+    mut stop_signal: LocalFuture<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(bool, Vec<DataDir>), String> {
     let Started { node, mut dirs, catalog, store, mut listeners, recovery, brings, .. } = started;
-    let listeners = listeners.pop().expect("shard 0 has its own");
+    let listeners = listeners.pop().expect("shard 0 has listeners");
     let addresses = addresses_of(&listeners)?;
-    let shard = begin(Arc::clone(&node), seat, &recovery);
+    let shard = create_shard(Arc::clone(&node), seat, &recovery);
     let shards = shard.mailbox.shards();
     shard.keep_catalogue(store);
     open_partitions(&shard, image, &catalog, &recovery).await;
-    // Every partition has what the journals owed it: they begin anew, on every shard.
+    // The partitions have recovered their journal entries, so every shard can start a new journal.
     let begun = begin_journals(&shard, &mut dirs, &recovery).await;
     let recovery = Some(recovery).filter(|_| !begun);
     shard.logs.sweep();
     let joined = match migration::migrate(&shard, &catalog, &mut dirs, brings).await {
-        Ok(()) => join(&shard, brings.then_some(&catalog), monitor, &mut stop_asked).await,
+        Ok(()) => join(&shard, brings.then_some(&catalog), monitor, &mut stop_signal).await,
         Err(why) => Err(Some(why.into())),
     };
     let member = match joined {
         Ok(member) => member,
-        Err(why) => return end(&shard, dirs).await.and_then(|ended| why.map_or(Ok(ended), Err)),
+        Err(why) => {
+            return shut_down(&shard, dirs).await.and_then(|ended| why.map_or(Ok(ended), Err));
+        }
     };
     for to in 0..shards {
-        shard.call(to, |shard| async move { look_after(&shard) }).await;
+        shard.call(to, |shard| async move { spawn_background_tasks(&shard) }).await;
     }
     prepare_to_serve(&shard).await;
     let acceptor = Acceptor::new(listeners);
@@ -303,15 +315,15 @@ async fn lead(
         let (shard, acceptor) = (Rc::clone(&shard), Rc::clone(&acceptor));
         async move { acceptor.serve(&shard).await }
     });
-    if !may_serve(&shard, member.as_deref(), &mut stop_asked).await? {
+    if !may_serve(&shard, member.as_deref(), &mut stop_signal).await? {
         acceptor.stop();
-        return end(&shard, dirs).await;
+        return shut_down(&shard, dirs).await;
     }
-    tell_serving(&node, &addresses, shards);
+    log_started(&node, &addresses, shards);
     monitor.watch_shards(&shard).await;
     monitor.enter(Phase::Serving);
     ready(&addresses, monitor.address());
-    let over = until_over(member.as_deref(), &mut stop_asked);
+    let over = until_over(member.as_deref(), &mut stop_signal);
     let failure = run_until(over, &shard, &mut dirs, recovery, utilization).await;
     monitor.enter(Phase::Stopping);
     info!("The broker is stopping.");
@@ -319,7 +331,7 @@ async fn lead(
         lifecycle::leave(&member).await;
     }
     acceptor.stop();
-    let ended = end(&shard, dirs).await?;
+    let ended = shut_down(&shard, dirs).await?;
     failure.map_or(Ok(ended), Err)
 }
 
@@ -357,11 +369,11 @@ async fn open_partitions(
     for to in 1..shard.mailbox.shards() {
         shard.call(to, |shard| async move { until_ready(&shard).await }).await;
     }
-    if !shard.node.is_member() {
+    if !shard.node.is_in_cluster() {
         agree_on_epoch(shard, catalog).await;
     }
     lost_tail::report(shard, catalog, &recovery.left).await;
-    forget_left(shard, recovery).await;
+    release_previous_tail_cache(shard, recovery).await;
 }
 
 async fn prepare_to_serve(shard: &Rc<Shard>) {
@@ -371,23 +383,26 @@ async fn prepare_to_serve(shard: &Rc<Shard>) {
     scrub::start(shard).await;
 }
 
-/// Waits until a member of a cluster may lead; false: it was asked to stop before.
+/// Waits until a broker in a cluster is unfenced. Returns false if it is stopped first.
 async fn may_serve(
     shard: &Shard,
     member: Option<&Member>,
-    stop_asked: &mut Happens<'_, ()>,
+    stop_signal: &mut LocalFuture<'_, ()>,
 ) -> Result<bool, String> {
     let Some(member) = member else { return Ok(true) };
     let served = async { lifecycle::until_unfenced(shard, member).await.map(|()| true) };
     let stopped = async {
-        stop_asked.await;
+        stop_signal.await;
         Ok(false)
     };
     runtime::race(served, stopped).await
 }
 
-/// Waits until the broker is asked to stop, or its cluster has no place for it any more: then it says why.
-async fn until_over(member: Option<&Member>, stop_asked: &mut Happens<'_, ()>) -> Option<String> {
+/// Waits for the stop signal, or for a fatal cluster error, which it returns.
+async fn until_over(
+    member: Option<&Member>,
+    stop_signal: &mut LocalFuture<'_, ()>,
+) -> Option<String> {
     let failed = async {
         match member {
             Some(member) => Some(member.until_failed().await),
@@ -395,47 +410,48 @@ async fn until_over(member: Option<&Member>, stop_asked: &mut Happens<'_, ()>) -
         }
     };
     let stopped = async {
-        stop_asked.await;
+        stop_signal.await;
         None
     };
     runtime::race(failed, stopped).await
 }
 
-/// Joins the cluster, if this node is to be a member of one. The error is why it ends before it has begun: `None` if it
-/// was asked to. It `brings` topics into one that begins with it.
+/// Joins the cluster, unless the broker is standalone. The error is the reason for aborting the
+/// startup, or `None` after a stop signal. `brings` is the catalog from which a new cluster is
+/// bootstrapped.
 async fn join(
     shard: &Rc<Shard>,
     brings: Option<&Catalog>,
     monitor: &Monitor,
-    stop_asked: &mut Happens<'_, ()>,
+    stop_signal: &mut LocalFuture<'_, ()>,
 ) -> Result<Option<Rc<Member>>, Option<String>> {
-    if !shard.node.is_member() {
+    if !shard.node.is_in_cluster() {
         return Ok(None);
     }
     monitor.enter(Phase::Joining);
     if let (Some(handle), Some(catalog)) = (&shard.node.controller, brings) {
-        handle.bring(cluster_conversion::records_of(shard, catalog).await);
+        handle.set_initial_records(cluster_conversion::records_of(shard, catalog).await);
     }
     let joined = async { lifecycle::join(shard).await.map(Some).map_err(Some) };
     let stopped = async {
-        stop_asked.await;
+        stop_signal.await;
         Err(None)
     };
     runtime::race(joined, stopped).await
 }
 
-/// Ends all shards. Whether everything is on the disks then.
-async fn end(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<DataDir>), String> {
+/// Stops all shards. Returns whether all data is durable, and the log directories.
+async fn shut_down(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<DataDir>), String> {
     let mut clean = true;
-    if shard.node.is_member()
-        && let Err(why) = checkpoint::note(shard).await
+    if shard.node.is_in_cluster()
+        && let Err(why) = checkpoint::write(shard).await
     {
         warning!("Failed to checkpoint high watermarks.", error = why);
     }
     let catalogue = shard.catalogue();
     let turn = catalogue.turns.take(());
-    turn.come().await;
-    if let Err(error) = catalogue.store.compact(shard.homes()).await {
+    turn.wait().await;
+    if let Err(error) = catalogue.store.compact(shard.log_dirs()).await {
         warning!("Failed to rewrite the catalog, so older releases cannot open it.", error = error);
     }
     drop(turn);
@@ -443,14 +459,15 @@ async fn end(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<DataDir
         clean &= shard.call(to, |shard| async move { stop(&shard).await }).await;
     }
     clean &= stop(shard).await;
-    if clean && shard.node.is_member() {
+    if clean && shard.node.is_in_cluster() {
         crate::cluster::registration::note_clean_stop(shard).await?;
     }
     Ok((clean, dirs))
 }
 
-/// Has all partitions led in one epoch, which clients are told. It is that of this start, unless a log has a later one:
-/// of a leader elsewhere that it was copied from, or because the superblocks are from a backup.
+/// Gives all partitions of a standalone broker one leader epoch. It is the epoch of this start,
+/// unless a log has a later one: from a shadow's source, or because the superblocks come from a
+/// backup.
 async fn agree_on_epoch(shard: &Rc<Shard>, catalog: &Catalog) {
     let (node, shards) = (&shard.node, shard.mailbox.shards());
     let mut epoch = node.leader_epoch();
@@ -461,16 +478,17 @@ async fn agree_on_epoch(shard: &Rc<Shard>, catalog: &Catalog) {
         return;
     }
     node.raise_leader_epoch(epoch);
-    let image = node.first_image(catalog).expect("the start has read it before");
+    let image = node.first_image(catalog).expect("startup has already decoded the catalog");
     for to in 0..shards {
         let image = Arc::clone(&image);
         shard.call(to, move |shard| async move { shard.lead_since(epoch, image) }).await;
     }
 }
 
-/// What the last process had only in memory is in the segments now, durably: it must not come back behind what will
-/// be deleted or cut from here on.
-async fn forget_left(shard: &Rc<Shard>, recovery: &Recovery) {
+/// Releases the previous process's shared-memory tail cache, whose records are now durable in the
+/// segments. A later recovery must not restore them after a deletion or truncation. Partitions that
+/// are offline keep theirs.
+async fn release_previous_tail_cache(shard: &Rc<Shard>, recovery: &Recovery) {
     let mut needed = Vec::new();
     for to in 0..shard.mailbox.shards() {
         let refused = |shard: Rc<Shard>| async move { shard.logs.refusals() };
@@ -486,7 +504,7 @@ async fn forget_left(shard: &Rc<Shard>, recovery: &Recovery) {
     }
 }
 
-fn tell_serving(node: &Node, addresses: &[SocketAddr], shards: usize) {
+fn log_started(node: &Node, addresses: &[SocketAddr], shards: usize) {
     let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
     let dirs: Vec<String> = node.dirs.iter().map(|dir| dir.path.display().to_string()).collect();
     info!(
@@ -505,16 +523,16 @@ struct Started {
     dirs: Vec<DataDir>,
     catalog: Catalog,
     store: CatalogStore,
-    /// Of each shard, in the order of `Node::listeners`.
+    /// Each shard's sockets, in the order of `Node::listeners`.
     listeners: Vec<Vec<Listener>>,
     recovery: Arc<Recovery>,
-    beside: Option<EmbeddedController>,
-    /// It has topics that its cluster begins with.
+    embedded_controller: Option<EmbeddedController>,
+    /// Whether a new cluster is bootstrapped from this broker's catalog.
     brings: bool,
 }
 
-/// What a directory's first failure leads to: it is not used again before the next start, and the broker ends with
-/// the last one.
+/// Returns the handler for a log directory's first failure. The directory stays offline until the
+/// next start, and the broker stops when the last one fails.
 fn on_directory_failed(
     path: PathBuf,
     left: Arc<AtomicUsize>,
@@ -534,7 +552,8 @@ fn on_directory_failed(
     }
 }
 
-/// Begins the journals of all shards. Where there is no space for one, it is tried again later.
+/// Starts the journals of all shards. Returns false if an online directory lacks the space, so that
+/// a retry is needed.
 async fn begin_journals(shard: &Rc<Shard>, dirs: &mut [DataDir], recovery: &Recovery) -> bool {
     let shards = shard.mailbox.shards();
     let on_shard = async |to, step: JournalStep| {
@@ -547,7 +566,7 @@ async fn begin_journals(shard: &Rc<Shard>, dirs: &mut [DataDir], recovery: &Reco
     let states =
         storage::directory::log_manager::begin_journals(dirs, shards, on_shard, on_failure).await;
     for (number, state) in states.iter().enumerate() {
-        if let Some(error) = &state.waits {
+        if let Some(error) = &state.transient_error {
             warning!(
                 "The journal is unavailable; each partition fsyncs separately until there is \
                  space for it.",
@@ -564,7 +583,7 @@ async fn begin_journals(shard: &Rc<Shard>, dirs: &mut [DataDir], recovery: &Reco
     states.iter().enumerate().all(is_over)
 }
 
-/// Removes journals that this start does not use, of a directory through with the start.
+/// Removes the journals that this run does not use, from a directory whose recovery is complete.
 async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Recovery) {
     let has_journals = shard.node.config.journal_bytes > 0;
     let shards = if has_journals { shard.mailbox.shards() } else { 0 };
@@ -578,11 +597,12 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
     }
 }
 
-async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {
-    let shards = means.shards;
+async fn start(mut config: Config, resources: &mut HostResources) -> Result<Started, String> {
+    let shards = resources.shards;
     let Bound { addresses, listeners, controller } = bind_all(&config, shards).await?;
     let remote = RemoteNode::start(&config).await?;
-    // The directories only then: a start that cannot listen has not touched them.
+    // The directories are opened after binding, so that a start that cannot listen leaves them
+    // untouched.
     let (mut found, owner, own_cluster_id) = open_directories(&config).await?;
     let store = found.catalog_store();
     let catalog = std::mem::take(&mut found.catalog);
@@ -592,11 +612,12 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
     for (path, _) in data.iter().filter(|_| config.member.is_some()) {
         recovery.committed.push(high_watermarks::read(path).await);
     }
-    recovery.left = find_left_tails(&data, &found_dirs, means).await;
-    let memory_dir = tell_memory(&recovery.left, &data, means.memory_dir.as_deref()).await;
-    let (dirs, shared) = watched(found_dirs, means);
+    recovery.left = find_left_tails(&data, &found_dirs, resources).await;
+    let memory_dir =
+        record_tail_cache_location(&recovery.left, &data, resources.memory_dir.as_deref()).await;
+    let (dirs, shared) = watched(found_dirs, resources);
     let beside =
-        start_controller(&mut config, controller, &own_cluster_id, &owner, &mut means.threads)?;
+        start_controller(&mut config, controller, &own_cluster_id, &owner, &mut resources.threads)?;
     let served = config.listeners.iter().zip(&addresses);
     let controller = beside.as_ref().map(EmbeddedController::handle);
     let node = Node {
@@ -606,7 +627,7 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         own_cluster_id,
         member_of: owner.member_of.map_or_else(OnceLock::new, OnceLock::from),
         broker_epoch: AtomicI64::new(-1),
-        heard_at_ns: 0.into(),
+        session_renewed_at_ns: 0.into(),
         metadata_end: AtomicI64::default(),
         epoch: dirs[0].leader_epoch(),
         raised_epoch: AtomicI32::new(0),
@@ -625,13 +646,18 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         spare_results: Spares::new(8 * shards),
         cache_budget: Arc::default(),
         request_budgets: RequestBudgets::of_broker(config.queued_request_bytes_max, shards),
-        response_budget: ResponseBudget::new(config.queued_answer_bytes_max),
-        fetch_memory: FetchMemory::new(config.queued_answer_bytes_max),
+        response_budget: ResponseBudget::new(config.queued_response_bytes_max),
+        fetch_memory: FetchMemory::new(config.queued_response_bytes_max),
         fetch_session_slots: Slots::new(config.fetch_sessions_max),
         share_session_slots: Slots::new(config.share_sessions_max),
         memory_dir,
-        told_of_memory: AtomicBool::new(false),
-        open_files: OpenFiles::divide(means.open_files, dirs.len(), shards, config.connections_max),
+        has_logged_memory_failure: AtomicBool::new(false),
+        open_files: OpenFiles::divide(
+            resources.open_files,
+            dirs.len(),
+            shards,
+            config.connections_max,
+        ),
         peers: ConnectionLimits::new(&config),
         remote,
         quota_meters: Meters::new(config.quota_windows),
@@ -639,7 +665,16 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         config,
     };
     let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
-    Ok(Started { node, dirs, catalog, store, listeners, recovery, beside, brings })
+    Ok(Started {
+        node,
+        dirs,
+        catalog,
+        store,
+        listeners,
+        recovery,
+        embedded_controller: beside,
+        brings,
+    })
 }
 
 /// Opens the log directories, and returns them with their owner and the broker's own cluster id.
@@ -647,7 +682,7 @@ async fn open_directories(config: &Config) -> Result<(Found, Owner, String), Str
     cluster_id::check_unopened(config).await?;
     let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
     let found = found.map_err(|error| error.to_string())?;
-    tell_found(&found);
+    log_recovery_results(&found);
     let owner = check_owner(config, &found).await?;
     let id = cluster_id::own(config, &found, &owner).await?;
     Ok((found, owner, id))
@@ -657,18 +692,19 @@ async fn open_directories(config: &Config) -> Result<(Found, Owner, String), Str
 async fn find_left_tails(
     data: &[(PathBuf, TopicId)],
     dirs: &[(DataDir, Arc<Reserve>)],
-    means: &HostResources,
+    resources: &HostResources,
 ) -> Arc<LeftTails> {
-    let mut left = LeftTails::find(data, means.memory_dir.as_deref()).await;
+    let mut left = LeftTails::find(data, resources.memory_dir.as_deref()).await;
     left.is_lost = dirs.iter().any(|(dir, _)| left.lacks_last_run(dir));
-    tell_left(&left);
+    log_previous_tail_cache(&left);
     Arc::new(left)
 }
 
-/// The data directories, and what all shards know of them.
+/// Adds failure handling to the log directories, and creates the view of them that all shards
+/// share.
 fn watched(
     found_dirs: Vec<(DataDir, Arc<Reserve>)>,
-    means: &HostResources,
+    resources: &HostResources,
 ) -> (Vec<DataDir>, Vec<SharedDir>) {
     let left = Arc::new(AtomicUsize::new(found_dirs.len()));
     let (mut dirs, mut shared) = (Vec::new(), Vec::new());
@@ -676,7 +712,7 @@ fn watched(
         let on_failure = on_directory_failed(
             dir.path().to_owned(),
             Arc::clone(&left),
-            Arc::clone(&means.on_no_directory),
+            Arc::clone(&resources.on_no_directory),
         );
         let health = Arc::new(Health::new(on_failure));
         let (path, id) = (dir.path().to_owned(), dir.superblock().directory_id);
@@ -686,15 +722,16 @@ fn watched(
     (dirs, shared)
 }
 
-/// Has the next start look for what is kept in memory; else nothing is kept there.
-async fn tell_memory(
+/// Records the location of the shared-memory tail cache in each log directory, so that the next
+/// start finds it. Returns `None`, which disables shared memory, if that fails.
+async fn record_tail_cache_location(
     left: &LeftTails,
     data: &[(PathBuf, TopicId)],
     memory_dir: Option<&Path>,
 ) -> Option<(PathBuf, Run)> {
     let (memory_dir, run) = (memory_dir?, Run::fresh());
     for (dir, id) in data {
-        if let Err(error) = left.tell_next((dir, *id), memory_dir, run).await {
+        if let Err(error) = left.record_run((dir, *id), memory_dir, run).await {
             warning!(
                 "Writes with acks=1 wait for the disk: weir.tail.shared is unusable.",
                 dir = dir.display(),
@@ -706,35 +743,35 @@ async fn tell_memory(
     Some((memory_dir.to_owned(), run))
 }
 
-/// Begins what a shard does by itself, once all journals are begun.
-fn look_after(shard: &Rc<Shard>) {
+/// Spawns a shard's background tasks, after the journals have been started.
+fn spawn_background_tasks(shard: &Rc<Shard>) {
     shard.on_begun();
     crate::remote_storage::maintenance::start(shard);
     crate::remote_storage::state_snapshots::upload::start(shard);
     if shard.node.is_shadow() {
         spawn(shadow::follow(Rc::clone(shard)));
     } else {
-        registry::look_after(shard);
+        registry::spawn_maintenance(shard);
     }
-    if shard.node.is_member() {
-        lifecycle::look_after(shard);
+    if shard.node.is_in_cluster() {
+        lifecycle::spawn_tasks(shard);
     }
-    spawn(Rc::clone(shard).mend_for_ever());
+    spawn(Rc::clone(shard).reopen_failed_logs());
     disk_space::set_reclaimers(shard);
     spawn(disk_space::look_after(Rc::clone(shard)));
     if shard.node.config.compacts {
-        spawn(log_cleaner::look_after(Rc::clone(shard)));
+        spawn(log_cleaner::run(Rc::clone(shard)));
     }
 }
 
-fn begin(node: Arc<Node>, seat: MeshSeat<Message>, recovery: &Recovery) -> Rc<Shard> {
-    // What coordinators know follows from logs that a shadow only copies.
-    let followers = if node.is_shadow() { &[] } else { COORDINATORS };
-    let shard = Shard::new(node, seat.sit(), recovery, followers);
+fn create_shard(node: Arc<Node>, seat: MeshSeat<Message>, recovery: &Recovery) -> Rc<Shard> {
+    // A shadow only mirrors the internal topics, and runs no coordinators.
+    let coordinators = if node.is_shadow() { &[] } else { COORDINATORS };
+    let shard = Shard::new(node, seat.attach(), recovery, coordinators);
     spawn(mail::serve(Rc::clone(&shard)));
     spawn(mail::send_produce_results(Rc::clone(&shard)));
-    spawn(crate::api::data::fetch::refresh_for_ever(Rc::clone(&shard)));
-    spawn(Rc::clone(&shard).retain_for_ever());
+    spawn(crate::api::data::fetch::refresh_parked_fetches(Rc::clone(&shard)));
+    spawn(Rc::clone(&shard).run_retention());
     shard
 }
 
@@ -742,11 +779,11 @@ async fn until_ready(shard: &Shard) {
     shard.changed.until(|| shard.ready.get().then_some(())).await;
 }
 
-/// Ends a shard's connections and closes its partitions; true if cleanly.
+/// Closes a shard's connections and partitions. Returns true if the shutdown was clean.
 async fn stop(shard: &Rc<Shard>) -> bool {
     shard.stopping.set(true);
     shard.changed.notify();
-    // Connections end first.
+    // This lets the acceptor close the connections first.
     timer::next_turn().await;
     let clean = shard.close_all().await;
     if clean {

@@ -97,7 +97,7 @@ pub(crate) fn worst_case_bytes(config: &Config, shards: usize) -> usize {
     shards * of_shard
         + remote_bytes(config)
         + 7 * config.queued_request_bytes_max / 2
-        + 2 * config.queued_answer_bytes_max
+        + 2 * config.queued_response_bytes_max
         + config.request_bytes_max as usize
 }
 
@@ -131,8 +131,8 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
     config.tail_cache_bytes = fit(config, cache, config.tail_cache_bytes, share(4 * shards));
     config.queued_request_bytes_max =
         fit(config, "queued.max.request.bytes", config.queued_request_bytes_max, share(16));
-    config.queued_answer_bytes_max =
-        fit(config, "weir.queued.max.answer.bytes", config.queued_answer_bytes_max, share(16));
+    config.queued_response_bytes_max =
+        fit(config, "weir.queued.max.answer.bytes", config.queued_response_bytes_max, share(16));
     config.cleaner_map_bytes =
         fit(config, "log.cleaner.dedupe.buffer.size", config.cleaner_map_bytes, share(32 * shards));
     let request = share(8).max(config.message_max_bytes as usize + MIB);
@@ -276,7 +276,7 @@ mod tests {
         let small = Host { volumes: vec![(128 << 20, 1)], ..host(2, 128 * MIB) };
         let (config, fitted) = fitted(&set, &small).unwrap();
         assert_eq!((config.journal_bytes, config.queued_request_bytes_max), (96 << 20, 256 * MIB));
-        assert_eq!(config.queued_answer_bytes_max, 32 * MIB);
+        assert_eq!(config.queued_response_bytes_max, 32 * MIB);
         assert!(config.request_bytes_max > 20_000_000);
         assert_eq!(fitted.warnings.len(), 2, "{:?}", fitted.warnings);
     }

@@ -10,9 +10,10 @@ use storage::directory::notes::{self, COPY_OF, INITIAL_USERS_CREATED, MEMBER_OF}
 /// The ownership that the log directories record, which limits the roles in which they can be used.
 #[derive(Default)]
 pub(crate) struct Owner {
-    /// The cluster that they belong to.
+    /// The ID of the cluster that the directories belong to.
     pub(crate) member_of: Option<String>,
-    /// They have topics that a cluster is to begin with.
+    /// Whether the directories hold a standalone broker's metadata, from which a new cluster is
+    /// bootstrapped.
     pub(crate) brings: bool,
     /// The initial SCRAM users were created while the broker was standalone.
     pub(crate) has_initial_users: bool,
@@ -41,8 +42,9 @@ pub async fn check_role(config: &Config, dirs: &[&Path]) -> Result<(), String> {
     Ok(())
 }
 
-/// A copy takes no writes, and what took some is no copy; what a cluster's controllers decide on is nobody's own: none
-/// becomes another by a forgotten setting.
+/// Checks that the directories fit the configured role, and returns their owner. A missing or wrong
+/// setting must not make a shadow writable, turn existing topics into a shadow, or move data into
+/// or out of a cluster.
 pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner, String> {
     let dirs: Vec<&Path> = found.dirs.iter().map(|found| found.dir.path()).collect();
     let noted = async |note| notes::noted(&dirs, note).await.map_err(|error| error.to_string());
@@ -73,8 +75,8 @@ pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner,
     }
 }
 
-/// Says what a start found.
-pub(crate) fn tell_found(found: &Found) {
+/// Logs the results of opening the log directories and replaying their journals.
+pub(crate) fn log_recovery_results(found: &Found) {
     for (path, failure) in &found.failed {
         error!("The log directory is offline.", dir = path.display(), error = failure);
     }
@@ -102,26 +104,26 @@ pub(crate) fn tell_found(found: &Found) {
     }
 }
 
-/// Says what the last process had in memory only.
-pub(crate) fn tell_left(left: &LeftTails) {
+/// Logs the state of the previous process's shared-memory tail cache.
+pub(crate) fn log_previous_tail_cache(left: &LeftTails) {
     if left.bytes() > 0 {
         info!("Found the previous process's shared-memory tail.", bytes = left.bytes());
     }
-    if left.damaged > 0 {
+    if left.corrupt_slabs > 0 {
         warning!(
             "Skipped corrupt slabs of the shared-memory tail; acks=1 records from the last second \
              before the crash may be lost.",
-            slabs = left.damaged
+            slabs = left.corrupt_slabs
         );
     }
-    if left.of_copies > 0 {
+    if left.slabs_of_clones > 0 {
         warning!(
             "Ignored shared-memory slabs that belong to a clone of this log directory or to its \
              original.",
-            slabs = left.of_copies
+            slabs = left.slabs_of_clones
         );
     }
-    if let Some((path, why)) = left.unusable.iter().find(|(path, _)| left.has_made(path)) {
+    if let Some((path, why)) = left.unusable.iter().find(|(path, _)| left.owns_file(path)) {
         warning!(
             "Skipped an unusable shared-memory file of this broker; acks=1 records from the last \
              second before the crash may be lost.",

@@ -6,7 +6,7 @@
 //! work for a busy partition would otherwise land on one core.
 
 use crate::coordinators::state_log::known_partition_for;
-use crate::network::handoff::Wanted;
+use crate::network::handoff::ShardPreference;
 use crate::network::request::Request;
 use crate::shard::shard::Shard;
 use coordinator::GroupCoordinator;
@@ -48,12 +48,14 @@ impl Steering {
             let next = || shard.node.data_connections.fetch_add(1, Relaxed);
             *self.number.get_or_insert_with(next) % active
         };
-        let to = match wanted_by(shard, key, request) {
-            Wanted::Anywhere => return None,
-            Wanted::ActiveForNow => return (shard.id() >= active && !has_just_moved).then(dealt),
-            Wanted::Here => shard.id(),
-            Wanted::At(to) => to,
-            Wanted::Active => dealt(),
+        let to = match preference_of(shard, key, request) {
+            ShardPreference::Anywhere => return None,
+            ShardPreference::ActiveForNow => {
+                return (shard.id() >= active && !has_just_moved).then(dealt);
+            }
+            ShardPreference::Here => shard.id(),
+            ShardPreference::At(to) => to,
+            ShardPreference::Active => dealt(),
         };
         if to == shard.id() || has_just_moved {
             self.settled_for = Some(active);
@@ -63,43 +65,46 @@ impl Steering {
     }
 }
 
-/// What a request says of that, before it begins. One that cannot be read is refused wherever it is.
-fn wanted_by(shard: &Shard, key: ApiKey, request: &Request) -> Wanted {
+/// The shard preference of a request that has not started. A malformed request needs no particular
+/// shard, because any shard rejects it.
+fn preference_of(shard: &Shard, key: ApiKey, request: &Request) -> ShardPreference {
     match key {
         ApiKey::Heartbeat
         | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ShareGroupHeartbeat
         | ApiKey::StreamsGroupHeartbeat
         | ApiKey::OffsetCommit => {
-            of_group(shard, key, request).map_or(Wanted::Anywhere, Wanted::At)
+            of_group(shard, key, request).map_or(ShardPreference::Anywhere, ShardPreference::At)
         }
         // The client has chosen the shard by its port.
-        ApiKey::Produce | ApiKey::Fetch if shard.node.config.shards_as_brokers => Wanted::Here,
-        ApiKey::Produce => Wanted::Active,
-        ApiKey::Fetch => of_follower(shard, request).unwrap_or(Wanted::Active),
-        _ => Wanted::Anywhere,
+        ApiKey::Produce | ApiKey::Fetch if shard.node.config.shards_as_brokers => {
+            ShardPreference::Here
+        }
+        ApiKey::Produce => ShardPreference::Active,
+        ApiKey::Fetch => of_follower(shard, request).unwrap_or(ShardPreference::Active),
+        _ => ShardPreference::Anywhere,
     }
 }
 
-/// Each of these requests begins with its group.
+/// The shard of the group's coordinator. The group ID is the first field of each of these requests.
 fn of_group(shard: &Shard, key: ApiKey, request: &Request) -> Option<usize> {
     let group = request.body().string(key.is_flexible(request.version)).ok()??;
     known_partition_for::<GroupCoordinator>(shard, group).map(|id| shard.owner_of(id))
 }
 
 /// The shard that owns all partitions of a follower's new session, if one does.
-fn of_follower(shard: &Shard, request: &Request) -> Option<Wanted> {
+fn of_follower(shard: &Shard, request: &Request) -> Option<ShardPreference> {
     let fetch = FetchRequest::read(request.body(), request.version).ok()?;
-    if fetch.replica_id < 0 || !shard.node.is_for_brokers(request.listener) {
+    if fetch.replica_id < 0 || !shard.node.is_inter_broker_listener(request.listener) {
         return None;
     }
     if fetch.session_epoch > 0 {
-        return Some(Wanted::ActiveForNow);
+        return Some(ShardPreference::ActiveForNow);
     }
     let image = shard.image();
     let known = fetch.partitions().filter_map(|one| image.resolve(one.topic, one.partition).ok());
     let mut owners = known.map(|(topic, id)| shard.owner_in(topic, id));
-    owners.next().filter(|first| owners.all(|owner| owner == *first)).map(Wanted::At)
+    owners.next().filter(|first| owners.all(|owner| owner == *first)).map(ShardPreference::At)
 }
 
 /// The consumer fetch session that a request continues, or 0.

@@ -77,11 +77,11 @@ impl Throttling {
     /// The quotas that apply to a request with this client id.
     pub(super) fn quotas_of(&self, login: &Login, client_id: &[u8]) -> Option<Arc<ClientQuotas>> {
         let (watch, mut lookup) = (&self.shard.security_watch, self.lookup.borrow_mut());
-        if !watch.has_quotas() && lookup.quotas.is_none() || !login.is_known() {
+        if !watch.has_quotas() && lookup.quotas.is_none() || !login.is_authenticated() {
             return None;
         }
         if lookup.version != watch.version() || lookup.client_id != client_id {
-            let (principal, id) = (&login.who().principal, String::from_utf8_lossy(client_id));
+            let (principal, id) = (&login.identity().principal, String::from_utf8_lossy(client_id));
             let user = principal.split_once(':').map_or(&**principal, |(_, name)| name);
             let (meters, image) = (&self.shard.node.quota_meters, self.shard.image());
             let quotas = ClientQuotas::find(meters, &image.secured.quotas, user, &id).map(Arc::new);
@@ -118,14 +118,14 @@ impl Throttling {
         };
         let authorizer = || Authorizer::of(request, || self.shard.image());
         is_internal
-            && self.shard.node.is_for_brokers(request.listener)
+            && self.shard.node.is_inter_broker_listener(request.listener)
             && authorizer().may_on_cluster(Operation::ClusterAction)
     }
 
     /// Ends the accounting of a request, and puts the longest of its throttle times into the response.
     pub(super) fn end(&self, charge: &Charge, outcome: &mut Outcome) {
         let Charge { client, key, version, .. } = charge;
-        let is_silent = matches!(outcome, Outcome::Silence);
+        let is_silent = matches!(outcome, Outcome::NoResponse);
         self.may_leave_early.set(is_silent);
         let mut is_exempt = charge.is_exempt || is_silent;
         let own = match key {
@@ -189,8 +189,8 @@ impl Throttling {
                 warning_of!(
                     peer,
                     "Closed a connection that a quota muted for longer than connections.max.idle.ms.",
-                    principal = login.who().principal,
-                    address = login.who().host
+                    principal = login.identity().principal,
+                    address = login.identity().host
                 );
                 return false;
             }

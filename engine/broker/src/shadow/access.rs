@@ -46,7 +46,7 @@ impl AccessCopy {
         cluster: &mut Cluster,
         cluster_id: &str,
     ) -> Result<(), BrokerError> {
-        let has_authorizer = shard.node.config.guard.is_some();
+        let has_authorizer = shard.node.config.authorizer.is_some();
         if shard.id() != 0 && has_authorizer {
             return Ok(());
         }
@@ -59,7 +59,7 @@ impl AccessCopy {
             operation: ANY,
             permission_type: ANY,
         };
-        let response: DescribeAclsResponse = cluster.ask(&request).await?;
+        let response: DescribeAclsResponse = cluster.request(&request).await?;
         let acls = match ErrorCode::from_code(response.error_code) {
             ErrorCode::SecurityDisabled => Ok(()),
             _ if !has_authorizer => {
@@ -114,7 +114,7 @@ impl AccessCopy {
         }
         let request = DescribeUserScramCredentialsRequest { users: None };
         let response: DescribeUserScramCredentialsResponse =
-            cluster.ask(&request).await.map_err(|why| failed(why.into()))?;
+            cluster.request(&request).await.map_err(|why| failed(why.into()))?;
         let image = shard.image();
         let names = response.results.iter().map(|result| result.user.as_str());
         let missing: Vec<&str> = names.filter(|name| !image.secured.has_user(name)).collect();
@@ -136,11 +136,11 @@ impl AccessCopy {
 /// source's clients would be unlimited after a failover.
 async fn check_quotas(shard: &Shard, cluster: &mut Cluster) -> Result<(), BrokerError> {
     let has_own = !shard.image().secured.quotas.is_empty();
-    if has_own || !cluster.speaks(ApiKey::DescribeClientQuotas).await? {
+    if has_own || !cluster.supports(ApiKey::DescribeClientQuotas).await? {
         return Ok(());
     }
     let response: DescribeClientQuotasResponse =
-        cluster.ask(&DescribeClientQuotasRequest::default()).await?;
+        cluster.request(&DescribeClientQuotasRequest::default()).await?;
     if response.entries.is_some_and(|entries| !entries.is_empty()) {
         warning!(
             "The source has client quotas, which a shadow does not copy. Set them here with \

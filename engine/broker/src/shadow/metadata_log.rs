@@ -37,7 +37,7 @@ impl SourceLog {
     ) -> Result<Arc<SecurityMetadata>, ClientError> {
         let settings = Settings {
             security: Arc::clone(&of.controller_security),
-            answer_within: Some(TIMEOUT),
+            request_timeout: Some(TIMEOUT),
             ..Settings::plaintext("weir-shadow")
         };
         let mut errors = Vec::new();
@@ -109,7 +109,7 @@ impl SourceLog {
         };
         let version = connection.version(ApiKey::Fetch, 17)?;
         let mut response: LogFetchResponse =
-            connection.ask_within(&request, version, TIMEOUT).await?;
+            connection.request_in_version(&request, version, TIMEOUT).await?;
         let found = response.responses.pop().and_then(|mut topic| topic.partitions.pop());
         found.ok_or_else(|| ErrorCode::from_code(response.error_code).into())
     }

@@ -14,7 +14,7 @@ use crate::replication::source_view::{self, View};
 use crate::shard::shard::Shard;
 use client::{Cluster, Settings};
 use config::logging::{info, warning};
-use partition::Manner;
+use partition::FetchMode;
 use runtime::clock::{self, Nanos};
 use runtime::{spawn, timer};
 use std::cell::Cell;
@@ -22,14 +22,16 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often the source is asked for its topics and leaders; sooner if one has moved.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// But never sooner than that.
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
-/// What does not change is told again so often.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+/// The interval at which the source's metadata is refreshed. A fetch error triggers an earlier
+/// refresh.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The minimum time between two refreshes.
+const REFRESH_BACKOFF: Duration = Duration::from_millis(200);
+/// The interval at which a persistent error is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Copies what this shard has, for ever; the first shard also takes over the topics that there are.
+/// Mirrors this shard's partitions until the broker stops. Shard 0 also mirrors the topics and
+/// their settings.
 pub(crate) async fn follow(shard: Rc<Shard>) {
     let Some(of) = &shard.node.config.shadow else { return };
     let settings = Settings {
@@ -38,20 +40,20 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
         ..Settings::default()
     };
     let (view, mut topics) = (Rc::new(View::default()), topics::Topics::default());
-    let (mut cluster, mut told_at) = (None, Nanos(0));
+    let (mut cluster, mut log_at) = (None, Nanos(0));
     let mut access = access::AccessCopy::default();
-    // While the source is not seen nobody knows that the copy has all: it lacks one record, at least.
+    // Without complete source metadata the lag is unknown, which counts as at least one record.
     let is_blind = Cell::new(false);
     let set_blind =
         |now: bool| shard.node.shadow.lags_by(i64::from(now) - i64::from(is_blind.replace(now)));
     set_blind(true);
     while !shard.stopping.get() {
-        let looks = look(&shard, &settings, &mut cluster, &mut topics, &mut access, &view);
-        let looked = source_view::or_silence(&shard, pin!(looks), || set_blind(true)).await;
+        let looks = refresh(&shard, &settings, &mut cluster, &mut topics, &mut access, &view);
+        let looked = source_view::await_source(&shard, pin!(looks), || set_blind(true)).await;
         if let Err(why) = &looked {
             cluster = None;
-            if shard.id() == 0 && clock::now() >= told_at {
-                told_at = clock::now() + TELL_EVERY;
+            if shard.id() == 0 && clock::now() >= log_at {
+                log_at = clock::now() + LOG_INTERVAL;
                 warning!(
                     "The shadow cannot replicate from the source cluster; retrying.",
                     source = of.servers,
@@ -60,14 +62,15 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
             }
         }
         set_blind(!matches!(looked, Ok(true)));
-        timer::sleep(LOOK_PAUSE).await;
+        timer::sleep(REFRESH_BACKOFF).await;
         let is_stale = || view.is_stale.take().then_some(());
-        timer::before(Some(clock::now() + LOOK_EVERY), view.changed.until(is_stale)).await;
+        timer::before(Some(clock::now() + REFRESH_INTERVAL), view.changed.until(is_stale)).await;
     }
 }
 
-/// Sees what the source is now, and has somebody copy from each of its brokers. False: a topic could not be seen.
-async fn look(
+/// Refreshes the source's metadata, and starts a fetcher for each new source broker. Returns false
+/// if a topic's metadata had an error.
+async fn refresh(
     shard: &Rc<Shard>,
     settings: &Settings,
     cluster: &mut Option<Cluster>,
@@ -75,18 +78,19 @@ async fn look(
     access: &mut access::AccessCopy,
     view: &Rc<View>,
 ) -> Result<bool, BrokerError> {
-    let of = shard.node.config.shadow.as_ref().expect("looked at before");
+    let of = shard.node.config.shadow.as_ref().expect("the broker is a shadow");
     let cluster = match cluster {
         Some(cluster) => cluster,
         None => cluster.insert(Cluster::open(&of.servers, settings).await?),
     };
-    let (source, is_all) = source::ask(cluster).await?;
+    let (source, is_all) = source::fetch_metadata(cluster).await?;
     if source.cluster_id == shard.node.own_cluster_id {
         return Err(BrokerError::Configuration(
             "weir.shadow.of points to this broker itself; set it to another cluster".to_owned(),
         ));
     }
-    // The source may be lost, and a new cluster at its address: then this copy is all that is left.
+    // The cluster ID must not change. If the source was lost and a new cluster has its address,
+    // this shadow holds the only remaining data.
     let known = view.source.borrow().cluster_id.clone();
     if known.is_empty() {
         topics::check(shard, &source.cluster_id).await?;
@@ -102,7 +106,7 @@ async fn look(
         topics.take_over(shard, cluster, &source).await?;
     }
     for (broker, address) in &source.brokers {
-        if view.copied.borrow_mut().insert(*broker) {
+        if view.fetchers.borrow_mut().insert(*broker) {
             if shard.id() == 0 {
                 info!(
                     "Started replicating from a source broker.",
@@ -115,10 +119,10 @@ async fn look(
                 Rc::clone(view),
                 settings.clone(),
                 *broker,
-                Manner::Client,
+                FetchMode::Client,
             ));
         }
     }
-    view.see(shard, source);
+    view.update(shard, source);
     Ok(is_all)
 }

@@ -1,4 +1,4 @@
-//! The source of a shadow as a client sees it.
+//! Reads the metadata of a shadow's source cluster, as a client does.
 
 use crate::replication::source::{Source, SourcePartition, SourceTopic};
 use client::Cluster;
@@ -6,14 +6,14 @@ use client::{ClientError, ErrorKind};
 use model::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 
-/// The source, and whether that is all of it: a topic that comes with an error is left out.
-pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), ClientError> {
-    let told = cluster.metadata(None).await?;
-    let is_all = told.topics.iter().all(|topic| topic.error_code == 0);
+/// Returns the source's metadata, and whether it is complete. Topics with an error are omitted.
+pub(super) async fn fetch_metadata(cluster: &mut Cluster) -> Result<(Source, bool), ClientError> {
+    let response = cluster.metadata(None).await?;
+    let is_all = response.topics.iter().all(|topic| topic.error_code == 0);
     let mut topics = BTreeMap::new();
-    // What cannot be told of a topic at the moment is told soon.
+    // A later refresh picks up the topics that have an error now.
     let mut all = Vec::new();
-    for topic in told.topics.into_iter().filter(|topic| topic.error_code == 0) {
+    for topic in response.topics.into_iter().filter(|topic| topic.error_code == 0) {
         let name = topic.name.unwrap_or_default();
         if topic.topic_id == TopicId::ZERO {
             return Err(ErrorKind::UnsupportedVersion.with(format!(
@@ -50,7 +50,7 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), ClientE
     let brokers = cluster.nodes().iter().map(at).collect();
     Ok((
         Source {
-            cluster_id: told.cluster_id.unwrap_or_default(),
+            cluster_id: response.cluster_id.unwrap_or_default(),
             brokers,
             topics,
             partitions: all.into_iter().collect(),

@@ -1,4 +1,5 @@
-//! The topics of the source, taken over with their ids and settings. One that is gone there stays here.
+//! Mirrors the source's topics with their IDs and settings. A topic that is deleted at the source
+//! stays on the shadow.
 
 use crate::error::BrokerError;
 use crate::metadata::topics;
@@ -17,24 +18,25 @@ use std::time::Duration;
 use storage::directory::notes::{self, COPY_OF};
 use wire::messages::{DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse};
 
-/// Settings of topics that are known already are asked for again so often.
+/// The interval at which the settings of known topics are refreshed.
 const SETTINGS_EVERY: Duration = Duration::from_secs(30);
-/// Topics whose settings are asked for at a time.
-const AT_A_TIME: usize = 200;
+/// The number of topics per DescribeConfigs request.
+const TOPICS_PER_REQUEST: usize = 200;
 const RESOURCE_TOPIC: i8 = 2;
-/// The source of a value that is set on the topic itself.
-const OF_TOPIC: i8 = 1;
-/// Of one broker alone it would refuse every write, once the copy goes on by itself.
-const OF_CLUSTERS: &str = "min.insync.replicas";
+/// The config source of a value that is set on the topic.
+const SOURCE_TOPIC: i8 = 1;
+/// This setting is not mirrored, because it is meant for a cluster and a promoted shadow is a
+/// single broker.
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// What was taken over last.
+/// The topics and settings that were last mirrored.
 #[derive(Default)]
 pub(super) struct Topics {
     is_noted: bool,
     settings: BTreeMap<TopicId, SettingValues>,
     settings_at: Option<Nanos>,
     taken_over: Vec<Topic>,
-    /// Settings that this broker does not know, told once.
+    /// The unsupported settings that were already logged.
     unknown: BTreeSet<String>,
 }
 
@@ -46,10 +48,10 @@ impl Topics {
         source: &Source,
     ) -> Result<(), BrokerError> {
         if !self.is_noted {
-            note(shard, &source.cluster_id).await?;
+            record_source(shard, &source.cluster_id).await?;
             self.is_noted = true;
         }
-        self.ask_settings(cluster, source).await?;
+        self.fetch_settings(cluster, source).await?;
         let topic = |(id, topic): (&TopicId, &SourceTopic)| Topic {
             id: *id,
             name: topic.name.clone(),
@@ -74,8 +76,8 @@ impl Topics {
         Ok(())
     }
 
-    /// What is set on the topics there, as far as it means something here.
-    async fn ask_settings(
+    /// Fetches the source's topic-level settings, and keeps those that this broker supports.
+    async fn fetch_settings(
         &mut self,
         cluster: &mut Cluster,
         source: &Source,
@@ -84,7 +86,7 @@ impl Topics {
         let wanted =
             source.topics.iter().filter(|(id, _)| is_old || !self.settings.contains_key(id));
         let wanted: Vec<_> = wanted.map(|(id, topic)| (*id, topic.name.to_string())).collect();
-        for part in wanted.chunks(AT_A_TIME) {
+        for part in wanted.chunks(TOPICS_PER_REQUEST) {
             let resource = |(_, name): &(TopicId, String)| DescribeConfigsResource {
                 resource_type: RESOURCE_TOPIC,
                 resource_name: name.clone(),
@@ -92,15 +94,16 @@ impl Topics {
             };
             let resources = part.iter().map(resource).collect();
             let request = DescribeConfigsRequest { resources, ..Default::default() };
-            let answer: DescribeConfigsResponse = cluster.ask(&request).await?;
-            for result in answer.results.into_iter().filter(|result| result.error_code == 0) {
-                let asked = part.iter().find(|(_, name)| *name == result.resource_name);
-                let Some((id, _)) = asked else { continue };
+            let response: DescribeConfigsResponse = cluster.request(&request).await?;
+            for result in response.results.into_iter().filter(|result| result.error_code == 0) {
+                let requested = part.iter().find(|(_, name)| *name == result.resource_name);
+                let Some((id, _)) = requested else { continue };
                 let mut settings = SettingValues::new();
-                let on_topic = result.configs.into_iter().filter(|c| c.config_source == OF_TOPIC);
+                let on_topic =
+                    result.configs.into_iter().filter(|c| c.config_source == SOURCE_TOPIC);
                 for (name, value) in on_topic.filter_map(|c| Some((c.name, c.value?))) {
                     match topic_settings::read(&name, &value) {
-                        _ if name == OF_CLUSTERS => {}
+                        _ if name == MIN_INSYNC_REPLICAS => {}
                         Ok(value) => drop(settings.insert(name, value)),
                         Err(why) if self.unknown.insert(name.clone()) => {
                             warning!(
@@ -124,18 +127,18 @@ impl Topics {
     }
 }
 
-/// Notes whose copy the directories are, before anything is copied into them.
-async fn note(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> {
+/// Records the source's cluster ID in the log directories, before any data is mirrored into them.
+async fn record_source(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> {
     check(shard, cluster_id).await?;
     notes::put(&dirs(shard), COPY_OF, cluster_id).await.map_err(BrokerError::from)
 }
 
-/// Whether the directories may be a copy of this cluster.
+/// Checks that the log directories do not mirror a different cluster.
 ///
 /// # Errors
-/// They are one of another, or the disk's.
+/// The directories mirror another cluster, or cannot be read.
 pub(super) async fn check(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> {
-    let of = &shard.node.config.shadow.as_ref().expect("only a shadow copies").servers;
+    let of = &shard.node.config.shadow.as_ref().expect("the broker is a shadow").servers;
     match notes::noted(&dirs(shard), COPY_OF).await? {
         Some(known) if known != cluster_id => Err(BrokerError::Configuration(format!(
             "log.dirs is a shadow of cluster {known}, but {of} is cluster {cluster_id}; correct \

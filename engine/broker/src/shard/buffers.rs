@@ -5,11 +5,11 @@ use crate::shard::shard::{HEAD_CHUNK_BYTES, Shard};
 use model::BatchRewriter;
 use runtime::buffer::SharedBytes;
 
-/// A larger answer's memory is given back once it is made.
+/// The capacity that the scratch buffer keeps after a large response.
 const SCRATCH_BYTES_KEPT: usize = 1024 * 1024;
 
 impl Shard {
-    /// Memory to change the batches of a request in.
+    /// Takes a reusable buffer for rewriting the batches of a request.
     pub(crate) fn take_rewriter(&self) -> BatchRewriter {
         let mut rewriter = self.spare_rewriters.borrow_mut().pop().unwrap_or_default();
         rewriter.begin_request();
@@ -22,14 +22,13 @@ impl Shard {
         }
     }
 
-    /// Encodes a response head with `encode` and returns it as bytes that can be sent; the memory
-    /// is used again.
+    /// Runs `encode` on a reusable buffer, and returns the result as bytes that can be sent.
     pub(crate) fn encode_head(&self, encode: impl FnOnce(&mut Vec<u8>)) -> SharedBytes {
         let mut scratch = self.scratch.borrow_mut();
         scratch.clear();
         encode(&mut scratch);
         let kept = self.keep(&scratch);
-        // Of one large answer not for ever.
+        // One large response must not hold its memory permanently.
         scratch.shrink_to(SCRATCH_BYTES_KEPT);
         kept
     }
@@ -59,28 +58,28 @@ impl Shard {
         self.spare_pieces.borrow_mut().push(pieces);
     }
 
-    pub(crate) fn take_share(&self) -> Box<ShardPart> {
-        self.spare_shares.borrow_mut().pop().unwrap_or_default()
+    pub(crate) fn take_part(&self) -> Box<ShardPart> {
+        self.spare_parts.borrow_mut().pop().unwrap_or_default()
     }
 
-    /// A share for another shard to fill. Refreshed shares come from there, so boxes would gather here:
-    /// what is too many goes along.
-    pub(crate) fn take_share_to_send(&self) -> Box<ShardPart> {
+    /// Takes a part for another shard to fill. Refreshed parts travel only towards this shard and
+    /// would accumulate here, so a surplus part is sent along.
+    pub(crate) fn take_part_to_send(&self) -> Box<ShardPart> {
         const KEPT: usize = 8;
-        let mut share = self.take_share();
-        let mut spare = self.spare_shares.borrow_mut();
+        let mut share = self.take_part();
+        let mut spare = self.spare_parts.borrow_mut();
         if spare.len() > KEPT {
             share.others.extend(spare.pop());
         }
         share
     }
 
-    /// Keeps shares, and those within them, for reuse.
-    pub(crate) fn give_back_shares(&self, shares: impl IntoIterator<Item = Box<ShardPart>>) {
-        for mut share in shares {
-            self.give_back_shares(share.others.drain(..));
+    /// Keeps these parts, and those nested in them, for reuse.
+    pub(crate) fn recycle_parts(&self, parts: impl IntoIterator<Item = Box<ShardPart>>) {
+        for mut share in parts {
+            self.recycle_parts(share.others.drain(..));
             share.clear();
-            self.spare_shares.borrow_mut().push(share);
+            self.spare_parts.borrow_mut().push(share);
         }
     }
 }

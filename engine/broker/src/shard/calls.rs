@@ -9,8 +9,9 @@ use std::any::Any;
 use std::rc::Rc;
 
 impl Shard {
-    /// Runs `body` on shard `to` and waits for what it returns. For rare things. Once begun it runs
-    /// to its end, also if the caller goes away: a client that hangs up leaves nothing half done.
+    /// Runs `body` on shard `to` and returns its result. It is meant for work outside the hot path.
+    /// Once started, `body` completes even if the caller is dropped, so a client that disconnects
+    /// leaves nothing half done.
     pub(crate) async fn call<T: Send + 'static, F: Future<Output = T> + 'static>(
         self: &Rc<Self>,
         to: usize,
@@ -18,14 +19,15 @@ impl Shard {
     ) -> T {
         let (place, from, client) = (self.calls.open(), self.id(), running_client());
         let id = place.id();
-        let output =
-            |output: Box<dyn Any>| *output.downcast().expect("the call returns what it returns");
+        let output = |output: Box<dyn Any>| {
+            *output.downcast().expect("the output has the call's return type")
+        };
         if to == from {
             let body = body(Rc::clone(self));
             let back = Rc::clone(self);
             let task = async move {
                 let output = body.await;
-                back.calls.give(id, Box::new(output));
+                back.calls.deliver(id, Box::new(output));
             };
             spawn_for(client, Box::pin(task));
             return output(place.await);
@@ -38,7 +40,7 @@ impl Shard {
                 let task = async move {
                     let output = body(Rc::clone(&there)).await;
                     let answer = Message::Call(Box::new(move |back: &Rc<Self>| {
-                        back.calls.give(id, Box::new(output));
+                        back.calls.deliver(id, Box::new(output));
                     }));
                     there.mailbox.send(from, answer);
                 };

@@ -58,7 +58,7 @@ async fn decode(records: &[Vec<u8>]) -> Option<StoredRecords> {
     let (mut stored, mut slice) = (StoredRecords::default(), Slice::begin());
     for record in records {
         stored.apply(&MetadataRecord::decode(record).ok()?).ok()?;
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     Some(stored)
 }
@@ -68,7 +68,7 @@ async fn condense(records: Arc<Vec<Vec<u8>>>) -> Arc<Vec<Vec<u8>>> {
     let (mut condensed, mut slice) = (Vec::new(), Slice::begin());
     for record in stored.encoded() {
         condensed.push(record);
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     Arc::new(condensed)
 }

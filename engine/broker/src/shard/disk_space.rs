@@ -17,12 +17,12 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Makes a flush that finds the disk full release the preallocated space of all shards.
 pub(crate) fn set_reclaimers(shard: &Rc<Shard>) {
     let turns = Rc::<Turns<usize>>::default();
-    for (number, home) in shard.homes().iter().enumerate() {
+    for (number, home) in shard.log_dirs().iter().enumerate() {
         let (shard, turns) = (Rc::downgrade(shard), Rc::clone(&turns));
         home.set_space_reclaimer(Rc::new(move || {
             let (shard, turn) = (shard.upgrade(), turns.take(number));
             Box::pin(async move {
-                turn.come().await;
+                turn.wait().await;
                 let Some(shard) = shard.filter(|shard| !shard.stopping.get()) else { return };
                 timer::within(RELEASE_TIMEOUT, release_everywhere(&shard, number)).await;
             })
@@ -35,9 +35,9 @@ async fn release_everywhere(shard: &Rc<Shard>, number: usize) {
     let holds = |home: &Rc<LogDir>| {
         !home.health().is_offline() && home.reserve().preallocation().bytes() > 0
     };
-    let full = &shard.homes()[number];
+    let full = &shard.log_dirs()[number];
     let total = |home: &LogDir| fs::space(home.path()).map(|(total, _)| total).ok();
-    for (number, home) in shard.homes().iter().enumerate() {
+    for (number, home) in shard.log_dirs().iter().enumerate() {
         for to in 0..shard.mailbox.shards() {
             if holds(home) && total(home) == total(full) {
                 shard.call(to, move |shard| async move { release_in(&shard, number).await }).await;
@@ -47,7 +47,7 @@ async fn release_everywhere(shard: &Rc<Shard>, number: usize) {
 }
 
 async fn release_in(shard: &Shard, number: usize) {
-    release(shard, |log| shard.logs.number_of(log) == number).await;
+    release(shard, |log| shard.logs.dir_index_of(log) == number).await;
 }
 
 async fn release(shard: &Shard, is_chosen: impl Fn(&Log) -> bool) {
@@ -58,13 +58,13 @@ async fn release(shard: &Shard, is_chosen: impl Fn(&Log) -> bool) {
         if let Some(log) = log.upgrade().filter(|log| is_chosen(log)) {
             log.release_preallocated().await;
         }
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
 }
 
 /// Takes the reserves and sizes the preallocation budgets. It runs on shard 0.
 pub(crate) async fn check_directories(shard: &Shard) {
-    for home in shard.homes().iter().filter(|home| !home.health().is_offline()) {
+    for home in shard.log_dirs().iter().filter(|home| !home.health().is_offline()) {
         if let Err(error) = home.reserve().take().await {
             warning!("Failed to reserve space for deletions on a full disk.", error = error);
         }
@@ -72,7 +72,7 @@ pub(crate) async fn check_directories(shard: &Shard) {
             let bytes = |signed: i64| u64::try_from(signed).unwrap_or(0);
             home.reserve().preallocation().fit_to(bytes(total), bytes(free));
         }
-        if !shard.node.is_member() {
+        if !shard.node.is_in_cluster() {
             // In a cluster, `directories` does this and reports it to the controller.
             home.reserve().look_for_space();
         }
@@ -89,7 +89,7 @@ pub(crate) async fn look_after(shard: Rc<Shard>) {
         if shard.id() == 0 {
             check_directories(&shard).await;
         }
-        for (number, home) in shard.homes().iter().enumerate() {
+        for (number, home) in shard.log_dirs().iter().enumerate() {
             if home.reserve().preallocation().is_over_limit() {
                 release_in(&shard, number).await;
             }

@@ -39,9 +39,9 @@ impl Shard {
         if !hosted.can_be_handed_over(2) {
             return None;
         }
-        let (share_groups, waiters) = self.shared.hand_over(id)?;
+        let (share_groups, waiters) = self.share_partitions.hand_over(id)?;
         self.change_hosted(id).remove(&id);
-        waiters.into_iter().for_each(|token| self.answer_moved(token));
+        waiters.into_iter().for_each(|token| self.wake_fetch(token));
         let partition = hosted.hand_over(self);
         Some(Handover { id, log: self.logs.hand_over(&hosted.log), partition, share_groups })
     }
@@ -50,12 +50,13 @@ impl Shard {
     pub(crate) fn take_over(&self, handover: Handover) -> Rc<HostedPartition> {
         let Handover { id, log, partition, share_groups } = handover;
         let hosted = partition.resume(self.logs.resume(log));
-        let committed = (self.logs.number_of(&hosted.log), hosted.leader.borrow().high_watermark());
-        if self.node.is_member() {
+        let committed =
+            (self.logs.dir_index_of(&hosted.log), hosted.leader.borrow().high_watermark());
+        if self.node.is_in_cluster() {
             self.membership.committed.borrow_mut().insert(id, committed);
             self.watch_followers(id);
         }
-        self.shared.take_over(id, share_groups);
+        self.share_partitions.take_over(id, share_groups);
         self.change_hosted(id).insert(id, Rc::clone(&hosted));
         hosted
     }

@@ -12,55 +12,62 @@ use std::rc::Rc;
 use std::sync::Arc;
 use storage::directory::high_watermarks::HighWatermarks;
 
-/// Lowest and highest versions, by the numbers of APIs.
-pub(crate) type Spoken = BTreeMap<i16, (i16, i16)>;
+/// The lowest and highest supported version, by API key.
+pub(crate) type VersionRanges = BTreeMap<i16, (i16, i16)>;
 
 /// The state that a shard's partitions share with its cluster and replication tasks, which wait on
 /// `changed`.
 #[derive(Default)]
 pub(crate) struct Membership {
-    /// HOST:PORT of the controller that was active last.
+    /// The `HOST:PORT` of the last known active controller. It is cleared after an error.
     pub(crate) controller: RefCell<Option<String>>,
-    /// What it speaks.
-    pub(crate) controller_speaks: RefCell<Arc<Spoken>>,
-    /// HOST:PORT of all controllers that one of them named last: by now they may be others than the settings name.
+    /// The API versions that this controller supports.
+    pub(crate) controller_versions: RefCell<Arc<VersionRanges>>,
+    /// The `HOST:PORT` of all controllers at the last discovery, which may differ from the
+    /// configured ones.
     pub(crate) controllers: RefCell<Arc<Vec<String>>>,
-    /// Connections to other brokers that nobody uses just now, each with the address that it went to.
+    /// Idle connections to other brokers, each with the address that it was opened to.
     pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<(String, Connection)>>>,
     /// The last image whose roles all partitions have taken.
     pub(crate) applied: RefCell<Arc<MetadataImage>>,
     /// The elected replicas that cannot lead yet. Each image tries them again.
     pub(crate) not_leading: RefCell<BTreeSet<TopicPartition>>,
-    /// Changes that wait for the controller.
+    /// The ISR proposals that wait to be sent to the controller.
     pub(crate) proposed: RefCell<Vec<IsrProposal>>,
-    /// Partitions where a follower may be slow: idle ones are not looked at.
+    /// The partitions for the next check for slow replicas. Idle partitions are not added.
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
-    /// Replicas that were given up, and are yet to be begun anew.
-    pub(crate) given_up: RefCell<BTreeSet<TopicPartition>>,
-    /// A replica has gone offline, gives way, is given up or back, since that was looked for.
-    pub(crate) has_failed: Cell<bool>,
-    /// Share groups whose members wait until others know where the group begins.
-    pub(crate) beginning: Rc<Turns<String>>,
-    /// Something is proposed, or the metadata says something new.
+    /// The replicas that were deleted for a resync, and whose recreation must be retried.
+    pub(crate) pending_recreation: RefCell<BTreeSet<TopicPartition>>,
+    /// Set when a replica goes offline, steps down or changes `needs_resync`, or when a disk fills
+    /// up. The directory reporter clears it and scans all replicas.
+    pub(crate) needs_directory_scan: Cell<bool>,
+    /// Serializes the heartbeats of each share group, so that no member proceeds before the share
+    /// state is initialized.
+    pub(crate) share_init_turns: Rc<Turns<String>>,
+    /// Notified after an ISR proposal, new metadata, or a change of a replica's health or
+    /// directory.
     pub(crate) changed: Notify,
-    /// How far partitions of this shard were committed when that was last asked, and in which directory each is.
+    /// The directory number and last known high watermark of each partition of this shard. It is
+    /// loaded at startup, and updated by each checkpoint.
     pub(crate) committed: RefCell<BTreeMap<TopicPartition, (usize, Offset)>>,
-    /// On shard 0: what each directory has noted of that, and who writes it.
-    pub(crate) noted: RefCell<Vec<HighWatermarks>>,
-    pub(crate) noting: Rc<Turns<()>>,
+    /// On shard 0: the contents of each directory's checkpoint file, and the lock that serializes
+    /// its writes.
+    pub(crate) checkpointed: RefCell<Vec<HighWatermarks>>,
+    pub(crate) checkpoint_turns: Rc<Turns<()>>,
 }
 
 impl Membership {
-    /// Takes over what each directory has noted at the start.
-    pub(crate) fn begin_with(&self, noted: &[HighWatermarks]) {
+    /// Loads the high watermark checkpoints that startup has read from the log directories.
+    pub(crate) fn load_checkpoints(&self, noted: &[HighWatermarks]) {
         let mut committed = self.committed.borrow_mut();
         for (number, noted) in noted.iter().enumerate() {
             for (id, offset) in noted {
-                // Of one that has moved two may speak, and it may have been cut since.
+                // A moved replica may appear in two checkpoints. The lower value applies, because
+                // the log may have been truncated in between.
                 let known = committed.entry(*id).or_insert((number, *offset));
                 known.1 = known.1.min(*offset);
             }
         }
-        *self.noted.borrow_mut() = noted.to_vec();
+        *self.checkpointed.borrow_mut() = noted.to_vec();
     }
 }

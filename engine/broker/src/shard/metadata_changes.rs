@@ -32,13 +32,13 @@ impl Shard {
             if let Some(hosted) = self.replica(id) {
                 self.take_role(&hosted);
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         self.membership.applied.replace(image);
         self.membership.changed.notify();
         if has_new_leaderships {
             for token in self.replica_sessions.on_new_leaderships(runtime::clock::now()) {
-                self.answer_moved(token);
+                self.wake_fetch(token);
             }
         }
     }
@@ -66,7 +66,7 @@ impl Shard {
         if !changed.names.is_empty() {
             changed.names.sort_unstable();
             changed.names.dedup();
-            let coordinators: Vec<_> = self.followers.borrow().values().cloned().collect();
+            let coordinators: Vec<_> = self.coordinators.borrow().values().cloned().collect();
             coordinators.into_iter().for_each(|coordinator| coordinator.on_topics(self, &changed));
         }
     }
@@ -74,7 +74,7 @@ impl Shard {
     /// Performs this shard's part of a change of the catalog.
     ///
     /// # Errors
-    /// The disk's. After a failed `Make`, nothing was created.
+    /// The disk's. After a failed `Prepare`, nothing was created.
     pub(crate) async fn change_topics(
         self: &Rc<Self>,
         step: TopicStep,
@@ -87,15 +87,15 @@ impl Shard {
         let of_others = new.iter().copied().filter(|id| !is_here(id));
         let new: Vec<TopicPartition> = new.iter().copied().filter(is_here).collect();
         match step {
-            TopicStep::Make => {
+            TopicStep::Prepare => {
                 let before = self.image();
                 let were_here = |id: TopicPartition| before.by_id.contains_key(&id.topic_id);
                 // This shard may have owned a returning partition when it left the broker.
-                self.logs.begin_anew(of_others.filter(|id| were_here(*id))).await?;
-                self.logs.make(&new, were_here).await
+                self.logs.void_journal_entries(of_others.filter(|id| were_here(*id))).await?;
+                self.logs.prepare(&new, were_here).await
             }
-            TopicStep::Unmake => {
-                self.logs.unmake(&new);
+            TopicStep::RollBack => {
+                self.logs.roll_back(&new);
                 Ok(())
             }
             TopicStep::Adopt => self.adopt(image, &new, gone).await,
@@ -119,7 +119,7 @@ impl Shard {
                 }
                 Err(error) => result = Err(error),
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         self.parked_fetches.forget_all();
         self.set_image(&image);
@@ -128,7 +128,7 @@ impl Shard {
                 self.change_hosted(id).remove(&id);
                 result = self.remove_gone(&hosted).await.and(result);
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         if !gone.is_empty() {
             result = self.logs.remove_refused(|id| gone.contains(&id)).await.and(result);

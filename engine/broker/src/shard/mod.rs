@@ -31,7 +31,7 @@ pub(crate) mod share_sessions;
 pub(crate) mod shared_partition;
 pub(crate) mod store_identity;
 pub(crate) mod verification;
-// The room is named as the type that it is about.
+// The module has the name of the type that it defines.
 #[allow(clippy::module_inception)]
 pub(crate) mod shard;
 pub(crate) mod turns;

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::rc::Weak;
 use storage::{Copied, Log};
 
-/// A move that waits or runs.
+/// A queued or running move of a replica to another log directory.
 #[derive(Clone)]
-pub(crate) struct Wanted {
-    /// A partition that goes and comes back has another one.
+pub(crate) struct MoveRequest {
+    /// The log to move. A replica that is removed and created again has a different one.
     pub(crate) log: Weak<Log>,
-    /// The directory, by number.
+    /// The number of the target directory.
     pub(crate) to: usize,
     pub(crate) copied: Copied,
 }
@@ -19,34 +19,47 @@ pub(crate) struct Wanted {
 /// A shard's requested log directory moves and their progress.
 #[derive(Default)]
 pub(crate) struct Moves {
-    pub(crate) wanted: RefCell<BTreeMap<TopicPartition, Wanted>>,
-    /// A task works them off.
+    pub(crate) wanted: RefCell<BTreeMap<TopicPartition, MoveRequest>>,
+    /// Whether a task is processing the moves.
     pub(crate) runs: Cell<bool>,
-    /// One that has arrived, and where it was: controllers still take it to be there, and so shall operators.
-    pub(crate) untold: Cell<Option<(TopicPartition, usize)>>,
-    /// How many have come to their end.
+    /// A finished move and its source directory, until the controller has the new assignment.
+    /// DescribeLogDirs reports the move as in progress until then.
+    pub(crate) unconfirmed: Cell<Option<(TopicPartition, usize)>>,
+    /// The number of completed moves.
     pub(crate) done: Cell<u64>,
 }
 
-/// What a partition, or a copy of it on its way, takes in a directory.
-pub(crate) struct Stored {
-    /// By number.
+/// The disk usage of a replica or a future replica in one log directory.
+pub(crate) struct ReplicaUsage {
+    /// The number of the directory.
     pub(crate) dir: usize,
     pub(crate) id: TopicPartition,
     pub(crate) bytes: u64,
-    /// Of a copy: records that it lacks, at most.
-    pub(crate) lacks: Option<i64>,
+    /// For a future replica, the number of offsets by which it lags the current one.
+    pub(crate) offset_lag: Option<i64>,
 }
 
 impl Moves {
-    /// What a log in this directory takes, and its copy.
-    pub(crate) fn stored(&self, dir: usize, log: &Log) -> impl Iterator<Item = Stored> + use<> {
+    /// The disk usage of a log in this directory, and of its future replica if it is moving.
+    pub(crate) fn stored(
+        &self,
+        dir: usize,
+        log: &Log,
+    ) -> impl Iterator<Item = ReplicaUsage> + use<> {
         let id = log.id();
-        let dir = self.untold.get().filter(|(moved, _)| *moved == id).map_or(dir, |(_, from)| from);
+        let dir =
+            self.unconfirmed.get().filter(|(moved, _)| *moved == id).map_or(dir, |(_, from)| from);
         let copy = self.wanted.borrow().get(&id).filter(|wanted| wanted.to != dir).map(|wanted| {
             let lacks = log.log_end().0 - wanted.copied.below.max(log.log_start()).0;
-            Stored { dir: wanted.to, id, bytes: wanted.copied.bytes, lacks: Some(lacks.max(0)) }
+            ReplicaUsage {
+                dir: wanted.to,
+                id,
+                bytes: wanted.copied.bytes,
+                offset_lag: Some(lacks.max(0)),
+            }
         });
-        [Stored { dir, id, bytes: log.size_bytes(), lacks: None }].into_iter().chain(copy)
+        [ReplicaUsage { dir, id, bytes: log.size_bytes(), offset_lag: None }]
+            .into_iter()
+            .chain(copy)
     }
 }

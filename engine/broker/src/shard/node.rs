@@ -1,4 +1,4 @@
-//! Facts that all shards share, fixed at the start.
+//! The configuration and the state that all shards of a broker share.
 
 use crate::fetch::throttle::Throttles;
 use crate::network::connection_limits::ConnectionLimits;
@@ -24,7 +24,7 @@ use crate::shard::remote_storage::RemoteNode;
 use config::Config;
 use config::listeners::Endpoint;
 use config::logging::warning;
-use metadata::image::{MetadataImage, OneNode};
+use metadata::image::{MetadataImage, StandaloneAssignment};
 use metadata::security::SecurityMetadata;
 use metadata::standalone::StoredRecords;
 use model::{BrokerId, LeaderEpoch, TopicPartition};
@@ -45,41 +45,45 @@ use transport::Protocol;
 /// index of its shared memory.
 const CACHE_PARTS_MAX: usize = 4;
 
-/// A listener that is served.
+/// A bound listener with its advertised endpoints.
 pub(crate) struct ServedListener {
     pub(crate) name: String,
     pub(crate) protocol: Protocol,
-    /// Where it listens: the host as it was given.
+    /// The bound endpoint, with the host as it was configured.
     pub(crate) at: Endpoint,
-    /// What its clients are told to connect to: one place, or one for each shard that is told as a broker.
+    /// The advertised endpoints: one, or one per shard with `weir.shards.as.brokers`.
     pub(crate) advertised: Vec<Endpoint>,
 }
 
-/// Facts all shards share, fixed at the start.
+/// The state that all shards share. It is fixed at startup, except for atomics and internally
+/// synchronized fields.
 pub(crate) struct Node {
     pub(crate) config: Config,
-    /// The controller that runs here, too.
+    /// The embedded controller of a combined node.
     pub(crate) controller: Option<Arc<quorum::Handle>>,
-    /// Where it listens.
+    /// The broker's listeners, in the configured order.
     pub(crate) listeners: Vec<ServedListener>,
-    /// The cluster that it is alone.
+    /// The cluster ID that this broker uses while it is standalone.
     pub(crate) own_cluster_id: String,
-    /// The cluster that it is a member of, once that is known.
+    /// The ID of the KRaft cluster. It is set once, from the log directories or at the first
+    /// contact with a controller.
     pub(crate) member_of: OnceLock<String>,
     pub(crate) broker_epoch: AtomicI64,
-    /// When it sent the last heartbeat that the controller answered.
-    pub(crate) heard_at_ns: AtomicU64,
-    /// Offset behind the last record of its metadata that every shard obeys.
+    /// The send time of the last successful heartbeat. After a session timeout, it advances only
+    /// once the metadata has caught up.
+    pub(crate) session_renewed_at_ns: AtomicU64,
+    /// The offset after the last metadata record that all shards have applied.
     pub(crate) metadata_end: AtomicI64,
-    /// That of this start.
+    /// The leader epoch of this start, from the superblocks.
     pub(crate) epoch: LeaderEpoch,
-    /// Partitions are led in this one if it is later.
+    /// Replaces `epoch` as a standalone broker's leader epoch if it is higher. It is set at startup
+    /// if a log has a later epoch.
     pub(crate) raised_epoch: AtomicI32,
     pub(crate) producer_id_authority: ProducerIdAuthority,
     pub(crate) dirs: Vec<SharedDir>,
-    /// Of each shard.
+    /// The latency histograms, one set per shard.
     pub(crate) stages: Vec<StageTimes>,
-    /// Of each shard.
+    /// The request counters, one set per shard.
     pub(crate) requests: Vec<RequestCounts>,
     pub(crate) apis: ApiCounts,
     pub(crate) dead_letters: DeadLetterCounts,
@@ -101,30 +105,31 @@ pub(crate) struct Node {
     pub(crate) fetch_session_slots: Arc<Slots>,
     pub(crate) share_session_slots: Arc<Slots>,
     pub(crate) open_files: OpenFiles,
-    /// Where memory is that outlives the process.
+    /// The directory of the shared-memory tail cache, and the identifier of this run.
     pub(crate) memory_dir: Option<(PathBuf, Run)>,
-    /// It was told that a shard has none.
-    pub(crate) told_of_memory: AtomicBool,
+    /// Whether a failed allocation of shared memory was already logged.
+    pub(crate) has_logged_memory_failure: AtomicBool,
     pub(crate) peers: Arc<ConnectionLimits>,
     /// The partitions of internal topics whose migration failed during this start.
     pub(crate) unmigrated: OnceLock<BTreeSet<TopicPartition>>,
 }
 
 impl Node {
-    /// A follower that is so long behind is not in sync.
+    /// The value of `replica.lag.time.max.ms`. It is unlimited on a standalone broker.
     pub(crate) fn lag_ms_max(&self) -> u64 {
         self.config.member.as_ref().map_or(u64::MAX, |member| member.lag_ms_max)
     }
 
-    /// Whether the controllers may have taken this broker for gone.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        let heard_at = Nanos(self.heard_at_ns.load(Ordering::Relaxed));
+    /// Whether the broker's session may have expired. The controller may then have fenced it and
+    /// elected other leaders.
+    pub(crate) fn is_session_expired(&self) -> bool {
+        let heard_at = Nanos(self.session_renewed_at_ns.load(Ordering::Relaxed));
         self.config.member.as_ref().is_some_and(|member| clock::now() >= heard_at + member.session)
     }
 
     /// The time up to which the shards have applied all metadata, in milliseconds since the Unix epoch.
     pub(crate) fn metadata_as_of_ms(&self) -> Option<i64> {
-        if !self.is_member() {
+        if !self.is_in_cluster() {
             return Some(clock::unix_ms());
         }
         let as_of =
@@ -132,18 +137,18 @@ impl Node {
         Some(clock::unix_ms() - clock::now().since(Nanos(as_of)).div_ceil(1_000_000) as i64)
     }
 
-    /// Whether it is a member that only copies.
+    /// Whether the broker only hosts shadow replicas, and so never asks to be unfenced.
     pub(crate) fn stays_fenced(&self) -> bool {
         self.config.member.as_ref().is_some_and(|member| member.stays_fenced)
     }
 
-    /// Whether other brokers come through this one of `listeners`.
-    pub(crate) fn is_for_brokers(&self, listener: u16) -> bool {
+    /// Whether this index into `listeners` is the inter-broker listener.
+    pub(crate) fn is_inter_broker_listener(&self, listener: u16) -> bool {
         let name = &self.listeners[usize::from(listener)].name;
         self.config.member.as_ref().is_some_and(|member| member.listener == *name)
     }
 
-    /// This broker.
+    /// This broker's ID.
     pub(crate) fn id(&self) -> BrokerId {
         self.config.node_id
     }
@@ -158,12 +163,12 @@ impl Node {
         }
     }
 
-    /// The memory of a shard's newest records.
+    /// Creates a shard's tail cache, in shared memory if possible.
     pub(crate) fn tail_cache(&self) -> Rc<TailCache> {
         let bytes = self.config.tail_cache_bytes * self.stages.len().min(CACHE_PARTS_MAX);
         let Some((dir, run)) = &self.memory_dir else { return TailCache::new(bytes) };
         TailCache::lasting(bytes, dir, &self.dirs[0].path, Some(*run)).unwrap_or_else(|why| {
-            if !self.told_of_memory.swap(true, Ordering::Relaxed) {
+            if !self.has_logged_memory_failure.swap(true, Ordering::Relaxed) {
                 warning!(
                     "Writes with acks=1 wait for the disk: the shared-memory tail cannot \
                      be allocated; check weir.tail.shared.",
@@ -174,37 +179,38 @@ impl Node {
         })
     }
 
-    /// Whether controllers elsewhere say what it does.
-    pub(crate) fn is_member(&self) -> bool {
+    /// Whether this is a broker in a KRaft cluster, and not a standalone broker.
+    pub(crate) fn is_in_cluster(&self) -> bool {
         self.config.member.is_some()
     }
 
-    /// Whether no other node is named that could have copies of what it has.
+    /// Whether the configuration names no other node: the broker is standalone, or a combined node
+    /// without bootstrap controllers.
     pub(crate) fn is_alone(&self) -> bool {
         let decides = self.config.controller.as_ref();
-        !self.is_member() || decides.is_some_and(|here| here.servers.is_empty())
+        !self.is_in_cluster() || decides.is_some_and(|here| here.servers.is_empty())
     }
 
-    /// What it is to a partition as long as nobody says otherwise.
+    /// A replica's role until the metadata assigns another.
     pub(crate) fn first_role(&self) -> Role {
-        match (self.is_shadow(), self.is_member()) {
-            (true, _) => Role::Copies,
-            (_, true) => Role::Follows,
-            _ => Role::Leads,
+        match (self.is_shadow(), self.is_in_cluster()) {
+            (true, _) => Role::Shadow,
+            (_, true) => Role::Follower,
+            _ => Role::Leader,
         }
     }
 
-    /// The cluster that clients are told of.
+    /// The cluster ID that clients see.
     pub(crate) fn cluster_id(&self) -> &str {
         self.member_of.get().unwrap_or(&self.own_cluster_id)
     }
 
-    /// The epoch in which the cluster's controllers know it; -1: they do not.
+    /// The broker epoch of the current registration, or -1 before it.
     pub(crate) fn broker_epoch(&self) -> i64 {
         self.broker_epoch.load(Ordering::Relaxed)
     }
 
-    /// Whether it copies another cluster, and takes no writes.
+    /// Whether this broker mirrors another cluster and accepts no writes.
     pub(crate) fn is_shadow(&self) -> bool {
         self.config.shadow.is_some()
     }
@@ -214,43 +220,47 @@ impl Node {
         self.remote.store.is_some() && !self.is_shadow()
     }
 
-    /// Where partitions are, as long as there is one node.
-    pub(crate) fn alone(&self) -> OneNode {
-        // A copy's epochs are those of leaders elsewhere: clients are told of none.
+    /// The leader and leader epoch of all partitions of a standalone broker.
+    pub(crate) fn alone(&self) -> StandaloneAssignment {
+        // A shadow's records have the source's epochs, so it advertises no leader epoch.
         const NONE: LeaderEpoch = LeaderEpoch(-1);
-        OneNode { id: self.id(), epoch: if self.is_shadow() { NONE } else { self.leader_epoch() } }
+        StandaloneAssignment {
+            id: self.id(),
+            epoch: if self.is_shadow() { NONE } else { self.leader_epoch() },
+        }
     }
 
-    /// The epoch in which it leads its partitions.
+    /// The leader epoch of a standalone broker's partitions.
     pub(crate) fn leader_epoch(&self) -> LeaderEpoch {
         self.epoch.max(LeaderEpoch(self.raised_epoch.load(Ordering::Relaxed)))
     }
 
-    /// Leads them in a later one. Before clients come.
+    /// Raises that leader epoch. It must be called before clients connect.
     pub(crate) fn raise_leader_epoch(&self, to: LeaderEpoch) {
         self.raised_epoch.store(to.0, Ordering::Relaxed);
     }
 
-    /// Whether the rules that there are count here.
+    /// Checks that this broker can enforce the existing ACLs.
     ///
     /// # Errors
-    /// They would not.
+    /// There are ACLs, but no authorizer is configured.
     pub(crate) fn check_enforces(&self, secured: &SecurityMetadata) -> Result<(), String> {
         let why = "there are ACLs, but without authorizer.class.name this broker would allow every \
              operation; set it to StandardAuthorizer, and delete the ACLs first if you want to \
              disable authorization";
-        (self.config.guard.is_some() || secured.acls.is_empty())
+        (self.config.authorizer.is_some() || secured.acls.is_empty())
             .then_some(())
             .ok_or_else(|| why.to_owned())
     }
 
-    /// What all shards see of the catalog that a start found.
+    /// Builds the initial metadata image from the catalog.
     ///
     /// # Errors
-    /// What it says of rights is not known: nobody must be let in by that.
+    /// The security records cannot be decoded or enforced. The broker must not serve clients
+    /// without them.
     pub(crate) fn first_image(&self, catalog: &Catalog) -> Result<Arc<MetadataImage>, String> {
-        if self.is_member() {
-            let Catalog { topics, here, .. } = catalog;
+        if self.is_in_cluster() {
+            let Catalog { topics, local_partitions: here, .. } = catalog;
             let image =
                 MetadataImage::before_controllers(topics, here, &self.config.set, self.id());
             return Ok(image);

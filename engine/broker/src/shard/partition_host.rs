@@ -12,7 +12,7 @@ use std::rc::Rc;
 use wire::produce::ProduceResult;
 
 impl Host for Shard {
-    fn answer_produce(&self, token: Token, index: u32, result: ProduceResult) {
+    fn complete_produce(&self, token: Token, index: u32, result: ProduceResult) {
         if usize::from(token.shard) == self.id() {
             self.requests.on_produced(token, index, result);
         } else {
@@ -20,7 +20,7 @@ impl Host for Shard {
         }
     }
 
-    fn answer_moved(&self, token: Token) {
+    fn wake_fetch(&self, token: Token) {
         let at = clock::now();
         if usize::from(token.shard) == self.id() {
             self.requests.on_moved(token, at, false);
@@ -29,11 +29,11 @@ impl Host for Shard {
         }
     }
 
-    fn tell_news(&self, to: IdleFollower, id: TopicPartition) {
+    fn notify_session(&self, to: IdleFollower, id: TopicPartition) {
         if usize::from(to.shard) != self.id() {
-            self.mailbox.send(usize::from(to.shard), Message::News { to, id });
-        } else if let Some(token) = self.replica_sessions.on_news(to.session_id, id) {
-            self.answer_moved(token);
+            self.mailbox.send(usize::from(to.shard), Message::SessionUpdate { to, id });
+        } else if let Some(token) = self.replica_sessions.on_partition_update(to.session_id, id) {
+            self.wake_fetch(token);
         }
     }
 
@@ -41,19 +41,19 @@ impl Host for Shard {
         self.stages()
     }
 
-    fn on_lost(self: Rc<Self>, id: TopicPartition) {
+    fn on_records_lost(self: Rc<Self>, id: TopicPartition) {
         if self.replica(id).is_some_and(|hosted| hosted.log.is_offline()) {
-            self.membership.has_failed.set(true);
+            self.membership.needs_directory_scan.set(true);
             self.membership.changed.notify();
         }
-        let follower = self.followers.borrow().get(&id).cloned();
-        if let Some(follower) = follower {
-            follower.on_lost(&self);
+        let state = self.coordinators.borrow().get(&id).cloned();
+        if let Some(state) = state {
+            state.reload(&self);
         }
     }
 
     fn on_disk_full(&self) {
-        self.membership.has_failed.set(true);
+        self.membership.needs_directory_scan.set(true);
         self.membership.changed.notify();
     }
 
@@ -75,10 +75,10 @@ impl Host for Shard {
         let topic = image.by_id.get(&id.topic_id);
         let replication =
             topic.and_then(|topic| Some(topic.replication(topic.placed(id.partition.0)?)));
-        replication.map(|one| one.check_leads(|| self.node.is_cut_off())).transpose()
+        replication.map(|one| one.check_leads(|| self.node.is_session_expired())).transpose()
     }
 
-    fn sends_to_followers(&self) -> bool {
-        self.node.config.member.as_ref().is_some_and(|member| member.sends_to_nearest)
+    fn has_follower_fetching(&self) -> bool {
+        self.node.config.member.as_ref().is_some_and(|member| member.selects_replica_by_rack)
     }
 }

@@ -1,12 +1,12 @@
-//! Which shard owns a partition.
+//! Assigns partitions to shards.
 
 use metadata::image::{MetadataImage, TopicImage};
 use metadata::shared_map::SharedMap;
 use model::TopicPartition;
 use std::sync::Arc;
 
-/// Neighbouring partitions go to neighbouring shards, and topics start at different ones, so that
-/// one topic spreads evenly however many partitions it has.
+/// A partition's shard among the first `shards`. Consecutive partitions go to consecutive shards,
+/// from a start that depends on the topic ID, so that every topic spreads evenly.
 pub(crate) fn shard_of(partition: TopicPartition, shards: usize) -> usize {
     let start = partition.topic_id.0[0] as usize + partition.topic_id.0[15] as usize;
     (start + partition.partition.0 as usize) % shards

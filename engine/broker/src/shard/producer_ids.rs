@@ -1,4 +1,5 @@
-//! Producer ids: shards take them from blocks that an authority hands out, as brokers of a cluster do (KIP-730).
+//! Allocates producer IDs from per-shard blocks. The blocks come from the controller (KIP-730), or
+//! from a standalone broker's own range.
 
 use model::{ErrorCode, LeaderEpoch, ProducerId};
 use runtime::notify::Notify;
@@ -6,34 +7,35 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// Producer ids per start of the broker: the rest of the number says which start.
+/// The number of low bits that count a standalone broker's producer IDs. The high bits hold the
+/// epoch of its start.
 const PRODUCER_ID_BITS: u32 = 40;
-/// As many as Kafka's controller hands out at a time.
+/// The block size, which is the same as in Kafka's controller.
 const BLOCK_IDS: i64 = 1000;
 
-/// The first of those that a node alone gives out in an epoch.
+/// The first producer ID that a standalone broker issues in an epoch.
 pub(crate) fn first_of(epoch: LeaderEpoch) -> i64 {
     i64::from(epoch.0) << PRODUCER_ID_BITS
 }
 
-/// Hands out blocks of ids. No id is in two of them, also not in those of another start, because no two starts have
-/// the same epoch.
+/// Issues a standalone broker's blocks of producer IDs. Blocks never overlap, even across restarts,
+/// because each start has a new epoch.
 pub(crate) struct ProducerIdAuthority {
     next: AtomicI64,
     end: i64,
 }
 
 impl ProducerIdAuthority {
-    /// The authority of one node, which is its own.
+    /// Creates the authority for the start with this epoch.
     pub(crate) fn new(epoch: LeaderEpoch) -> Self {
         let first = first_of(epoch);
         Self { next: AtomicI64::new(first), end: first + (1 << PRODUCER_ID_BITS) }
     }
 
-    /// Ids that nobody has yet.
+    /// Allocates an unused block.
     ///
     /// # Errors
-    /// `CoordinatorNotAvailable` after as many as there can be between two starts.
+    /// `CoordinatorNotAvailable` once the range of this start is exhausted.
     fn block(&self) -> Result<Range<i64>, ErrorCode> {
         let first = self.next.fetch_add(BLOCK_IDS, Ordering::Relaxed);
         let block = first..(first + BLOCK_IDS).min(self.end);
@@ -41,20 +43,20 @@ impl ProducerIdAuthority {
     }
 }
 
-/// What is left of a shard's block.
+/// A shard's unused producer IDs.
 #[derive(Default)]
 pub(crate) struct ProducerIds {
     block: RefCell<Range<i64>>,
-    /// The next one, of a member of a cluster: its controllers are asked before the first ends.
+    /// In a cluster, the next block, which is requested before the current one runs out.
     spare: RefCell<Range<i64>>,
     pub(crate) changed: Notify,
 }
 
 impl ProducerIds {
-    /// An id nobody has yet.
+    /// Takes an unused ID on a standalone broker.
     ///
     /// # Errors
-    /// The authority has no block.
+    /// The authority has no more blocks.
     pub(crate) fn take(&self, authority: &ProducerIdAuthority) -> Result<ProducerId, ErrorCode> {
         let mut block = self.block.borrow_mut();
         if block.is_empty() {
@@ -63,11 +65,12 @@ impl ProducerIds {
         Ok(ProducerId(block.next().expect("no block is empty")))
     }
 
-    /// The same, of blocks that came from elsewhere. Never 0, which some clients say where they have none.
+    /// Takes an unused ID from the controller's blocks. It skips 0, which some clients send in
+    /// place of no ID.
     ///
     /// # Errors
-    /// None has come yet.
-    pub(crate) fn take_given(&self) -> Result<ProducerId, ErrorCode> {
+    /// No block is available yet.
+    pub(crate) fn take_from_controller(&self) -> Result<ProducerId, ErrorCode> {
         let mut block = self.block.borrow_mut();
         if block.is_empty() {
             *block = std::mem::take(&mut *self.spare.borrow_mut());
@@ -96,7 +99,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn no_id_is_given_out_twice_and_not_by_another_start() {
+    fn producer_ids_are_unique_across_shards_and_restarts() {
         let mut given = BTreeSet::new();
         for start in 1..3 {
             let authority = ProducerIdAuthority::new(LeaderEpoch(start));
@@ -109,14 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn a_clusters_first_id_is_1() {
+    fn first_producer_id_in_a_cluster_is_1() {
         let ids = ProducerIds::default();
         ids.give(0..BLOCK_IDS);
-        assert_eq!(ids.take_given(), Ok(ProducerId(1)));
+        assert_eq!(ids.take_from_controller(), Ok(ProducerId(1)));
     }
 
     #[test]
-    fn an_authority_without_ids_says_so() {
+    fn exhausted_authority_returns_coordinator_not_available() {
         let authority = ProducerIdAuthority { next: AtomicI64::new(0), end: BLOCK_IDS + 1 };
         let ids = ProducerIds::default();
         assert!((0..=BLOCK_IDS).all(|id| ids.take(&authority) == Ok(ProducerId(id))));

@@ -291,7 +291,7 @@ impl Remote {
 
     async fn open(&self, writable_since: Option<Nanos>) -> Result<Rc<Archive>, Failure> {
         let turn = self.opening.take(());
-        turn.come().await;
+        turn.wait().await;
         if let Some((archive, _)) =
             self.opened.borrow().as_ref().filter(|(_, at)| *at >= writable_since)
         {

@@ -18,7 +18,7 @@ impl Shard {
     pub(crate) fn is_first_broker(&self) -> bool {
         let image = self.image();
         let first = image.brokers.iter().find(|(_, broker)| !broker.is_fenced).map(|(id, _)| *id);
-        !self.node.is_member() || first == Some(self.node.id())
+        !self.node.is_in_cluster() || first == Some(self.node.id())
     }
 
     /// Whether another broker leads in this epoch, and no election counts on this replica.
@@ -54,7 +54,7 @@ impl Shard {
         work: impl Future<Output = Result<T, StorageError>>,
     ) -> Result<T, StorageError> {
         self.change_hosted(hosted.id).remove(&hosted.id);
-        hosted.give_back(&**self).await;
+        hosted.detach_log(&**self).await;
         let (result, log) = (work.await, Rc::clone(&hosted.log));
         self.serve_opened(vec![Opened { id: hosted.id, log, recovered: Recovered::default() }])
             .await;

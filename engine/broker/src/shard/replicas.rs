@@ -4,7 +4,7 @@ use crate::observe::partition_log::{log_recovery, partition_name, with_remedy};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::remote_log::{Recorded, Tier};
-use crate::partitions::replicated::Change;
+use crate::partitions::replicated::RoleChange;
 use crate::shard::shard::Shard;
 use config::logging::{error, info, warning};
 use metadata::image::{MetadataImage, TopicImage};
@@ -18,27 +18,28 @@ use storage::directory::data_dirs::Recovery;
 use storage::directory::log_manager::{Opened, Refusal};
 use storage::{Log, StorageError};
 
-/// Partitions closed at a time.
-const AT_A_TIME: usize = 32;
+/// The number of partitions that are recovered or closed concurrently.
+const CONCURRENT_PARTITIONS: usize = 32;
 
-/// What could not be done for want of space is tried again so often.
-const MEND_EVERY: Duration = Duration::from_secs(5);
+/// The interval at which logs are opened again after a lack of disk space or file descriptors.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Shard {
-    /// Opens the partitions that the catalog knew at the start. What cannot be opened is refused, and told.
+    /// Opens this shard's partitions from the catalog at startup. A partition that cannot be opened
+    /// stays offline, and its error is logged.
     pub(crate) async fn open_all(self: &Rc<Self>, image: Arc<MetadataImage>, found: &Recovery) {
         let own =
             |topic: &Arc<TopicImage>| self.own(topic).map(|id| (id, topic.log)).collect::<Vec<_>>();
         let wanted = image.by_id.values().flat_map(own).collect();
-        self.membership.begin_with(&found.committed);
+        self.membership.load_checkpoints(&found.committed);
         let opened = self.logs.open(wanted, found).await;
         self.apply_dynamic_settings(&image);
         *self.image.borrow_mut() = image;
-        self.tell_refused();
+        self.log_open_failures();
         self.serve_opened(opened).await;
     }
 
-    fn tell_refused(&self) {
+    fn log_open_failures(&self) {
         let image = self.image();
         for Refusal { id, error } in self.logs.refusals() {
             let (name, error) = (partition_name(&image, id), with_remedy(&error));
@@ -50,7 +51,8 @@ impl Shard {
         }
     }
 
-    /// Serves partitions whose logs were opened, many at a time: what is known of their producers is read first.
+    /// Recovers the tiering and producer state of opened logs concurrently, and starts to serve
+    /// them.
     pub(super) async fn serve_opened(self: &Rc<Self>, opened: Vec<Opened>) {
         let queue = RefCell::new(opened);
         let server = || async {
@@ -71,9 +73,9 @@ impl Shard {
                 });
                 let limit = self.node.config.producer_ids_max;
                 let producers = ProducerState::recover(&log, &name, limit).await;
-                // The topic may have been deleted meanwhile.
+                // The topic may have been deleted during the recovery.
                 let image = self.image();
-                // Or the partition may have moved away.
+                // The replica may also have been reassigned.
                 match image.by_id.get(&id.topic_id).filter(|topic| self.has(topic, id)) {
                     Some(topic) => self.serve(id, topic, log, producers, start),
                     None => {
@@ -85,11 +87,11 @@ impl Shard {
                 }
             }
         };
-        let servers = queue.borrow().len().min(AT_A_TIME);
+        let servers = queue.borrow().len().min(CONCURRENT_PARTITIONS);
         runtime::all((0..servers).map(|_| server()).collect()).await;
     }
 
-    /// Begins to serve a partition.
+    /// Creates the `HostedPartition` for a recovered log, and gives it its initial role.
     pub(super) fn serve(
         self: &Rc<Self>,
         id: TopicPartition,
@@ -98,14 +100,15 @@ impl Shard {
         producers: ProducerState,
         recorded: Recorded,
     ) {
-        let role = if recorded.is_truncated { Role::Follows } else { self.node.first_role() };
+        let role = if recorded.is_truncated { Role::Follower } else { self.node.first_role() };
         let start = recorded.start.unwrap_or(log.log_start());
         if start < log.log_start() && !recorded.is_start_missing {
             self.node.remote.identity.on_evicted_log();
         }
-        // Never below an epoch that is in the log: a superblock may have been restored from an older copy. What is
-        // copied goes on in the epoch that it has.
-        let step = i32::from(role == Role::Leads);
+        // The epoch is never below one in the log, even if the superblock was restored from a
+        // backup. A leader starts above the log's latest epoch, whereas a follower or a shadow may
+        // continue in it.
+        let step = i32::from(role == Role::Leader);
         let after = |epoch: LeaderEpoch| LeaderEpoch(epoch.0.saturating_add(step));
         let Some(placed) = topic.placed(id.partition.0) else {
             unreachable!("a partition is served as part of its topic")
@@ -114,13 +117,14 @@ impl Shard {
             .latest_epoch()
             .map_or(placed.leader_epoch, |latest| placed.leader_epoch.max(after(latest)));
         let leader = match role {
-            // What more of it is committed its leader will tell, or its followers.
-            Role::Follows => {
+            // The high watermark starts at the checkpoint. The leader, or this replica's followers
+            // if it is elected, advance it later.
+            Role::Follower => {
                 let noted = self.membership.committed.borrow().get(&id).map(|(_, noted)| *noted);
                 let committed = noted.unwrap_or_default().max(log.log_start());
                 Leader::replicated(epoch, start, log.log_end(), committed)
             }
-            Role::Leads | Role::Copies => Leader::new(epoch, start, log.log_end()),
+            Role::Leader | Role::Shadow => Leader::new(epoch, start, log.log_end()),
         };
         producers.borrow_mut().set_limit(self.node.config.producer_ids_max);
         // The settings may have changed while the log was being opened.
@@ -131,17 +135,17 @@ impl Shard {
         let hosted = Rc::new(hosted);
         self.change_hosted(id).insert(id, Rc::clone(&hosted));
         match role {
-            Role::Leads => self.begin_state(&hosted, topic),
-            Role::Follows => self.take_role(&hosted),
-            Role::Copies => {}
+            Role::Leader => self.create_coordinator(&hosted, topic),
+            Role::Follower => self.take_role(&hosted),
+            Role::Shadow => {}
         }
     }
 
-    /// Begins the state that follows from an internal topic's partition.
-    fn begin_state(&self, hosted: &Rc<HostedPartition>, topic: &TopicImage) {
-        if let Some(kind) = self.follower_kinds.iter().find(|kind| topic.name == kind.topic) {
-            let follower = (kind.begin)(self, Rc::clone(hosted));
-            self.followers.borrow_mut().insert(hosted.id, follower);
+    /// Creates the coordinator state, if the partition belongs to an internal topic.
+    fn create_coordinator(&self, hosted: &Rc<HostedPartition>, topic: &TopicImage) {
+        if let Some(kind) = self.coordinator_kinds.iter().find(|kind| topic.name == kind.topic) {
+            let state = (kind.create)(self, Rc::clone(hosted));
+            self.coordinators.borrow_mut().insert(hosted.id, state);
         }
     }
 
@@ -150,30 +154,32 @@ impl Shard {
         let topic = image.by_id.get(&hosted.id.topic_id).filter(|_| !image.brokers.is_empty());
         let Some(topic) = topic else { return };
         let Some(placed) = topic.placed(hosted.id.partition.0) else { return };
-        let change = hosted.obey(self, self.node.id(), topic, placed, &image);
-        if change != Change::None {
+        let change = hosted.apply_metadata(self, self.node.id(), topic, placed, &image);
+        if change != RoleChange::None {
             self.hosted_changes.note(hosted.id);
         }
-        match placed.leader == self.node.id() && hosted.role() != Role::Leads {
+        match placed.leader == self.node.id() && hosted.role() != Role::Leader {
             true => self.membership.not_leading.borrow_mut().insert(hosted.id),
             false => self.membership.not_leading.borrow_mut().remove(&hosted.id),
         };
         match change {
-            Change::None => {}
-            Change::Began => {
+            RoleChange::None => {}
+            RoleChange::BecameLeader => {
                 if image.has_peers() {
-                    // Clients may have heard of it from others, and sooner.
-                    hosted.refusals.note(None, ErrorCode::NotLeaderOrFollower);
+                    // Clients may have learned of this leadership first, so a producer's earlier
+                    // batch may just have been rejected here.
+                    hosted.rejections.note(None, ErrorCode::NotLeaderOrFollower);
                 }
-                self.begin_state(hosted, topic);
-                // It is read at once: the leader before may have left something half done.
-                let state = self.followers.borrow().get(&hosted.id).cloned();
-                state.into_iter().for_each(|state| state.on_lost(self));
+                self.create_coordinator(hosted, topic);
+                // The coordinator loads at once, because the previous leader may have left work
+                // unfinished.
+                let state = self.coordinators.borrow().get(&hosted.id).cloned();
+                state.into_iter().for_each(|state| state.reload(self));
             }
-            Change::Ended => {
-                self.shared.on_gone(hosted.id);
-                let state = self.followers.borrow_mut().remove(&hosted.id);
-                state.into_iter().for_each(|state| state.on_lost(self));
+            RoleChange::Resigned => {
+                self.share_partitions.on_gone(hosted.id);
+                let state = self.coordinators.borrow_mut().remove(&hosted.id);
+                state.into_iter().for_each(|state| state.reload(self));
                 self.take_role(hosted);
             }
         }
@@ -182,14 +188,14 @@ impl Shard {
     /// Removes a replica; `make_replica` follows. Returns false if the replica must stay as it is.
     ///
     /// # Errors
-    /// The disk's.
+    /// The files cannot be removed.
     pub(crate) async fn drop_replica(
         self: &Rc<Self>,
         id: TopicPartition,
     ) -> Result<bool, StorageError> {
         let is_here = self.image().by_id.get(&id.topic_id).is_some_and(|topic| self.has(topic, id));
-        let leads = self.replica(id).is_some_and(|hosted| hosted.role() == Role::Leads);
-        let was_removed = self.membership.given_up.borrow_mut().remove(&id);
+        let leads = self.replica(id).is_some_and(|hosted| hosted.role() == Role::Leader);
+        let was_removed = self.membership.pending_recreation.borrow_mut().remove(&id);
         // Otherwise another task has its open log, and is about to serve it again.
         let is_at_rest =
             was_removed || self.replica(id).is_some() || self.logs.refusal(id).is_some();
@@ -205,15 +211,15 @@ impl Shard {
         self.logs.sync_removed().await.map(|()| true)
     }
 
-    /// Begins a replica that was given up, empty.
+    /// Creates an empty replica in place of one that `drop_replica` has removed.
     ///
     /// # Errors
-    /// The disk's: the partition is refused then.
+    /// A disk operation fails, and the partition stays offline.
     pub(crate) async fn make_replica(
         self: &Rc<Self>,
         id: TopicPartition,
     ) -> Result<(), StorageError> {
-        let made = self.logs.make(&[id], |_| true).await;
+        let made = self.logs.prepare(&[id], |_| true).await;
         let image = self.image();
         let topic = &image.by_id[&id.topic_id];
         let created = self.logs.create(id, topic.log);
@@ -222,58 +228,60 @@ impl Shard {
         Ok(())
     }
 
-    /// Ends and removes a partition that nobody finds here any more.
+    /// Closes and deletes a replica that was already removed from `hosted`.
     pub(super) async fn remove_gone(
         self: &Rc<Self>,
         hosted: &Rc<HostedPartition>,
     ) -> Result<(), StorageError> {
-        let state = self.followers.borrow_mut().remove(&hosted.id);
+        let state = self.coordinators.borrow_mut().remove(&hosted.id);
         self.membership.committed.borrow_mut().remove(&hosted.id);
-        self.shared.on_gone(hosted.id);
+        self.share_partitions.on_gone(hosted.id);
         let _ = hosted.close(&**self, false).await;
-        state.into_iter().for_each(|state| state.on_lost(self));
+        state.into_iter().for_each(|state| state.reload(self));
         self.logs.remove(&hosted.log).await
     }
 
-    /// Cuts off the end of a partition's log, which is a copy: nothing at or behind `to` is left.
+    /// Truncates the log of a follower or a shadow, so that no record at or above `to` remains. It
+    /// also rebuilds the producer state, and does nothing on a leader.
     ///
     /// # Errors
     /// As `Log::truncate`. The partition is served again in any case.
-    pub(crate) async fn cut(
+    pub(crate) async fn truncate(
         self: &Rc<Self>,
         hosted: &Rc<HostedPartition>,
         to: Offset,
     ) -> Result<Offset, StorageError> {
-        // Whoever serves a log takes all of it for durable, also if the cut fails.
-        while hosted.role() != Role::Leads && hosted.log.flushed().durable < hosted.log.log_end() {
+        // The log is fsynced first, because the reopened partition treats all of it as durable,
+        // even if the truncation fails.
+        while hosted.role() != Role::Leader && hosted.log.flushed().durable < hosted.log.log_end() {
             hosted.sync_soon(hosted.log.log_end());
             let synced = hosted.until_durable(hosted.log.log_end(), hosted.failures()).await;
             synced.map_err(|_| {
                 StorageError::Unusable("the partition's disk is full or failed".to_owned())
             })?;
         }
-        if hosted.role() == Role::Leads || hosted.is_closing() {
-            // It has come to lead since it was told to.
+        if hosted.role() == Role::Leader || hosted.is_closing() {
+            // The replica became the leader, or started to close, after the truncation was decided.
             return Ok(hosted.log.log_end());
         }
         let committed = hosted.leader.borrow().high_watermark().min(to);
         let truncation = hosted.producers.truncate(&hosted.log, &hosted.name, to);
-        let cut = self.reopen(hosted, truncation).await;
+        let result = self.reopen(hosted, truncation).await;
         if let Some(hosted) = self.replica(hosted.id) {
             hosted.on_leaders_high_watermark(&**self, committed);
         }
-        cut
+        result
     }
 
-    /// Tries again, for ever, what was refused for want of space or files.
-    pub(crate) async fn mend_for_ever(self: Rc<Self>) {
-        let mut lasts = self.logs.memory_lasts();
+    /// Periodically reopens the logs that failed for lack of disk space or file descriptors.
+    pub(crate) async fn reopen_failed_logs(self: Rc<Self>) {
+        let mut lasts = self.logs.has_shared_memory();
         loop {
-            runtime::timer::sleep(MEND_EVERY).await;
+            runtime::timer::sleep(REOPEN_INTERVAL).await;
             if self.stopping.get() {
                 return;
             }
-            if std::mem::replace(&mut lasts, self.logs.memory_lasts()) && !lasts {
+            if std::mem::replace(&mut lasts, self.logs.has_shared_memory()) && !lasts {
                 warning!(
                     "Writes with acks=1 now wait for the disk, because this shard's file in \
                      weir.tail.shared was removed; check RemoveIPC in logind.conf."
@@ -288,17 +296,17 @@ impl Shard {
         }
     }
 
-    /// Looks for records to delete, for ever.
-    pub(crate) async fn retain_for_ever(self: Rc<Self>) {
+    /// Applies retention periodically.
+    pub(crate) async fn run_retention(self: Rc<Self>) {
         let every = Duration::from_millis(self.node.config.retention_check_ms);
-        // A copy begins where its source begins.
+        // A shadow follows its source's log start offset instead.
         while !self.node.is_shadow() {
             runtime::timer::sleep(every).await;
             for hosted in self.all_hosted() {
-                // A read may have failed for a moment only, or a marker have come since.
-                hosted.make_sure().await;
-                if hosted.role() == Role::Follows {
-                    // It begins where its leader begins.
+                // A read error may have been transient, or a missing marker may have arrived since.
+                hosted.rebuild_aborted_transactions().await;
+                if hosted.role() == Role::Follower {
+                    // A follower follows its leader's log start offset instead.
                     continue;
                 }
                 let image = self.image();
@@ -308,7 +316,8 @@ impl Shard {
         }
     }
 
-    /// Closes every partition; true if all of it is durable and need not be scanned.
+    /// Closes all partitions and journals. Returns true if everything is durable, so that the
+    /// shutdown is clean.
     pub(crate) async fn close_all(self: &Rc<Self>) -> bool {
         self.hosted_changes.note_all();
         let closing = self.hosted.take();
@@ -324,9 +333,10 @@ impl Shard {
                 }
             }
         };
-        runtime::all((0..AT_A_TIME.min(closing.len())).map(|_| closer()).collect()).await;
+        runtime::all((0..CONCURRENT_PARTITIONS.min(closing.len())).map(|_| closer()).collect())
+            .await;
         let mut clean = all_closed.get();
-        for home in self.homes() {
+        for home in self.log_dirs() {
             let Some(journal) = home.journal() else { continue };
             if !clean {
                 journal.stop().await;
@@ -335,7 +345,8 @@ impl Shard {
                 clean = false;
             }
         }
-        // The journals have written down what is known of each log: only now may those go.
+        // The logs must live until the journals have closed, because those record the state of each
+        // log.
         drop(closing);
         clean
     }

@@ -14,7 +14,7 @@ impl Shard {
         let part = |total, min| placement.part_of(total, min, self.id());
         self.logs.resize_journals(part(config.journal_bytes, JOURNAL_FILES * FILE_BYTES_MIN));
         let files = part(self.node.open_files.of_log_dir as u64, SHARE_MIN as u64);
-        self.homes().iter().for_each(|home| home.keep_open(files as usize));
+        self.log_dirs().iter().for_each(|home| home.keep_open(files as usize));
         // A broker with one active shard keeps as many recent records as one with two.
         let counted = placement.active.max(2).min(placement.shards);
         let fair = match self.id() < placement.active {
@@ -30,7 +30,9 @@ impl Shard {
     pub(crate) fn release_excess(&self) {
         self.logs.shrink_journals();
         self.cache.trim();
-        if self.cache.is_out_of_shared_memory() && !self.node.told_of_memory.swap(true, Relaxed) {
+        if self.cache.is_out_of_shared_memory()
+            && !self.node.has_logged_memory_failure.swap(true, Relaxed)
+        {
             warning!(
                 "The tail cache cannot grow, and writes with acks=1 may wait for the disk, because \
                  the file system of weir.tail.shared is full; enlarge it or lower \

@@ -12,8 +12,8 @@ use std::rc::Rc;
 use wire::messages::Message;
 use wire::{WireError, header};
 
-/// From here on an answer is a large one.
-const LARGE_ANSWER_BYTES: usize = 64 * 1024;
+/// A response above this size needs one of the shard's slots for large responses.
+const LARGE_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// The result of handling a request, which tells the connection what to do next.
 pub(crate) enum Outcome {
@@ -22,8 +22,8 @@ pub(crate) enum Outcome {
     /// Send these bytes, and each range of a file before the piece with its index.
     RespondWithFiles(Vec<SharedBytes>, Vec<(usize, FileRange)>),
     /// Send nothing (`acks=0`).
-    Silence,
-    /// End the connection, because of this.
+    NoResponse,
+    /// Close the connection, for this reason.
     Close(String),
 }
 
@@ -32,7 +32,7 @@ impl Outcome {
         if files.is_empty() { Self::Respond(pieces) } else { Self::RespondWithFiles(pieces, files) }
     }
 
-    /// Bytes of the answer.
+    /// The size of the response in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let sum = |pieces: &[SharedBytes]| pieces.iter().map(|piece| piece.len()).sum::<usize>();
         match self {
@@ -40,7 +40,7 @@ impl Outcome {
             Self::RespondWithFiles(pieces, files) => {
                 sum(pieces) + files.iter().map(|(_, range)| range.len()).sum::<usize>()
             }
-            Self::Silence | Self::Close(_) => 0,
+            Self::NoResponse | Self::Close(_) => 0,
         }
     }
 }
@@ -57,37 +57,37 @@ pub(crate) struct ResponseSize {
 impl ResponseSize {
     pub(crate) fn new(shard: &Shard) -> Self {
         Self {
-            held: shard.other_answer_memory.hold(),
-            lane: Rc::clone(&shard.large_answers),
+            held: shard.response_memory.hold(),
+            lane: Rc::clone(&shard.large_response_slots),
             place: None,
             slice: Slice::begin(),
         }
     }
 
-    /// Notes so many bytes more.
+    /// Adds `bytes` to the response's estimated size. It may wait for memory or yield.
     ///
     /// # Errors
-    /// No client takes an answer of that size, or there is no memory for it.
+    /// The response exceeds the maximum size, or the budget stays exhausted.
     pub(crate) async fn add(&mut self, bytes: usize) -> Result<(), WireError> {
         let bytes = self.held.bytes() + bytes;
         if bytes > ANSWER_BYTES_MAX {
             return Err(WireError::AnswerTooLarge);
         }
-        if bytes > LARGE_ANSWER_BYTES && self.place.is_none() {
-            self.place = Some(self.held.place(&self.lane).await.ok_or(WireError::NoMemory)?);
+        if bytes > LARGE_RESPONSE_BYTES && self.place.is_none() {
+            self.place = Some(self.held.acquire_slot(&self.lane).await.ok_or(WireError::NoMemory)?);
         }
         self.held.set(bytes);
-        self.slice.rest().await;
+        self.slice.yield_if_over().await;
         Ok(())
     }
 }
 
-/// Reads a control request's body.
+/// Decodes the body of a request outside the hot path.
 pub(crate) fn read<M: Message>(request: &Request) -> Result<M, WireError> {
     M::decode_untrusted(&mut request.body(), request.version)
 }
 
-/// A control response as bytes to send.
+/// Encodes a response outside the hot path.
 pub(crate) fn respond<M: Message>(shard: &Shard, to: ResponseTo, message: &M) -> Outcome {
     let ResponseTo { version, correlation_id } = to;
     let mut is_too_large = false;

@@ -1,5 +1,5 @@
-//! What one core owns: its partitions, its connections, its place in the mesh. Routes, never
-//! decides.
+//! The state of one shard: its partitions, connections and mailbox. It routes work, and leaves the
+//! decisions to other modules.
 
 use crate::fetch::fetch_sessions::FetchSessions;
 use crate::fetch::linger::Lingers;
@@ -17,7 +17,7 @@ use crate::partitions::hosted_partition::{HostedPartition, IdleFollower, Role};
 use crate::shard::catalogue::Catalogue;
 use crate::shard::hosted_changes::HostedChanges;
 use crate::shard::membership::Membership;
-use crate::shard::moves::{Moves, Stored};
+use crate::shard::moves::{Moves, ReplicaUsage};
 use crate::shard::node::Node;
 use crate::shard::placement::{Placement, RoutedImage};
 use crate::shard::produce_results::{ProduceResults, Results};
@@ -52,24 +52,31 @@ use storage::directory::log_manager::LogManagerConfig;
 use storage::directory::topic_changes::CatalogStore;
 use storage::{Log, LogDir, LogManager, TailCache};
 
-/// What shards send each other.
+/// A message between shards.
 pub(crate) enum Message {
-    /// A produce request whose partitions of the receiving shard it is to append. The sender's
-    /// image goes along, so that both agree on whose each partition is.
-    Produce { frame: Request, image: RoutedImage, token: Token, proofs: Verifications, sent: Nanos },
+    /// A Produce request, of which the receiver appends the partitions that it owns. The sender's
+    /// image is included, so that both agree on the owners.
+    Produce {
+        frame: Request,
+        image: RoutedImage,
+        token: Token,
+        verifications: Verifications,
+        sent: Nanos,
+    },
     /// The results of partitions of the receiving shard's requests.
     Produced(Results),
-    /// A fetch request whose partitions of the receiving shard it is to read into the share.
+    /// A Fetch request, of which the receiver reads the partitions that it owns into the part.
     Fetch { frame: Request, image: RoutedImage, token: Token, share: Box<ShardPart>, sent: Nanos },
-    /// The share, read.
+    /// The filled part, in response to `Fetch`.
     Fetched { token: Token, share: Box<ShardPart> },
-    /// A partition that a fetch found empty has new records, since then: the share, read again.
+    /// The part of a parked fetch, read again because a partition advanced at `at`.
     Refreshed { token: Token, share: Box<ShardPart>, at: Nanos },
-    /// The same, but the share must be asked for.
+    /// A partition of a waiting fetch advanced at `at`, and the receiver must request the part
+    /// again.
     Moved { token: Token, at: Nanos },
-    /// A partition that a follower's session takes for idle has news.
-    News { to: IdleFollower, id: TopicPartition },
-    /// Anything rare: runs on the receiving shard.
+    /// A partition that is idle in a follower's fetch session has changed.
+    SessionUpdate { to: IdleFollower, id: TopicPartition },
+    /// A closure that runs on the receiver, for work outside the hot path.
     Call(Box<dyn FnOnce(&Rc<Shard>) + Send>),
     /// A call from the metrics thread, which does not count as a hop.
     Inspect(Box<dyn FnOnce(&Rc<Shard>) + Send>),
@@ -84,30 +91,34 @@ pub(crate) struct ChangedTopics<'a> {
     pub(crate) has_deleted: bool,
 }
 
-/// State on a shard that follows from the records of a partition of an internal topic.
+/// The coordinator state that derives from one partition of an internal topic.
 pub(crate) trait CoordinatorState: Any {
-    /// Topics came, went or grew.
+    /// Called when topics are created, deleted or given more partitions.
     fn on_topics(self: Rc<Self>, shard: &Rc<Shard>, changed: &ChangedTopics<'_>);
-    /// Records of the partition were lost, or came from elsewhere: the state is to be read.
-    fn on_lost(self: Rc<Self>, shard: &Rc<Shard>);
+    /// Called when the log has lost records or the leadership has changed. The state then reloads,
+    /// or unloads if this broker no longer leads.
+    fn reload(self: Rc<Self>, shard: &Rc<Shard>);
 }
 
-/// What follows from the records of one internal topic.
+/// A coordinator type and its internal topic.
 pub(crate) struct CoordinatorKind {
     pub(crate) topic: &'static str,
-    /// The state of one of its partitions, before anything of it is read.
-    pub(crate) begin: fn(&Shard, Rc<HostedPartition>) -> Rc<dyn CoordinatorState>,
-    /// Does for all of the shard what is done from time to time, for ever.
-    pub(crate) look_after: fn(Rc<Shard>) -> Pin<Box<dyn Future<Output = ()>>>,
+    /// Creates the unloaded state of one partition.
+    pub(crate) create: fn(&Shard, Rc<HostedPartition>) -> Rc<dyn CoordinatorState>,
+    /// Runs the periodic maintenance of all coordinators of this type on a shard.
+    pub(crate) run_maintenance: fn(Rc<Shard>) -> Pin<Box<dyn Future<Output = ()>>>,
 }
 
 pub(super) const HEAD_CHUNK_BYTES: usize = 64 * 1024;
-/// Requests of a shard that decompress in slices at a time: so many slices are in a turn.
-const UNPACKING_AT_A_TIME: usize = 2;
-/// The same of large answers; two at least, since nobody waits for more than half of a budget.
-const LARGE_ANSWERS_AT_A_TIME: usize = 2;
+/// The number of a shard's requests that decompress in time slices concurrently. It also bounds
+/// their slices per iteration of the event loop.
+const CONCURRENT_DECOMPRESSIONS: usize = 2;
+/// The number of large responses that a shard builds concurrently. It must be at least 2, because a
+/// `Budget` waits for at most half of its capacity.
+const CONCURRENT_LARGE_RESPONSES: usize = 2;
 
-/// One core's world.
+/// One broker thread with the partitions and connections that it owns. Other threads reach it only
+/// through its mailbox.
 pub(crate) struct Shard {
     pub(crate) node: Arc<Node>,
     pub(crate) mailbox: Rc<Mailbox<Message>>,
@@ -122,42 +133,45 @@ pub(crate) struct Shard {
     pub(crate) stopped: Cell<bool>,
     pub(super) image: RefCell<Arc<MetadataImage>>,
     pub(crate) security_watch: SecurityWatch,
-    /// Looked up for every batch: by a hash, which with thousands of partitions costs two misses of the
-    /// cache, where a tree costs five.
+    /// The open replicas. Every batch needs a lookup, which with thousands of partitions costs two
+    /// cache misses in a hash map and five in a tree.
     pub(super) hosted: RefCell<FxHashMap<TopicPartition, Rc<HostedPartition>>>,
     pub(crate) hosted_changes: HostedChanges,
     pub(crate) logs: LogManager,
     pub(super) cache: Rc<TailCache>,
-    /// On shard 0.
+    /// The catalog, which only shard 0 has.
     catalogue: OnceCell<Rc<Catalogue>>,
-    /// The journals are begun: clients may come.
+    /// Set once startup allows this shard to accept clients.
     pub(crate) begun: Cell<bool>,
     pub(super) head_pool: RefCell<ChunkPool>,
     pub(super) head: RefCell<ChunkWriter>,
     pub(super) scratch: RefCell<Vec<u8>>,
     pub(super) spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
-    pub(super) spare_shares: RefCell<Vec<Box<ShardPart>>>,
+    pub(super) spare_parts: RefCell<Vec<Box<ShardPart>>>,
     pub(crate) parked_fetches: ParkedFetches<RoutedImage>,
     pub(crate) lingers: Lingers,
     pub(crate) traffic: TopicTraffic,
     pub(crate) request_memory: RequestMemory,
     /// Fetch responses use `Node::fetch_memory` instead, so that consumers cannot delay metadata.
-    pub(crate) other_answer_memory: Rc<ResponseMemory>,
-    /// Places for those that make large answers, and for large requests other than produces and fetches.
-    pub(crate) large_answers: Rc<Budget>,
-    pub(super) follower_kinds: &'static [CoordinatorKind],
-    pub(super) followers: RefCell<BTreeMap<TopicPartition, Rc<dyn CoordinatorState>>>,
-    /// Requests that write in a transaction, by transactional id.
+    pub(crate) response_memory: Rc<ResponseMemory>,
+    /// The slots for building large responses, and for starting large requests other than produces
+    /// and fetches.
+    pub(crate) large_response_slots: Rc<Budget>,
+    pub(super) coordinator_kinds: &'static [CoordinatorKind],
+    pub(super) coordinators: RefCell<BTreeMap<TopicPartition, Rc<dyn CoordinatorState>>>,
+    /// Keeps transactional Produce requests in order during their verification, by transactional
+    /// ID.
     pub(crate) turns: Rc<Turns<String>>,
     pub(crate) produces: SlowProduces,
-    /// Memory for what is decompressed in slices, and a bound on how much of that goes on at a time.
-    pub(crate) unpacked: Rc<Budget>,
-    /// How many requests came: whether anyone wants this core.
+    /// The memory budget for decompression in time slices, which also limits its concurrency.
+    pub(crate) decompression_budget: Rc<Budget>,
+    /// The number of requests that have started, which shows background work whether clients need
+    /// this shard.
     pub(crate) requests_begun: Cell<u64>,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) replica_sessions: ReplicaSessions,
-    /// What share groups work on here, and the sessions of their members that are connected here.
-    pub(crate) shared: SharedPartitions,
+    /// The share partitions that this shard owns, and the share sessions of its connections.
+    pub(crate) share_partitions: SharedPartitions,
     pub(crate) share_sessions: ShareSessions,
     pub(super) spare_rewriters: RefCell<Vec<BatchRewriter>>,
     pub(crate) producer_ids: ProducerIds,
@@ -165,7 +179,7 @@ pub(crate) struct Shard {
     pub(crate) moves: Moves,
     pub(crate) remote: Remote,
     me: Weak<Self>,
-    /// Calls to shards whose outputs are awaited.
+    /// The pending results of `call`.
     pub(super) calls: Answers<Box<dyn Any>>,
 }
 
@@ -184,7 +198,7 @@ impl Shard {
         node: Arc<Node>,
         mailbox: Rc<Mailbox<Message>>,
         recovery: &Recovery,
-        follower_kinds: &'static [CoordinatorKind],
+        coordinator_kinds: &'static [CoordinatorKind],
     ) -> Rc<Self> {
         let cache = node.tail_cache();
         let keeping = log_manager_config(&node, mailbox.shard());
@@ -218,22 +232,22 @@ impl Shard {
             head_pool: RefCell::new(head_pool),
             scratch: RefCell::default(),
             spare_pieces: RefCell::default(),
-            spare_shares: RefCell::default(),
+            spare_parts: RefCell::default(),
             parked_fetches: ParkedFetches::new(),
             lingers: Lingers::new(node.config.fetch_linger),
             traffic: TopicTraffic::default(),
             request_memory: RequestMemory::new(&node.request_budgets, mailbox.shard()),
-            other_answer_memory: ResponseMemory::new(Arc::clone(&node.response_budget)),
-            large_answers: Budget::new(LARGE_ANSWERS_AT_A_TIME),
-            follower_kinds,
-            followers: RefCell::default(),
+            response_memory: ResponseMemory::new(Arc::clone(&node.response_budget)),
+            large_response_slots: Budget::new(CONCURRENT_LARGE_RESPONSES),
+            coordinator_kinds,
+            coordinators: RefCell::default(),
             turns: Rc::default(),
             produces: SlowProduces::default(),
-            unpacked: Budget::new(UNPACKING_AT_A_TIME * DECOMPRESSED_BYTES_MAX),
+            decompression_budget: Budget::new(CONCURRENT_DECOMPRESSIONS * DECOMPRESSED_BYTES_MAX),
             requests_begun: Cell::new(0),
             fetch_sessions: sessions,
             replica_sessions: ReplicaSessions::new(node.lag_ms_max()),
-            shared: SharedPartitions::default(),
+            share_partitions: SharedPartitions::default(),
             share_sessions: ShareSessions::new(Arc::clone(&node.share_session_slots)),
             spare_rewriters: RefCell::default(),
             producer_ids: ProducerIds::default(),
@@ -260,34 +274,34 @@ impl Shard {
         Arc::clone(&self.image.borrow())
     }
 
-    /// How many requests of each API it has begun.
+    /// This shard's request counters.
     pub(crate) fn request_counts(&self) -> &RequestCounts {
         &self.node.requests[self.id()]
     }
 
-    /// Where this shard notes how long things take.
+    /// This shard's latency histograms.
     pub(crate) fn stages(&self) -> &StageTimes {
         &self.node.stages[self.id()]
     }
 
-    /// Gives shard 0 the catalogue read at the start.
+    /// Installs the catalog that startup has read. It must be called once, on shard 0.
     pub(crate) fn keep_catalogue(&self, store: CatalogStore) {
         let kept = self.catalogue.set(Rc::new(Catalogue::new(store)));
-        assert!(kept.is_ok() && self.id() == 0, "one catalogue, on shard 0");
+        assert!(kept.is_ok() && self.id() == 0, "the catalog is installed once, on shard 0");
     }
 
-    /// The catalogue. Other shards reach it by `call`.
+    /// The catalog, on shard 0 only. Other shards reach it through `call`.
     pub(crate) fn catalogue(&self) -> Rc<Catalogue> {
         Rc::clone(self.catalogue.get().expect("topics are changed on shard 0"))
     }
 
-    /// A producer id that nobody has yet.
+    /// Allocates an unused producer ID.
     ///
     /// # Errors
-    /// There are none left.
+    /// No ID is available.
     pub(crate) fn take_producer_id(&self) -> Result<ProducerId, ErrorCode> {
-        match self.node.is_member() {
-            true => self.producer_ids.take_given(),
+        match self.node.is_in_cluster() {
+            true => self.producer_ids.take_from_controller(),
             false => self.producer_ids.take(&self.node.producer_id_authority),
         }
     }
@@ -311,12 +325,12 @@ impl Shard {
         self.image.borrow().by_id.get(&id.topic_id).is_some_and(|topic| topic.is_internal())
     }
 
-    /// A partition that clients may ask here: not one that only follows another broker.
+    /// The replica of a partition that this shard serves to clients, as the leader or a shadow.
     pub(crate) fn hosted(&self, partition: TopicPartition) -> Option<Rc<HostedPartition>> {
-        self.replica(partition).filter(|hosted| hosted.role() != Role::Follows)
+        self.replica(partition).filter(|hosted| hosted.role() != Role::Follower)
     }
 
-    /// A partition of this shard, whatever it is to it.
+    /// This shard's open replica of a partition, in any role.
     pub(crate) fn replica(&self, partition: TopicPartition) -> Option<Rc<HostedPartition>> {
         self.hosted.borrow().get(&partition).cloned()
     }
@@ -329,26 +343,26 @@ impl Shard {
         self.hosted.borrow_mut()
     }
 
-    /// What each partition of this shard takes on the disks.
-    pub(crate) fn sizes(&self) -> Vec<Stored> {
-        let stored = |log: Rc<Log>| self.moves.stored(self.logs.number_of(&log), &log);
+    /// The disk usage of each replica of this shard.
+    pub(crate) fn sizes(&self) -> Vec<ReplicaUsage> {
+        let stored = |log: Rc<Log>| self.moves.stored(self.logs.dir_index_of(&log), &log);
         self.all_logs().into_iter().flat_map(stored).collect()
     }
 
-    /// What follows from a partition of this shard, if it is of that kind.
-    pub(crate) fn follower<T: CoordinatorState>(&self, id: TopicPartition) -> Option<Rc<T>> {
-        let found: Rc<dyn Any> = Rc::clone(self.followers.borrow().get(&id)?) as Rc<dyn Any>;
+    /// The coordinator state of a partition, if it is of type `T`.
+    pub(crate) fn coordinator<T: CoordinatorState>(&self, id: TopicPartition) -> Option<Rc<T>> {
+        let found: Rc<dyn Any> = Rc::clone(self.coordinators.borrow().get(&id)?) as Rc<dyn Any>;
         found.downcast().ok()
     }
 
-    /// All of this shard's of that kind.
-    pub(crate) fn followers<T: CoordinatorState>(&self) -> Vec<Rc<T>> {
-        let followers = self.followers.borrow();
-        let any = followers.values().map(|follower| Rc::clone(follower) as Rc<dyn Any>);
-        any.filter_map(|follower| follower.downcast().ok()).collect()
+    /// All of this shard's coordinator states of type `T`.
+    pub(crate) fn coordinators<T: CoordinatorState>(&self) -> Vec<Rc<T>> {
+        let coordinators = self.coordinators.borrow();
+        let any = coordinators.values().map(|state| Rc::clone(state) as Rc<dyn Any>);
+        any.filter_map(|state| state.downcast().ok()).collect()
     }
 
-    /// Every partition of this shard.
+    /// All open replicas of this shard.
     pub(crate) fn all_hosted(&self) -> Vec<Rc<HostedPartition>> {
         self.hosted.borrow().values().cloned().collect()
     }
@@ -359,8 +373,9 @@ impl Shard {
         self.hosted.borrow().keys().copied().collect()
     }
 
-    /// Why a partition of this shard is not here: closed, gone meanwhile, or its log could not be opened.
-    pub(crate) fn why_absent(&self, id: TopicPartition) -> ErrorCode {
+    /// The error for a partition that this shard does not serve. It is a storage error if the
+    /// metadata names this broker as the leader.
+    pub(crate) fn unavailable_error(&self, id: TopicPartition) -> ErrorCode {
         if self.stopping.get() {
             ErrorCode::NotLeaderOrFollower
         } else if let Some(topic) = self.image.borrow().by_id.get(&id.topic_id) {
@@ -372,26 +387,26 @@ impl Shard {
         }
     }
 
-    /// Those of a topic's partitions that this node has, and this shard of it.
+    /// The topic's partitions that have a replica on this broker and belong to this shard.
     pub(crate) fn own(&self, topic: &TopicImage) -> impl Iterator<Item = TopicPartition> {
         let ids = (0..topic.count()).map(|index| topic.partition(index).expect("in range"));
         ids.filter(|id| self.has(topic, *id))
     }
 
-    /// Whether a partition of this topic is on this node, and on this shard of it.
+    /// Whether the partition has a replica on this broker and belongs to this shard.
     pub(crate) fn has(&self, topic: &TopicImage, id: TopicPartition) -> bool {
         let placed = topic.placed(id.partition.0);
         self.owner_in(topic, id) == self.id()
             && placed.is_some_and(|placed| placed.replicas.contains(&self.node.id()))
     }
 
-    /// The latest epoch in which a partition of this shard is led.
+    /// The highest leader epoch among this shard's partitions.
     pub(crate) fn latest_epoch(&self) -> LeaderEpoch {
         let hosted = self.hosted.borrow();
         hosted.values().map(|hosted| hosted.leader.borrow().epoch()).max().unwrap_or(LeaderEpoch(0))
     }
 
-    /// Leads all partitions in this epoch, which the image tells.
+    /// Raises all partitions to this leader epoch, and installs the image that advertises it.
     pub(crate) fn lead_since(&self, epoch: LeaderEpoch, image: Arc<MetadataImage>) {
         for hosted in self.hosted.borrow().values() {
             hosted.leader.borrow_mut().follow_epoch(epoch);
@@ -399,27 +414,28 @@ impl Shard {
         *self.image.borrow_mut() = image;
     }
 
-    /// Its part of each data directory.
-    pub(crate) fn homes(&self) -> &[Rc<LogDir>] {
+    /// This shard's part of each log directory.
+    pub(crate) fn log_dirs(&self) -> &[Rc<LogDir>] {
         self.logs.homes()
     }
 
-    /// The logs of all its partitions.
+    /// The logs of all open replicas.
     pub(crate) fn all_logs(&self) -> Vec<Rc<Log>> {
         self.hosted.borrow().values().map(|hosted| Rc::clone(&hosted.log)).collect()
     }
 
-    /// Clients may come: every shard has opened its partitions and begun its journals.
+    /// Allows this shard to accept clients, after all shards have recovered their partitions.
     pub(crate) fn on_begun(&self) {
         self.begun.set(true);
         self.changed.notify();
     }
 
-    /// Whether requests have places of which there are only a few, or wait for them or for memory: of one connection
-    /// they come one at a time then, else a single one would take all that is given back.
-    pub(crate) fn places_are_taken(&self) -> bool {
-        self.unpacked.is_used()
-            || self.large_answers.is_used()
-            || self.other_answer_memory.is_short()
+    /// Whether the shard's decompression budget or large response slots are in use, or response
+    /// memory is short. Each connection then runs one control request at a time, so that it cannot
+    /// take everything that is released.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.decompression_budget.is_used()
+            || self.large_response_slots.is_used()
+            || self.response_memory.is_short()
     }
 }

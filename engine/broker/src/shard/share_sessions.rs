@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The epoch of a request that opens a session.
-pub(crate) const OPENS: i32 = 0;
-/// The epoch of one that ends it.
-pub(crate) const ENDS: i32 = -1;
+pub(crate) const OPEN_EPOCH: i32 = 0;
+/// The epoch of a request that closes a session.
+pub(crate) const CLOSE_EPOCH: i32 = -1;
 
 /// The share group member that owns a session.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +22,7 @@ pub(crate) struct Member {
 
 #[derive(Debug)]
 struct Session {
-    /// Of the request that is to come next.
+    /// The expected epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
     /// Counts the responses with records, and selects the partition that is read first. The epoch
@@ -51,23 +51,23 @@ impl ShareSessions {
         Self { sessions: RefCell::default(), slots }
     }
 
-    /// The partitions of the member's session once the request has changed it, others first each time; of a session
-    /// that ends all it had.
+    /// Applies a request to the member's session, and returns the session's partitions. Their order
+    /// rotates with each request. A closing request gets all partitions that the session had.
     pub(crate) fn change(
         &self,
         member: &Member,
         change: &Change<'_>,
     ) -> Result<Vec<TopicPartition>, ErrorCode> {
         let mut sessions = self.sessions.borrow_mut();
-        if change.epoch == ENDS {
+        if change.epoch == CLOSE_EPOCH {
             let ended = sessions.remove(member).ok_or(ErrorCode::ShareSessionNotFound)?;
             return Ok(Vec::from_iter(ended.partitions));
         }
-        if change.epoch == OPENS {
+        if change.epoch == OPEN_EPOCH {
             let slot = sessions.remove(member).map(|old| old.slot).or_else(|| self.slots.take());
             let slot = slot.ok_or(ErrorCode::ShareSessionLimitReached)?;
             let opened = Session {
-                epoch: OPENS,
+                epoch: OPEN_EPOCH,
                 partitions: BTreeSet::new(),
                 rotation: 1,
                 peer: change.peer,
@@ -81,7 +81,8 @@ impl ShareSessions {
         }
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
         session.peer = change.peer;
-        // In this order: a member names what it has lost once more, with its last acknowledgements.
+        // Removals come last, because a member lists a revoked partition once more with its final
+        // acknowledgements.
         session.partitions.extend(change.added);
         change.forgotten.iter().for_each(|id| _ = session.partitions.remove(id));
         let mut partitions = Vec::from_iter(session.partitions.iter().copied());
@@ -97,13 +98,13 @@ impl ShareSessions {
         }
     }
 
-    /// Whether a member fetches from all of these already.
+    /// Whether the member's session already contains all these partitions.
     pub(crate) fn has_all(&self, member: &Member, partitions: &[TopicPartition]) -> bool {
         let has = |session: &Session| partitions.iter().all(|id| session.partitions.contains(id));
         self.sessions.borrow().get(member).is_some_and(has)
     }
 
-    /// A connection has ended: whose sessions did with it, and what they fetched from.
+    /// Removes the sessions of a closed connection, and returns their members and partitions.
     pub(crate) fn on_closed(&self, peer: SocketAddr) -> Vec<(Member, Vec<TopicPartition>)> {
         let mut sessions = self.sessions.borrow_mut();
         let ended = sessions.extract_if(.., |_, session| session.peer == Some(peer));
@@ -128,7 +129,7 @@ mod tests {
         let open = |sessions: &ShareSessions, port: u16| {
             let member = Member { group: "g".to_owned(), id: port.to_string() };
             let change =
-                Change { epoch: OPENS, peer: Some(peer(port)), added: &[], forgotten: &[] };
+                Change { epoch: OPEN_EPOCH, peer: Some(peer(port)), added: &[], forgotten: &[] };
             sessions.change(&member, &change).err()
         };
         assert_eq!([open(&first, 1), open(&first, 2)], [None, None]);
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_goes_on_by_its_epochs_alone() {
+    fn share_session_accepts_only_the_expected_epoch() {
         let sessions = ShareSessions::new(Slots::new(2));
         let member = |id: &str| Member { group: "g".to_owned(), id: id.to_owned() };
         let peer = |port| Some(SocketAddr::from(([127, 0, 0, 1], port)));
@@ -170,7 +171,7 @@ mod tests {
         assert_eq!(ask("a", 1, &[0], &[]), Err(ErrorCode::ShareSessionNotFound));
         assert_eq!(ask("a", 0, &[0, 1], &[]), Ok(vec![0, 1]));
         assert_eq!(ask("a", 1, &[2, 1, 0], &[0]), Ok(vec![1, 2]));
-        // The same again: its answer was lost, and the member begins anew.
+        // The member repeats a request whose response was lost, and must open a new session.
         assert_eq!(ask("a", 1, &[], &[]), Err(ErrorCode::InvalidShareSessionEpoch));
         assert_eq!(ask("a", 0, &[3], &[]), Ok(vec![3]));
         assert_eq!(ask("b", 0, &[3], &[]), Ok(vec![3]));

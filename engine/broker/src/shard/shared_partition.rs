@@ -11,9 +11,9 @@ use std::rc::Rc;
 
 /// Whether a share partition's state has been loaded from the share coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Loading {
+pub(crate) enum LoadState {
     Unloaded { retry_at: Nanos },
-    Runs,
+    Loading,
     Loaded,
 }
 
@@ -29,21 +29,23 @@ pub(crate) struct SharedPartition {
     pub(crate) id: TopicPartition,
     pub(crate) group: Rc<str>,
     pub(crate) window: RefCell<SharePartition>,
-    pub(crate) loading: Cell<Loading>,
-    /// Raised when somebody sets where the group begins.
+    pub(crate) loading: Cell<LoadState>,
+    /// The state epoch as of the last load. The share coordinator raises it when the start offset
+    /// is reset.
     pub(crate) state_epoch: Cell<i32>,
-    /// Where the group is, as the share coordinator has it.
-    pub(crate) kept_start: Cell<i64>,
-    /// Changes of the state so far, how many of them are kept, and how often that failed.
+    /// The start offset that the share coordinator has persisted, or -1 before the first load.
+    pub(crate) persisted_start: Cell<i64>,
+    /// The number of state changes, the number of those that are persisted or discarded, and the
+    /// number of times that the state was discarded.
     changes: Cell<u64>,
-    kept: Cell<u64>,
+    persisted: Cell<u64>,
     failures: Cell<u64>,
-    /// Something is being kept.
+    /// Whether a task is persisting the state.
     pub(crate) writer_runs: Cell<bool>,
-    /// Somebody looks after locks that run out.
-    pub(crate) keeper_runs: Cell<bool>,
-    /// Dead letters are being written.
-    pub(crate) burier_runs: Cell<bool>,
+    /// Whether a task is expiring acquisition locks.
+    pub(crate) lock_timer_runs: Cell<bool>,
+    /// Whether a task is writing dead letters.
+    pub(crate) dead_letter_writer_runs: Cell<bool>,
     pub(crate) changed: Notify,
     waiters: RefCell<Vec<Token>>,
 }
@@ -54,73 +56,74 @@ impl SharedPartition {
             id,
             group: group.into(),
             window: RefCell::default(),
-            loading: Cell::new(Loading::Unloaded { retry_at: Nanos::default() }),
+            loading: Cell::new(LoadState::Unloaded { retry_at: Nanos::default() }),
             state_epoch: Cell::new(0),
-            kept_start: Cell::new(-1),
+            persisted_start: Cell::new(-1),
             changes: Cell::new(0),
-            kept: Cell::new(0),
+            persisted: Cell::new(0),
             failures: Cell::new(0),
             writer_runs: Cell::new(false),
-            keeper_runs: Cell::new(false),
-            burier_runs: Cell::new(false),
+            lock_timer_runs: Cell::new(false),
+            dead_letter_writer_runs: Cell::new(false),
             changed: Notify::default(),
             waiters: RefCell::default(),
         })
     }
 
-    /// The state has changed.
+    /// Counts a state change, and returns a handle to wait for its persistence.
     pub(crate) fn change(&self) -> Changed {
         self.changes.set(self.changes.get() + 1);
         self.last_change()
     }
 
-    /// All that has changed so far.
+    /// A handle that covers all changes so far.
     pub(crate) fn last_change(&self) -> Changed {
         Changed { number: self.changes.get(), failures: self.failures.get() }
     }
 
-    /// How many changes there are, if some are not kept yet.
-    pub(crate) fn to_keep(&self) -> Option<u64> {
-        let is_owed = self.changes.get() > self.kept.get();
-        (is_owed && self.loading.get() == Loading::Loaded).then_some(self.changes.get())
+    /// The current change count, if the state is loaded and some changes are not persisted.
+    pub(crate) fn unpersisted_changes(&self) -> Option<u64> {
+        let is_dirty = self.changes.get() > self.persisted.get();
+        (is_dirty && self.loading.get() == LoadState::Loaded).then_some(self.changes.get())
     }
 
-    /// So many changes are kept.
-    pub(crate) fn on_kept(&self, changes: u64) {
-        self.kept.set(self.kept.get().max(changes));
+    /// Records that the first `changes` changes are persisted.
+    pub(crate) fn on_persisted(&self, changes: u64) {
+        self.persisted.set(self.persisted.get().max(changes));
         self.changed.notify();
     }
 
-    /// The state could not be kept, or is another by now: it is read again. Whoever works on records may find that
-    /// others have them as well.
-    pub(crate) fn forget(&self, retry_at: Nanos) {
+    /// Discards the state after a failed read or write, or because it is obsolete. The next request
+    /// from `retry_at` on reloads it. Acquired records may then be delivered to other members too.
+    pub(crate) fn unload(&self, retry_at: Nanos) {
         self.failures.set(self.failures.get() + 1);
-        self.kept.set(self.changes.get());
-        self.loading.set(Loading::Unloaded { retry_at });
+        self.persisted.set(self.changes.get());
+        self.loading.set(LoadState::Unloaded { retry_at });
         self.changed.notify();
     }
 
-    pub(crate) fn is_forgotten_since(&self, change: Changed) -> bool {
+    pub(crate) fn is_unloaded_since(&self, change: Changed) -> bool {
         self.failures.get() != change.failures
     }
 
-    /// Waits until a change is kept.
-    pub(crate) async fn until_kept(&self, change: Changed) -> Result<(), ErrorCode> {
+    /// Waits until a change is persisted. Fails if the state is discarded first.
+    pub(crate) async fn until_persisted(&self, change: Changed) -> Result<(), ErrorCode> {
         let over = || {
-            if self.is_forgotten_since(change) {
+            if self.is_unloaded_since(change) {
                 return Some(Err(ErrorCode::CoordinatorNotAvailable));
             }
-            (self.kept.get() >= change.number).then_some(Ok(()))
+            (self.persisted.get() >= change.number).then_some(Ok(()))
         };
         self.changed.until(over).await
     }
 
-    /// Tells `token` once when there may be records for somebody. One entry a request slot at most.
+    /// Wakes the fetch with `token` once, when records may have become available. Each request slot
+    /// has at most one entry.
     pub(crate) fn wait(&self, token: Token) {
         token.wait_among(&mut self.waiters.borrow_mut());
     }
 
-    /// Whoever waits.
+    /// Takes the tokens of all waiting fetches.
     pub(crate) fn take_waiters(&self) -> Vec<Token> {
         std::mem::take(&mut *self.waiters.borrow_mut())
     }
@@ -131,7 +134,7 @@ pub(crate) struct ShareHandover {
     group: String,
     window: SharePartition,
     state_epoch: i32,
-    kept_start: i64,
+    persisted_start: i64,
 }
 
 /// All share partitions that a shard owns.
@@ -141,7 +144,7 @@ pub(crate) struct SharedPartitions {
 }
 
 impl SharedPartitions {
-    /// A partition as a group has it.
+    /// The group's share partition, which is created unloaded if it does not exist.
     pub(crate) fn of(&self, id: TopicPartition, group: &str) -> Rc<SharedPartition> {
         let mut all = self.all.borrow_mut();
         let groups = all.entry(id).or_default();
@@ -153,24 +156,24 @@ impl SharedPartitions {
         new
     }
 
-    /// The same, if it is known here.
+    /// The group's share partition, if it exists on this shard.
     pub(crate) fn find(&self, id: TopicPartition, group: &str) -> Option<Rc<SharedPartition>> {
         self.all.borrow().get(&id)?.get(group).cloned()
     }
 
-    /// All whose state is known.
+    /// All share partitions whose state is loaded.
     pub(crate) fn loaded(&self) -> Vec<Rc<SharedPartition>> {
         let all = self.all.borrow();
         let all = all.values().flat_map(BTreeMap::values);
-        all.filter(|shared| shared.loading.get() == Loading::Loaded).cloned().collect()
+        all.filter(|shared| shared.loading.get() == LoadState::Loaded).cloned().collect()
     }
 
-    /// The group has nothing to do with the partition any more, or begins anew.
+    /// Discards a share partition, because its state was deleted or reset.
     pub(crate) fn remove(&self, id: TopicPartition, group: &str) {
         let mut all = self.all.borrow_mut();
         if let Some(groups) = all.get_mut(&id) {
             if let Some(gone) = groups.remove(group) {
-                gone.forget(Nanos::default());
+                gone.unload(Nanos::default());
             }
             if groups.is_empty() {
                 all.remove(&id);
@@ -187,16 +190,18 @@ impl SharedPartitions {
     /// and changes nothing, while any state is being loaded or is not persisted.
     pub(crate) fn hand_over(&self, id: TopicPartition) -> Option<(Vec<ShareHandover>, Vec<Token>)> {
         let all = self.of_partition(id);
-        if all.iter().any(|one| one.loading.get() == Loading::Runs || one.to_keep().is_some()) {
+        if all.iter().any(|one| {
+            one.loading.get() == LoadState::Loading || one.unpersisted_changes().is_some()
+        }) {
             return None;
         }
         let waiters = all.iter().flat_map(|one| one.take_waiters()).collect();
-        let loaded = all.iter().filter(|one| one.loading.get() == Loading::Loaded);
+        let loaded = all.iter().filter(|one| one.loading.get() == LoadState::Loaded);
         let states = loaded.map(|one| ShareHandover {
             group: one.group.to_string(),
             window: one.window.take(),
             state_epoch: one.state_epoch.get(),
-            kept_start: one.kept_start.get(),
+            persisted_start: one.persisted_start.get(),
         });
         let states = states.collect();
         self.on_gone(id);
@@ -204,18 +209,18 @@ impl SharedPartitions {
     }
 
     pub(crate) fn take_over(&self, id: TopicPartition, states: Vec<ShareHandover>) {
-        for ShareHandover { group, window, state_epoch, kept_start } in states {
+        for ShareHandover { group, window, state_epoch, persisted_start: kept_start } in states {
             let shared = self.of(id, &group);
             shared.window.replace(window);
             shared.state_epoch.set(state_epoch);
-            shared.kept_start.set(kept_start);
-            shared.loading.set(Loading::Loaded);
+            shared.persisted_start.set(kept_start);
+            shared.loading.set(LoadState::Loaded);
         }
     }
 
-    /// A partition is not here any more.
+    /// Discards all share partitions of a partition that this shard no longer leads.
     pub(crate) fn on_gone(&self, id: TopicPartition) {
         let gone = self.all.borrow_mut().remove(&id);
-        gone.into_iter().flatten().for_each(|(_, shared)| shared.forget(Nanos::default()));
+        gone.into_iter().flatten().for_each(|(_, shared)| shared.unload(Nanos::default()));
     }
 }

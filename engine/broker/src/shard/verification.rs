@@ -15,19 +15,19 @@ impl Verifications {
         Self((!of.is_empty()).then(|| Arc::new(of)))
     }
 
-    /// The same, with these places refused.
-    pub(crate) fn refusing(mut self, places: &[(u32, ErrorCode)]) -> Self {
-        for &(index, error) in places {
+    /// Adds errors for the partitions at these indexes.
+    pub(crate) fn with_errors(mut self, errors: &[(u32, ErrorCode)]) -> Self {
+        for &(index, error) in errors {
             Arc::make_mut(self.0.get_or_insert_default()).insert(index, Err(error));
         }
         self
     }
 
-    /// The proof for what is at this place, if it needed one.
+    /// The verification guard of the partition at `index`, if it needed a verification.
     ///
     /// # Errors
-    /// The coordinator refused.
+    /// The verification failed.
     pub(crate) fn of(&self, index: u32) -> Result<Option<VerificationGuard>, ErrorCode> {
-        self.0.as_ref().and_then(|proofs| proofs.get(&index).copied()).transpose()
+        self.0.as_ref().and_then(|results| results.get(&index).copied()).transpose()
     }
 }

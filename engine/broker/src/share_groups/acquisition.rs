@@ -4,20 +4,20 @@
 //! coordinator has persisted it. If that fails, the state is reloaded: records may be redelivered,
 //! but none is lost.
 
-use crate::cluster::peers::{self, leader_elsewhere};
+use crate::cluster::peers::{self, remote_leader};
 use crate::coordinators::groups::partition_for_group;
 use crate::coordinators::share_coordinator;
-use crate::coordinators::state_log::{Here, step_at};
+use crate::coordinators::state_log::{StepContext, step_at};
 use crate::fetch::pending_requests::Token;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::{lookup, reads};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
-use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
-use crate::share_groups::batch_scan::{cut, find};
+use crate::shard::shared_partition::{Changed, LoadState, SharedPartition};
+use crate::share_groups::batch_scan::{find, slice_acquired};
 use crate::share_groups::maintenance::{
-    bury, key_of, limits_of, look_after, now_ms, rules_of, touched,
+    key_of, limits_of, now_ms, on_state_change, rules_of, start_lock_timer, write_dead_letters,
 };
 use config::logging::event;
 use coordinator::{DeliveryBatch, GroupCoordinator, ShareState, ShareStateUpdate};
@@ -29,8 +29,8 @@ use runtime::buffer::SharedBytes;
 use runtime::clock;
 use runtime::{spawn, timer};
 use share_partition::{
-    AcknowledgeType, AcknowledgedRecords, AcquiredRecords, DeliveryState, KeptState, MemberId,
-    Refused, SharePartition, StateBatch, Wanted,
+    AcknowledgeError, AcknowledgeType, AcknowledgedRecords, AcquireLimits, AcquiredRecords,
+    DeliveryState, MemberId, PersistentState, SharePartition, StateBatch,
 };
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -39,43 +39,45 @@ use std::time::Duration;
 use storage::Read;
 use wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
-/// A state that could not be read is tried again after so long.
+/// The backoff after a failed load of share state.
 const RETRY: Duration = Duration::from_secs(1);
-/// A fetch waits no longer for coordinators to say whether states that are known here still hold.
-const COMPARES_WITHIN: Duration = Duration::from_secs(1);
+/// The maximum time that a fetch spends checking cached share state against the share coordinators.
+const REVALIDATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member's request to acknowledge or acquire records in some partitions.
 #[derive(Clone)]
-pub(crate) struct Ask {
+pub(crate) struct MemberRequest {
     pub(crate) group: String,
     pub(crate) member: String,
-    /// Each with what is said of its records.
+    /// The partitions, each with its acknowledgements.
     pub(crate) partitions: Vec<(TopicPartition, Vec<AcknowledgedRecords>)>,
-    /// Those of them that it takes nothing of, ascending: its session does not have them.
-    pub(crate) left: Vec<TopicPartition>,
-    /// How much it takes.
-    pub(crate) take: Option<Take>,
-    /// Some of them are new to its session, and there are other brokers.
-    pub(crate) adds: bool,
-    /// It gives back what it has.
+    /// The sorted subset of the partitions that acquire no records, because they are not in the
+    /// session.
+    pub(crate) acknowledge_only: Vec<TopicPartition>,
+    /// The limits for acquiring records, or `None` to acquire none.
+    pub(crate) take: Option<FetchAllowance>,
+    /// Whether cached state must be revalidated, because partitions are new to the session and
+    /// there are other brokers.
+    pub(crate) revalidates: bool,
+    /// Whether the session closes, which releases the member's acquired records.
     pub(crate) ends: bool,
 }
 
 /// The limits on the records that a member acquires.
 #[derive(Clone, Copy)]
-pub(crate) struct Take {
-    pub(crate) wanted: Wanted,
+pub(crate) struct FetchAllowance {
+    pub(crate) wanted: AcquireLimits,
     pub(crate) bytes_max: usize,
-    /// Whom to tell when there may be more.
+    /// The fetch to wake when more records may be available.
     pub(crate) token: Option<Token>,
 }
 
-impl Take {
-    /// What is left to take behind this.
-    fn less(&mut self, given: &Given) {
+impl FetchAllowance {
+    /// Subtracts one partition's result from the limits.
+    fn subtract(&mut self, given: &SharePartitionResult) {
         for one in &given.acquired {
             self.wanted.records_max -= one.last.since(one.first) + 1;
-            // Who has something does not wait.
+            // A fetch that has acquired records does not wait.
             self.token = None;
         }
         let bytes = given.records.iter().map(|piece| piece.len()).sum();
@@ -84,28 +86,28 @@ impl Take {
 }
 
 /// One partition's result for a member's request.
-pub(crate) struct Given {
+pub(crate) struct SharePartitionResult {
     pub(crate) id: TopicPartition,
     pub(crate) error: ErrorCode,
-    /// What became of the acknowledgements, if there were any.
+    /// The result of the acknowledgements, if there were any.
     pub(crate) acknowledged: Option<ErrorCode>,
     pub(crate) records: Vec<SharedBytes>,
     pub(crate) acquired: Vec<AcquiredRecords>,
 }
 
-impl Given {
+impl SharePartitionResult {
     pub(crate) fn nothing(id: TopicPartition, error: ErrorCode) -> Self {
         Self { id, error, acknowledged: None, records: Vec::new(), acquired: Vec::new() }
     }
 
-    /// Whether the partition, or what was said of its records, is refused.
+    /// Whether the fetch or the acknowledgements failed.
     pub(crate) fn is_refused(&self) -> bool {
         self.error != ErrorCode::None
-            || self.acknowledged.is_some_and(|told| told != ErrorCode::None)
+            || self.acknowledged.is_some_and(|code| code != ErrorCode::None)
     }
 
-    /// Whether there is anything to tell.
-    pub(crate) fn is_news(&self) -> bool {
+    /// Whether the result has anything that the response must include.
+    pub(crate) fn has_content(&self) -> bool {
         self.error != ErrorCode::None || self.acknowledged.is_some() || !self.acquired.is_empty()
     }
 }
@@ -118,15 +120,16 @@ struct Work<'a> {
     rules: ShareRules,
 }
 
-/// Does what a member asks of partitions that this shard owns.
-pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
+/// Acknowledges, releases and acquires records in the partitions that this shard owns. Returns once
+/// the acknowledgements are persisted.
+pub(crate) async fn serve(owner: Rc<Shard>, mut ask: MemberRequest) -> Vec<SharePartitionResult> {
     let member = MemberId::from(ask.member.as_str());
     let rules = rules_of(&owner, &ask.group);
-    let (mut all, mut owed) = (Vec::new(), Vec::new());
-    let compares_until = ask.adds.then(|| clock::now() + COMPARES_WITHIN);
+    let (mut all, mut pending_writes) = (Vec::new(), Vec::new());
+    let compares_until = ask.revalidates.then(|| clock::now() + REVALIDATION_TIMEOUT);
     for (id, acknowledged) in std::mem::take(&mut ask.partitions) {
-        let is_known = || owner.shared.find(id, &ask.group).is_some();
-        let mut given = Given::nothing(id, ErrorCode::None);
+        let is_known = || owner.share_partitions.find(id, &ask.group).is_some();
+        let mut given = SharePartitionResult::nothing(id, ErrorCode::None);
         if ask.take.is_none() && acknowledged.is_empty() && !is_known() {
             continue;
         }
@@ -136,8 +139,9 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         let work = match Work::open(&owner, id, &ask.group, rules).await {
             Ok(work) => work,
             Err(error) => {
-                // That the state cannot be read yet is nothing that Java's consumer would get over: there are no records yet.
-                given.error = if is_of_coordinator(error) { ErrorCode::None } else { error };
+                // The Java consumer cannot recover from a coordinator error here, so it gets an
+                // empty result instead.
+                given.error = if is_coordinator_error(error) { ErrorCode::None } else { error };
                 given.acknowledged = (!acknowledged.is_empty()).then_some(error);
                 all.push(given);
                 continue;
@@ -146,49 +150,54 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         if !acknowledged.is_empty() {
             let change = work.acknowledge(&member, &acknowledged);
             given.acknowledged = Some(change.err().unwrap_or(ErrorCode::None));
-            owed.extend(change.map(|change| (all.len(), Rc::clone(&work.shared), change)));
+            pending_writes
+                .extend(change.map(|change| (all.len(), Rc::clone(&work.shared), change)));
         }
         if ask.ends {
             work.release(&member);
         }
-        if let Some(take) = ask.take.as_mut().filter(|_| ask.left.binary_search(&id).is_err()) {
-            match work.take(&member, take).await {
+        if let Some(take) =
+            ask.take.as_mut().filter(|_| ask.acknowledge_only.binary_search(&id).is_err())
+        {
+            match work.acquire(&member, take).await {
                 Ok(taken) => (given.records, given.acquired) = taken,
                 Err(error) => given.error = error,
             }
-            take.less(&given);
+            take.subtract(&given);
         }
         all.push(given);
     }
-    for (at, shared, change) in owed {
-        if let Err(error) = shared.until_kept(change).await {
+    for (at, shared, change) in pending_writes {
+        if let Err(error) = shared.until_persisted(change).await {
             all[at].acknowledged = Some(error);
         }
     }
     all
 }
 
-/// Where a group begins is set while it has no members, at its coordinator: a leader on another broker is not told.
+/// Discards the cached state if the share coordinator's state has been reset. An empty group's
+/// offsets are altered at its coordinator, which does not notify leaders on other brokers.
 async fn forget_if_reset(owner: &Rc<Shard>, id: TopicPartition, group: &str) {
-    let Some(known) = owner.shared.find(id, group) else { return };
-    let (before, is_kept) = (known.last_change(), known.to_keep().is_none());
-    if known.loading.get() != Loading::Loaded {
+    let Some(known) = owner.share_partitions.find(id, group) else { return };
+    let (before, is_kept) = (known.last_change(), known.unpersisted_changes().is_none());
+    if known.loading.get() != LoadState::Loaded {
         return;
     }
     let Ok(state) = share_coordinator::summary(owner, &key_of(group, id)).await else { return };
-    // One that was deleted counts its epochs anew.
+    // A deleted state restarts its epochs, so the start offsets are also compared if no write is in
+    // progress.
     let is_calm = is_kept && known.last_change() == before;
     let is_same = state.is_some_and(|state| {
         state.state_epoch == known.state_epoch.get()
-            && (!is_calm || state.start_offset == known.kept_start.get())
+            && (!is_calm || state.start_offset == known.persisted_start.get())
     });
-    if !is_same && !known.is_forgotten_since(before) {
-        owner.shared.remove(id, group);
+    if !is_same && !known.is_unloaded_since(before) {
+        owner.share_partitions.remove(id, group);
     }
 }
 
-/// Whether a coordinator is on its way to another broker, or only just there.
-fn is_of_coordinator(error: ErrorCode) -> bool {
+/// Whether the error means that a coordinator is moving or loading.
+fn is_coordinator_error(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::CoordinatorNotAvailable
@@ -205,41 +214,43 @@ impl<'a> Work<'a> {
         rules: ShareRules,
     ) -> Result<Self, ErrorCode> {
         loop {
-            // It may have gone while its state was read.
-            let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
+            // The partition may have been removed while its state was loading.
+            let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
             if hosted.log.is_offline() {
                 return Err(ErrorCode::KafkaStorageError);
             }
-            let shared = owner.shared.of(id, group);
+            let shared = owner.share_partitions.of(id, group);
             match shared.loading.get() {
-                Loading::Loaded => return Ok(Self { owner, hosted, shared, rules }),
-                Loading::Runs => {
-                    let over = || (shared.loading.get() != Loading::Runs).then_some(());
+                LoadState::Loaded => return Ok(Self { owner, hosted, shared, rules }),
+                LoadState::Loading => {
+                    let over = || (shared.loading.get() != LoadState::Loading).then_some(());
                     shared.changed.until(over).await;
                 }
-                Loading::Unloaded { retry_at } if clock::now() < retry_at => {
+                LoadState::Unloaded { retry_at } if clock::now() < retry_at => {
                     return Err(ErrorCode::CoordinatorNotAvailable);
                 }
-                Loading::Unloaded { .. } => {
-                    shared.loading.set(Loading::Runs);
+                LoadState::Unloaded { .. } => {
+                    shared.loading.set(LoadState::Loading);
                     let read = read_state(owner, &hosted, &shared).await;
                     match read {
-                        // It was removed meanwhile, and may be led elsewhere.
-                        _ if shared.loading.get() != Loading::Runs => {}
+                        // The share partition was discarded during the load, and another broker may
+                        // lead now.
+                        _ if shared.loading.get() != LoadState::Loading => {}
                         Ok((window, state_epoch)) => {
                             *shared.window.borrow_mut() = window;
                             shared.state_epoch.set(state_epoch);
-                            shared.loading.set(Loading::Loaded);
+                            shared.loading.set(LoadState::Loaded);
                             shared.changed.notify();
-                            bury(owner, &hosted, &shared);
+                            write_dead_letters(owner, &hosted, &shared);
                         }
                         Err(ErrorCode::GroupIdNotFound) => {
-                            // Anybody can make up names.
-                            owner.shared.remove(id, group);
+                            // Clients can send arbitrary group IDs, which must not leave entries
+                            // behind.
+                            owner.share_partitions.remove(id, group);
                             return Err(ErrorCode::GroupIdNotFound);
                         }
                         Err(error) => {
-                            shared.forget(clock::now() + RETRY);
+                            shared.unload(clock::now() + RETRY);
                             return Err(error);
                         }
                     }
@@ -261,18 +272,18 @@ impl<'a> Work<'a> {
         let (now, limits) = (now_ms(), limits_of(&self.rules));
         let mut window = self.shared.window.borrow_mut();
         window.on_time(now, &limits);
-        let said = window.acknowledge(now, &limits, member, acknowledged);
+        let result = window.acknowledge(now, &limits, member, acknowledged);
         drop(window);
-        match said {
-            Ok(_) => Ok(touched(self.owner, &self.hosted, &self.shared)),
-            Err(Refused::Invalid) => Err(ErrorCode::InvalidRequest),
-            Err(Refused::NotAcquired) => Err(ErrorCode::InvalidRecordState),
+        match result {
+            Ok(_) => Ok(on_state_change(self.owner, &self.hosted, &self.shared)),
+            Err(AcknowledgeError::Invalid) => Err(ErrorCode::InvalidRequest),
+            Err(AcknowledgeError::NotAcquired) => Err(ErrorCode::InvalidRecordState),
         }
     }
 
     fn release(&self, member: &MemberId) {
         if self.shared.window.borrow_mut().release(&limits_of(&self.rules), member) {
-            touched(self.owner, &self.hosted, &self.shared);
+            on_state_change(self.owner, &self.hosted, &self.shared);
         }
     }
 
@@ -280,7 +291,7 @@ impl<'a> Work<'a> {
     async fn read(
         &self,
         offsets: Range<Offset>,
-        take: &Take,
+        take: &FetchAllowance,
         pieces: &mut Vec<SharedBytes>,
     ) -> Result<Option<Vec<Aborted>>, ErrorCode> {
         let (hosted, from, below) = (&self.hosted, offsets.start, offsets.end);
@@ -289,7 +300,7 @@ impl<'a> Work<'a> {
             && let Err(error) = hosted.log.read_shared(from, take.bytes_max, below, pieces).await
         {
             let why = with_remedy(&error);
-            hosted.complain(&event!("Failed to read the log.", offset = from, error = why));
+            hosted.warn_limited(&event!("Failed to read the log.", offset = from, error = why));
             return Err(ErrorCode::KafkaStorageError);
         }
         // An eviction during the read also drops the aborted transactions of its records.
@@ -320,42 +331,43 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Records that the member may work on, if there are any.
-    async fn take(
+    /// Acquires available records for the member, and returns their batches and offset ranges.
+    async fn acquire(
         &self,
         member: &MemberId,
-        take: &Take,
+        take: &FetchAllowance,
     ) -> Result<(Vec<SharedBytes>, Vec<AcquiredRecords>), ErrorCode> {
         let Self { hosted, shared, rules, .. } = self;
         let (limits, began) = (limits_of(rules), shared.last_change());
         loop {
             let below = hosted.visible_end(rules.read_committed);
             let log_start = hosted.leader.borrow().log_start();
-            let (from, is_cut) = {
+            let (from, has_start_moved) = {
                 let mut window = shared.window.borrow_mut();
-                let is_cut = window.on_log_start(log_start);
-                (window.next_offset(&limits).filter(|from| *from < below), is_cut)
+                let has_moved = window.on_log_start(log_start);
+                (window.next_offset(&limits).filter(|from| *from < below), has_moved)
             };
-            if is_cut {
-                touched(self.owner, &self.hosted, &self.shared);
+            if has_start_moved {
+                on_state_change(self.owner, &self.hosted, &self.shared);
             }
             let has_room = take.wanted.records_max > 0 && take.bytes_max > 0;
             let Some(from) = from.filter(|_| has_room) else {
                 if let Some(token) = take.token {
                     hosted.wait_for_records(token);
-                    // Else nothing that a member says leaves more to give.
+                    // Without unfinished records, no acknowledgement can make more available.
                     if shared.window.borrow().start() < below {
                         shared.wait(token);
                     }
                 }
                 return Ok((Vec::new(), Vec::new()));
             };
-            let sure_end = || hosted.producers.borrow().sure_end(from, below);
+            let sure_end = || hosted.producers.borrow().read_committed_end(from, below);
             let below = if rules.read_committed { sure_end()? } else { below };
             let mut pieces = Vec::new();
             let remote_aborted = self.read(from..below, take, &mut pieces).await?;
-            if shared.is_forgotten_since(began) {
-                // A state that was read anew may end before these records, and would pass over what is between.
+            if shared.is_unloaded_since(began) {
+                // The state was discarded during the read. A reloaded state may end before these
+                // records, and would skip the ones in between.
                 return Ok((Vec::new(), Vec::new()));
             }
             if remote_aborted.is_some() && pieces.is_empty() {
@@ -377,35 +389,37 @@ impl<'a> Work<'a> {
                 (acquired, is_stuck, window.start() != start)
             };
             if !acquired.is_empty() {
-                look_after(self.owner, hosted, shared);
+                start_lock_timer(self.owner, hosted, shared);
             }
             if is_passed {
-                // A marker at the end is given to nobody, so nobody says that it is done with: the group's lag would stay.
-                touched(self.owner, &self.hosted, &self.shared);
+                // The new start offset is persisted here. A trailing marker is never delivered or
+                // acknowledged, so the group's lag would otherwise remain.
+                on_state_change(self.owner, &self.hosted, &self.shared);
             }
             if !acquired.is_empty() || is_stuck {
-                return Ok((cut(pieces, &found, &acquired), acquired));
+                return Ok((slice_acquired(pieces, &found, &acquired), acquired));
             }
-            // There were only markers, or others were faster.
+            // The batches had nothing to deliver, or other members acquired them first.
             timer::next_turn().await;
         }
     }
 }
 
-/// What the share coordinator knows; where the group begins if it knows nothing yet, which it does from then on.
+/// Loads the state and its epoch from the share coordinator. If there is no start offset yet, it
+/// chooses and persists one.
 async fn read_state(
     owner: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,
     shared: &SharedPartition,
 ) -> Result<(SharePartition, i32), ErrorCode> {
     let (group, id) = (shared.group.to_string(), shared.id);
-    // Who is in no group leaves nothing behind. With other brokers the group is elsewhere, perhaps: its coordinator says in
-    // the state where it begins.
+    // An unknown group must not create state. In a cluster the group coordinator may be remote, so
+    // it stores the start offset in the share state instead.
     let begins_with_all = match owner.image().has_peers() {
         true => false,
         false => {
             let step = step_at::<GroupCoordinator, _>(owner, &shared.group, move |_, groups, _| {
-                groups.share_begins_with_all(&group, id.topic_id, id.partition.0)
+                groups.share_starts_at_earliest(&group, id.topic_id, id.partition.0)
             });
             step.await?.ok_or(ErrorCode::GroupIdNotFound)?
         }
@@ -413,14 +427,15 @@ async fn read_state(
     let (key, leader_epoch) = (key_of(&shared.group, id), hosted.leader.borrow().epoch().0);
     let state = share_coordinator::read(owner, &key, leader_epoch).await?;
     if state.is_none() && owner.image().has_peers() {
-        // The group may be older than the cluster.
-        check_is_wanted(owner, &shared.group, id).await?;
+        // The group may date from before this broker formed a cluster, and so have no initialized
+        // state.
+        check_subscription(owner, &shared.group, id).await?;
     }
     let state = state.unwrap_or(ShareState { start_offset: -1, ..Default::default() });
     let rules = rules_of(owner, &shared.group);
     if state.start_offset >= 0 {
         let window = SharePartition::restore(&kept_of(&state), &limits_of(&rules));
-        shared.kept_start.set(state.start_offset);
+        shared.persisted_start.set(state.start_offset);
         return Ok((window, state.state_epoch));
     }
     let start = if begins_with_all { ShareStart::Earliest } else { rules.start };
@@ -432,29 +447,29 @@ async fn read_state(
         completed: 0,
         batches: Vec::new(),
     };
-    share_coordinator::keep(owner, &key, &update).await?;
-    shared.kept_start.set(start.0);
+    share_coordinator::write(owner, &key, &update).await?;
+    shared.persisted_start.set(start.0);
     Ok((SharePartition::new(start), state.state_epoch))
 }
 
-/// Whether a member of such a share group wants this partition's topic, wherever its coordinator is: else nothing would ever
-/// delete the state.
-async fn check_is_wanted(
+/// Checks with the group coordinator, on any broker, that a member subscribes to the partition's
+/// topic. Otherwise nothing would ever delete the new state.
+async fn check_subscription(
     owner: &Rc<Shard>,
     group: &str,
     id: TopicPartition,
 ) -> Result<(), ErrorCode> {
     let (home, name) = (partition_for_group(owner, group).await?, group.to_owned());
-    let described = match leader_elsewhere(owner, home) {
+    let described = match remote_leader(owner, home) {
         None => {
-            let describe = move |here: Here<'_>, groups: &mut GroupCoordinator, _| {
+            let describe = move |here: StepContext<'_>, groups: &mut GroupCoordinator, _| {
                 groups.describe_share_group(&name, &here.topics())
             };
             Some(step_at(owner, group, describe).await?)
         }
         Some(broker) => {
             let request = ShareGroupDescribeRequest { group_ids: vec![name], ..Default::default() };
-            let answer = peers::ask::<_, ShareGroupDescribeResponse>(owner, broker, &request, 1);
+            let answer = peers::send::<_, ShareGroupDescribeResponse>(owner, broker, &request, 1);
             answer.await.ok().and_then(|mut answer| answer.groups.pop())
         }
     };
@@ -468,7 +483,7 @@ async fn check_is_wanted(
     }
 }
 
-/// Where a group begins with a partition.
+/// Resolves a group's initial start offset in a partition.
 async fn first_offset(
     owner: &Rc<Shard>,
     hosted: &HostedPartition,
@@ -488,7 +503,7 @@ async fn first_offset(
     Ok(found.map_or(end, |found| found.offset))
 }
 
-fn kept_of(state: &ShareState) -> KeptState {
+fn kept_of(state: &ShareState) -> PersistentState {
     let batch = |batch: &DeliveryBatch| StateBatch {
         first: Offset(batch.first_offset),
         last: Offset(batch.last_offset),
@@ -496,28 +511,32 @@ fn kept_of(state: &ShareState) -> KeptState {
         deliveries: batch.delivery_count,
     };
     let start = Offset(state.start_offset);
-    KeptState { start, batches: state.batches.iter().map(batch).collect() }
+    PersistentState { start, batches: state.batches.iter().map(batch).collect() }
 }
 
-/// A connection has ended: others may have the records that its members work on.
+/// Releases the records that the members on a closed connection have acquired.
 pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
     for (member, partitions) in shard.share_sessions.on_closed(peer) {
-        let ask = Ask {
+        let ask = MemberRequest {
             group: member.group,
             member: member.id,
             partitions: partitions.into_iter().map(|id| (id, Vec::new())).collect(),
-            left: Vec::new(),
+            acknowledge_only: Vec::new(),
             take: None,
-            adds: false,
+            revalidates: false,
             ends: true,
         };
         let shard = Rc::clone(shard);
-        spawn(async move { drop(ask_owners(&shard, ask).await) });
+        spawn(async move { drop(serve_on_owners(&shard, ask).await) });
     }
 }
 
-/// Asks the shards that own the partitions, one after the other: what one gives is left for the next to give.
-pub(crate) async fn ask_owners(shard: &Rc<Shard>, mut ask: Ask) -> Vec<Given> {
+/// Serves the request on the owning shards one after another, so that each gets the limits that the
+/// previous ones have left.
+pub(crate) async fn serve_on_owners(
+    shard: &Rc<Shard>,
+    mut ask: MemberRequest,
+) -> Vec<SharePartitionResult> {
     let scope = Scope::Partitions(ask.partitions.iter().map(|(id, _)| *id).collect());
     let _route = shard.routes.enter(Traffic::Call, scope).await;
     let mut given = Vec::new();
@@ -526,18 +545,18 @@ pub(crate) async fn ask_owners(shard: &Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         let owner = shard.owner_of(*first);
         let (own, others) = rest.into_iter().partition(|(id, _)| shard.owner_of(*id) == owner);
         rest = others;
-        let theirs = Ask { partitions: own, ..ask.clone() };
+        let theirs = MemberRequest { partitions: own, ..ask.clone() };
         let found = shard.call(owner, move |owner| serve(owner, theirs)).await;
         if let Some(take) = &mut ask.take {
-            found.iter().for_each(|one| take.less(one));
+            found.iter().for_each(|one| take.subtract(one));
         }
         given.extend(found);
     }
     given
 }
 
-/// A group without members begins elsewhere, or forgets the partition (`None`).
-pub(crate) async fn begin_at(
+/// Resets an empty group's start offset in a partition, or deletes the state if `start` is `None`.
+pub(crate) async fn reset_state(
     shard: &Rc<Shard>,
     group: &str,
     id: TopicPartition,
@@ -545,10 +564,12 @@ pub(crate) async fn begin_at(
 ) -> Result<(), ErrorCode> {
     let key = key_of(group, id);
     match start {
-        Some(start) => share_coordinator::begin_at(shard, &key, start).await?,
-        None => share_coordinator::forget(shard, &key).await?,
+        Some(start) => share_coordinator::initialize(shard, &key, start).await?,
+        None => share_coordinator::delete(shard, &key).await?,
     }
     let group = group.to_owned();
-    shard.call_owner(id, move |owner| async move { owner.shared.remove(id, &group) }).await;
+    shard
+        .call_owner(id, move |owner| async move { owner.share_partitions.remove(id, &group) })
+        .await;
     Ok(())
 }

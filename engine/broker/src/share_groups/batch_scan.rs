@@ -5,7 +5,7 @@ use runtime::buffer::SharedBytes;
 use share_partition::{AcquiredRecords, FoundBatch};
 use std::ops::Range;
 
-/// Up to the producer's id.
+/// The length of a batch header up to and including the producer ID.
 const HEAD_BYTES: usize = 51;
 const ATTRIBUTES_AT: usize = 21;
 const LAST_OFFSET_DELTA_AT: usize = 23;
@@ -19,7 +19,8 @@ pub(crate) struct Found {
     bytes: Range<usize>,
 }
 
-/// The batches in these bytes. Markers have nothing for members; nor have those whose producer and offsets `is_aborted` accepts.
+/// Lists the whole batches in these bytes. Control batches are not deliverable, nor are
+/// transactional batches for which `is_aborted` returns true.
 pub(crate) fn find(
     pieces: &[SharedBytes],
     is_aborted: impl Fn(ProducerId, Range<Offset>) -> bool,
@@ -29,7 +30,7 @@ pub(crate) fn find(
     while at + HEAD_BYTES <= total {
         let mut head = [0; HEAD_BYTES];
         copy(pieces, at, &mut head);
-        // What is read ends where as many bytes are there as may be, also within a batch.
+        // A read ends at its byte limit, which can be inside a batch.
         let is_whole = |bytes: &usize| at + bytes <= total;
         let Some(bytes) = RecordBatch::total_bytes(&head).filter(is_whole) else { break };
         let long = |from: usize| i64::from_be_bytes(head[from..from + 8].try_into().expect("8"));
@@ -41,7 +42,10 @@ pub(crate) fn find(
         let is_aborted =
             attributes & TRANSACTIONAL != 0 && is_aborted(producer, first..last.plus(1));
         let is_given = attributes & CONTROL == 0 && !is_aborted;
-        found.push(Found { batch: FoundBatch { first, last, is_given }, bytes: at..at + bytes });
+        found.push(Found {
+            batch: FoundBatch { first, last, is_deliverable: is_given },
+            bytes: at..at + bytes,
+        });
         at += bytes;
     }
     found
@@ -63,8 +67,8 @@ fn copy(pieces: &[SharedBytes], mut from: usize, out: &mut [u8]) {
     }
 }
 
-/// Of these bytes those from the first batch that has acquired records to the last.
-pub(crate) fn cut(
+/// Slices the bytes from the first to the last batch that has acquired records.
+pub(crate) fn slice_acquired(
     pieces: Vec<SharedBytes>,
     found: &[Found],
     acquired: &[AcquiredRecords],

@@ -12,7 +12,7 @@ use crate::shard::shard::Shard;
 use config::logging::event;
 use metadata::changes::NewTopic;
 use metadata::group_settings::dead_letter_queue;
-use metadata::image::{NOBODY, TopicImage};
+use metadata::image::{NO_LEADER, TopicImage};
 use metadata::topic_settings::TAKES_DEAD_LETTERS;
 use model::limits::{BATCH_HEADER_BYTES, DECOMPRESSED_BYTES_MAX};
 use model::record::Records;
@@ -23,19 +23,19 @@ use model::{
 use partition::Acks;
 use remote_storage::failure::Failure;
 use runtime::{Slice, clock, timer};
-use share_partition::{DeadRecords, GivenUp};
+use share_partition::{DeadRecords, DiscardReason};
 use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use wire::produce::ProducePartition;
 
-/// Tries of a write before its records are let go, as many as Kafka has, and the first rest between them; each further
-/// rest is twice as long.
+/// The number of write attempts before the records are dropped, as in Kafka, and the initial
+/// backoff, which doubles each time.
 const TRIES: u32 = 5;
-const FIRST_REST: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 1024 * 1024;
-/// Names and numbers of a letter's headers, beside the names of topic and group.
+/// An upper bound on the size of the added headers, without the topic name and the group ID.
 const OWN_HEADERS_BYTES: usize = 512;
 const OWN_HEADERS: [&str; 6] = [
     "__dlq.errors.topic",
@@ -46,17 +46,20 @@ const OWN_HEADERS: [&str; 6] = [
     "__dlq.errors.message",
 ];
 
-/// Writes records of a partition to the group's dead letter queue, in order; returns once they are durable there.
+/// Writes records to the group's dead letter queue in order, and returns once they are committed
+/// there.
 ///
 /// # Errors
-/// The queue cannot take them; one line.
+/// One line that explains why the queue did not accept them.
 pub(crate) async fn write(
     owner: &Rc<Shard>,
     hosted: &HostedPartition,
     group: &str,
     dead: &[DeadRecords],
 ) -> Result<(), BrokerError> {
-    let Some((queue, copies)) = queue_of(owner, group, hosted.id).await? else { return Ok(()) };
+    let Some((queue, copies_records)) = queue_of(owner, group, hosted.id).await? else {
+        return Ok(());
+    };
     let source = owner.image().by_id.get(&hosted.id.topic_id).map(|topic| topic.name.to_string());
     let mut builder = BatchBuilder::default();
     builder.begin(clock::unix_ms());
@@ -72,9 +75,11 @@ pub(crate) async fn write(
     for records in dead {
         let mut next = records.first;
         loop {
-            let is_done = match copies {
+            let is_done = match copies_records {
                 true => letters.copy(hosted, &mut next, records).await,
-                false => letters.leave_out(&mut next, records.last.plus(1), records).await,
+                false => {
+                    letters.put_without_content(&mut next, records.last.plus(1), records).await
+                }
             };
             if is_done {
                 break;
@@ -85,8 +90,8 @@ pub(crate) async fn write(
     letters.send().await
 }
 
-/// The topic of a group's queue, and whether it gets what the records had. `None`: what the group gives up here goes
-/// nowhere.
+/// The group's dead letter topic, and whether the letters include the original records. Returns
+/// `None` if this partition's records go to no queue.
 async fn queue_of(
     owner: &Rc<Shard>,
     group: &str,
@@ -115,20 +120,22 @@ async fn queue_of(
             partitions: config.num_partitions,
             settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         };
-        // Another partition's letters may have made it meanwhile: only what is there then counts.
+        // Another partition may create the topic concurrently, so only its existence afterwards
+        // matters.
         for tries in 1..=TRIES {
             crate::metadata::topics::create(owner, vec![topic.clone()]).await;
             if tries == TRIES || owner.image().topic(&name).is_some() {
                 break;
             }
-            timer::sleep(FIRST_REST * (1 << (tries - 1))).await;
+            timer::sleep(INITIAL_BACKOFF * (1 << (tries - 1))).await;
         }
     }
     let image = owner.image();
     let topic = image
         .topic(&name)
         .ok_or_else(|| BrokerError::Unavailable(format!("topic {name} could not be created")))?;
-    // Who works on the queue itself and gives a letter up would get it again and again.
+    // A group that consumes its own queue would otherwise receive each rejected letter again,
+    // endlessly.
     if topic.id == source.topic_id {
         return Ok(None);
     }
@@ -137,14 +144,14 @@ async fn queue_of(
             "{TAKES_DEAD_LETTERS} of topic {name} is not true"
         )));
     }
-    Ok(Some((Arc::clone(topic), queue.copies)))
+    Ok(Some((Arc::clone(topic), queue.includes_record)))
 }
 
 /// A writer that collects dead letters into batches for their topic.
 struct Letters<'a> {
     owner: &'a Rc<Shard>,
     group: &'a str,
-    /// Where the records were.
+    /// The topic and partition of the original records.
     source: String,
     partition: i32,
     queue: Arc<TopicImage>,
@@ -153,8 +160,14 @@ struct Letters<'a> {
 }
 
 impl Letters<'_> {
-    /// Letters that say where records were, and no more. Returns false when the batch is full.
-    async fn leave_out(&mut self, next: &mut Offset, end: Offset, dead: &DeadRecords) -> bool {
+    /// Adds letters that have only the origin headers, up to `end`. Returns false when the batch is
+    /// full.
+    async fn put_without_content(
+        &mut self,
+        next: &mut Offset,
+        end: Offset,
+        dead: &DeadRecords,
+    ) -> bool {
         while *next < end {
             if !self.put(*next, dead, None).await {
                 return false;
@@ -164,21 +177,21 @@ impl Letters<'_> {
         true
     }
 
-    /// Letters with what the records had. Of those that are gone, or cannot be read, they say where they were. Returns
-    /// false when the batch is full.
+    /// Adds letters with the original content. Records that are deleted or unreadable get only the
+    /// origin headers. Returns false when the batch is full.
     async fn copy(
         &mut self,
         hosted: &HostedPartition,
         next: &mut Offset,
         dead: &DeadRecords,
     ) -> bool {
-        let _unpacked = self.owner.unpacked.take(DECOMPRESSED_BYTES_MAX).await;
+        let _unpacked = self.owner.decompression_budget.take(DECOMPRESSED_BYTES_MAX).await;
         let (mut read_from, end) = (*next, dead.last.plus(1));
         while *next < end {
             let bytes = match read(self.owner, hosted, read_from).await {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    hosted.complain(&event!(
+                    hosted.warn_limited(&event!(
                         "Failed to read records; their dead letters omit the content.",
                         error = error
                     ));
@@ -188,8 +201,8 @@ impl Letters<'_> {
             let (mut rest, before) = (&bytes[..], read_from);
             while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
                 rest = tail;
-                let is_asked = batch.last_offset() >= *next && batch.base_offset() < end;
-                if is_asked && !self.copy_batch(batch, next, dead).await {
+                let is_in_range = batch.last_offset() >= *next && batch.base_offset() < end;
+                if is_in_range && !self.copy_batch(batch, next, dead).await {
                     return false;
                 }
                 read_from = read_from.max(batch.last_offset().plus(1));
@@ -198,7 +211,7 @@ impl Letters<'_> {
                 break;
             }
         }
-        self.leave_out(next, end, dead).await
+        self.put_without_content(next, end, dead).await
     }
 
     async fn copy_batch(
@@ -211,7 +224,7 @@ impl Letters<'_> {
         let mut slice = Slice::begin();
         let body = match batch.compression() {
             Some(Compression::None) => Ok(batch.body()),
-            _ => rewriter.unpack(batch, &mut async || slice.rest().await).await,
+            _ => rewriter.decompress(batch, &mut async || slice.yield_if_over().await).await,
         };
         let count = usize::try_from(batch.record_count()).unwrap_or(0);
         for record in Records::new(body.unwrap_or_default(), count).map_while(Result::ok) {
@@ -219,7 +232,7 @@ impl Letters<'_> {
             if !(*next..=dead.last).contains(&offset) {
                 continue;
             }
-            let has_room = self.leave_out(next, offset, dead).await
+            let has_room = self.put_without_content(next, offset, dead).await
                 && self.put(offset, dead, Some(record)).await;
             if !has_room {
                 return false;
@@ -229,7 +242,7 @@ impl Letters<'_> {
         true
     }
 
-    /// Adds a letter; returns false if the batch has no room for it.
+    /// Adds a letter. Returns false if the batch has no room for it.
     async fn put(
         &mut self,
         offset: Offset,
@@ -238,7 +251,7 @@ impl Letters<'_> {
     ) -> bool {
         let own = OWN_HEADERS_BYTES + self.source.len() + self.group.len();
         let bytes = |record: &Record<'_>| record.bytes().len() + own;
-        // A letter that the queue takes says more than one that it refuses.
+        // A record that would exceed the queue's batch size limit is written without its content.
         let bytes_max = self.queue.rules.batch_bytes_max;
         let record = record.filter(|record| BATCH_HEADER_BYTES + bytes(record) <= bytes_max);
         let bytes = record.as_ref().map_or(own, bytes);
@@ -246,8 +259,8 @@ impl Letters<'_> {
             return false;
         }
         let why = match dead.why {
-            GivenUp::Rejected => "Offset rejected by client.",
-            GivenUp::TriedOften => "Offset delivery count exceeded the threshold.",
+            DiscardReason::Rejected => "Offset rejected by client.",
+            DiscardReason::TriedOften => "Offset delivery count exceeded the threshold.",
         };
         let numbers =
             [self.partition.to_string(), offset.0.to_string(), dead.deliveries.to_string()];
@@ -262,22 +275,22 @@ impl Letters<'_> {
             theirs.iter().map(|(name, value)| (&**name, *value)).chain(ours).collect();
         let (key, value) = record.map_or((None, None), |record| (record.key, record.value));
         self.builder.push(clock::unix_ms(), key, value, &headers);
-        self.slice.rest().await;
+        self.slice.yield_if_over().await;
         true
     }
 
-    /// Writes what there is, and begins anew.
+    /// Writes the current batch, with retries, and starts a new one.
     async fn send(&mut self) -> Result<(), BrokerError> {
         assert!(!self.builder.is_empty(), "dead letters cover at least one record");
         let count = self.builder.record_count();
         let batch = self.builder.finish(Compression::None).to_vec();
         self.builder.begin(clock::unix_ms());
-        // As Kafka does it: those of a partition stay together.
+        // As in Kafka, the letters of one source partition go to the same queue partition.
         let to = self.queue.partition(self.partition % self.queue.count()).expect("in range");
-        let (mut tries, mut rest) = (1, FIRST_REST);
+        let (mut tries, mut backoff) = (1, INITIAL_BACKOFF);
         loop {
-            let appended = match peers::leader_elsewhere(self.owner, to) {
-                Some(NOBODY) => Err((ErrorCode::NotLeaderOrFollower, None)),
+            let appended = match peers::remote_leader(self.owner, to) {
+                Some(NO_LEADER) => Err((ErrorCode::NotLeaderOrFollower, None)),
                 Some(broker) => {
                     let sent = peers::produce(self.owner, broker, to, &batch).await;
                     sent.map_err(|error| (error, None))
@@ -296,15 +309,15 @@ impl Letters<'_> {
                 let why = why.unwrap_or(error.meaning());
                 return Err(BrokerError::Unavailable(format!("topic {}: {why}", self.queue.name)));
             }
-            timer::sleep(rest).await;
-            (tries, rest) = (tries + 1, rest * 2);
+            timer::sleep(backoff).await;
+            (tries, backoff) = (tries + 1, backoff * 2);
         }
         self.owner.node.dead_letters.wrote(i64::from(count));
         Ok(())
     }
 }
 
-/// The batches from the one with this offset on.
+/// Reads batches, starting with the one that contains `from`.
 async fn read(
     owner: &Rc<Shard>,
     hosted: &HostedPartition,
@@ -316,22 +329,23 @@ async fn read(
     Ok(pieces.concat())
 }
 
-/// Appends a batch as a producer's that waits for the disk, on the shard that owns the partition.
+/// Validates and appends a batch with an fsync, and waits until it is committed. It must run on the
+/// owning shard.
 async fn append(
     owner: &Rc<Shard>,
     id: TopicPartition,
     batch: &[u8],
 ) -> Result<(), (ErrorCode, Option<&'static str>)> {
     let image = owner.image();
-    let absent = || (owner.why_absent(id), None);
+    let absent = || (owner.unavailable_error(id), None);
     let topic = image.by_id.get(&id.topic_id).ok_or_else(absent)?;
     let partition = id.partition.0;
-    let asked =
+    let produced =
         ProducePartition { topic: TopicRef::Id(id.topic_id), partition, records: Some(batch) };
     let (mut rewriter, mut slice) = (BatchRewriter::default(), Slice::begin());
-    let mut rest = async || slice.rest().await;
+    let mut rest = async || slice.yield_if_over().await;
     let version = wire::ApiKey::Produce.api().version_max;
-    let batch = checked(topic, asked, Some(Acks::All), version, &mut rewriter, &mut rest).await;
+    let batch = checked(topic, produced, Some(Acks::All), version, &mut rewriter, &mut rest).await;
     let batch = batch.map_err(|refused| (refused.error, refused.message))?;
     let hosted = owner.hosted(id).ok_or_else(absent)?;
     let failures = hosted.failures();

@@ -4,7 +4,7 @@
 use crate::coordinators::share_coordinator;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
 use crate::shard::shard::Shard;
-use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
+use crate::shard::shared_partition::{Changed, LoadState, SharedPartition};
 use crate::share_groups::dead_letters;
 use config::logging::event;
 use coordinator::{DeliveryBatch, SharePartitionKey, ShareStateUpdate};
@@ -16,12 +16,14 @@ use share_partition::{DeadRecords, ShareLimits, StateBatch};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Records that are written to a dead letter queue before their state is kept again.
-const DEAD_AT_A_TIME: i64 = 500;
-/// A later lock may be shorter, for the group's setting may change.
-const LOOKS_EVERY_MS: u64 = 1000;
+/// The number of records that are written to a dead letter queue between two writes of the share
+/// state.
+const DEAD_LETTERS_PER_ROUND: i64 = 500;
+/// The longest sleep of the lock timer. A later lock can expire sooner, because the group's lock
+/// duration may change.
+const LOCK_CHECK_INTERVAL_MS: u64 = 1000;
 
-/// What holds for a group now.
+/// The group's effective share settings.
 pub(crate) fn rules_of(shard: &Shard, group: &str) -> ShareRules {
     share_rules(shard.image().on_group(group), &shard.node.config.set)
 }
@@ -31,41 +33,43 @@ pub(crate) fn limits_of(rules: &ShareRules) -> ShareLimits {
     ShareLimits { lock_ms, deliveries_max, in_flight_max, has_dead_letters }
 }
 
-/// Milliseconds of the clock that locks run out by.
+/// The monotonic time in milliseconds, by which acquisition locks expire.
 pub(crate) fn now_ms() -> u64 {
     clock::now().0 / 1_000_000
 }
 
-/// What the share coordinator knows a group's partition by.
+/// The share coordinator's key for a group's partition.
 pub(crate) fn key_of(group: &str, id: TopicPartition) -> SharePartitionKey {
     SharePartitionKey { group: group.to_owned(), topic: id.topic_id, partition: id.partition.0 }
 }
 
-/// The state has changed: it is kept, and whoever waits for records looks again.
-pub(crate) fn touched(
+/// Handles a state change: starts to persist it and to write dead letters, and wakes the waiting
+/// fetches.
+pub(crate) fn on_state_change(
     owner: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,
     shared: &Rc<SharedPartition>,
 ) -> Changed {
     let change = shared.change();
-    keep(owner, hosted, shared);
-    bury(owner, hosted, shared);
+    persist(owner, hosted, shared);
+    write_dead_letters(owner, hosted, shared);
     for token in shared.take_waiters() {
-        owner.answer_moved(token);
+        owner.wake_fetch(token);
     }
     change
 }
 
-/// Brings what has changed to the share coordinator, one write at a time: what changes meanwhile goes with the next.
-fn keep(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedPartition>) {
+/// Starts the task that writes the state to the share coordinator, unless it is running. It sends
+/// one write at a time, and each includes all changes so far.
+fn persist(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedPartition>) {
     if shared.writer_runs.replace(true) {
         return;
     }
     let (owner, hosted, shared) = (Rc::clone(owner), Rc::clone(hosted), Rc::clone(shared));
     spawn(async move {
-        while let Some(changes) = shared.to_keep() {
+        while let Some(changes) = shared.unpersisted_changes() {
             let key = key_of(&shared.group, shared.id);
-            let kept = shared.window.borrow().kept();
+            let kept = shared.window.borrow().persistent_state();
             let batch = |batch: &StateBatch| DeliveryBatch {
                 first_offset: batch.first.0,
                 last_offset: batch.last.0,
@@ -79,19 +83,19 @@ fn keep(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedParti
                 completed: i32::try_from(kept.completed()).unwrap_or(i32::MAX),
                 batches: kept.batches.iter().map(batch).collect(),
             };
-            match share_coordinator::keep(&owner, &key, &update).await {
+            match share_coordinator::write(&owner, &key, &update).await {
                 Ok(()) => {
-                    shared.kept_start.set(update.start_offset);
-                    shared.on_kept(changes);
+                    shared.persisted_start.set(update.start_offset);
+                    shared.on_persisted(changes);
                 }
                 Err(error) => {
                     let (group, error) = (&shared.group, error.name());
-                    hosted.complain(&event!(
+                    hosted.warn_limited(&event!(
                         "Failed to persist share group state; records may be redelivered.",
                         group = group,
                         error = error
                     ));
-                    shared.forget(Nanos::default());
+                    shared.unload(Nanos::default());
                 }
             }
         }
@@ -99,17 +103,22 @@ fn keep(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedParti
     });
 }
 
-/// What is to be written to the dead letter queue next.
+/// The next records to write to the dead letter queue.
 fn next_dead(hosted: &HostedPartition, shared: &SharedPartition) -> Vec<DeadRecords> {
-    if shared.loading.get() != Loading::Loaded || hosted.is_closing() {
+    if shared.loading.get() != LoadState::Loaded || hosted.is_closing() {
         return Vec::new();
     }
-    shared.window.borrow().dead(DEAD_AT_A_TIME)
+    shared.window.borrow().dead(DEAD_LETTERS_PER_ROUND)
 }
 
-/// Writes what the group has given up to its dead letter queue, as long as there is any.
-pub(crate) fn bury(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedPartition>) {
-    if next_dead(hosted, shared).is_empty() || shared.burier_runs.replace(true) {
+/// Starts the task that writes pending records to the dead letter queue and archives them, unless
+/// it is running.
+pub(crate) fn write_dead_letters(
+    owner: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    shared: &Rc<SharedPartition>,
+) {
+    if next_dead(hosted, shared).is_empty() || shared.dead_letter_writer_runs.replace(true) {
         return;
     }
     let (owner, hosted, shared) = (Rc::clone(owner), Rc::clone(hosted), Rc::clone(shared));
@@ -117,9 +126,9 @@ pub(crate) fn bury(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<
         loop {
             let dead = next_dead(&hosted, &shared);
             let (Some(first), Some(last)) = (dead.first(), dead.last()) else { break };
-            // It is kept first that they are on their way: a start goes on with them, so that each comes there at least
-            // once.
-            if shared.until_kept(shared.last_change()).await.is_err() {
+            // The records are first persisted as pending. A restart then resumes them, so each
+            // reaches the queue at least once.
+            if shared.until_persisted(shared.last_change()).await.is_err() {
                 continue;
             }
             let group = &shared.group;
@@ -127,8 +136,8 @@ pub(crate) fn bury(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<
                 if hosted.is_closing() {
                     break;
                 }
-                // As Kafka has it: a queue that takes nothing does not hold up the group.
-                hosted.complain(&event!(
+                // As in Kafka, a failing queue does not block the group.
+                hosted.warn_limited(&event!(
                     "Failed to write some archived records to the dead letter queue.",
                     group = group,
                     first_offset = first.first,
@@ -139,29 +148,30 @@ pub(crate) fn bury(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<
                 owner.node.dead_letters.lost(records);
             }
             shared.window.borrow_mut().archive(&dead);
-            touched(&owner, &hosted, &shared);
+            on_state_change(&owner, &hosted, &shared);
         }
-        shared.burier_runs.set(false);
+        shared.dead_letter_writer_runs.set(false);
     });
 }
 
-/// Ends locks that run out, as long as there are any.
-pub(crate) fn look_after(
+/// Starts the task that expires acquisition locks, unless it is running. The task ends when no lock
+/// remains.
+pub(crate) fn start_lock_timer(
     owner: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,
     shared: &Rc<SharedPartition>,
 ) {
-    if shared.keeper_runs.replace(true) {
+    if shared.lock_timer_runs.replace(true) {
         return;
     }
     // A strong reference would prevent a handover for as long as any record is acquired.
     let (owner, hosted, shared) = (Rc::clone(owner), Rc::downgrade(hosted), Rc::clone(shared));
     spawn(async move {
-        while shared.loading.get() == Loading::Loaded {
+        while shared.loading.get() == LoadState::Loaded {
             let Some(at) = shared.window.borrow().next_deadline() else { break };
             let now = now_ms();
             if at > now {
-                timer::sleep(Duration::from_millis((at - now).min(LOOKS_EVERY_MS))).await;
+                timer::sleep(Duration::from_millis((at - now).min(LOCK_CHECK_INTERVAL_MS))).await;
                 continue;
             }
             let Some(hosted) = hosted.upgrade().filter(|hosted| !hosted.is_closing()) else {
@@ -170,9 +180,9 @@ pub(crate) fn look_after(
             let rules = rules_of(&owner, &shared.group);
             let ended = shared.window.borrow_mut().on_time(now, &limits_of(&rules));
             if ended {
-                touched(&owner, &hosted, &shared);
+                on_state_change(&owner, &hosted, &shared);
             }
         }
-        shared.keeper_runs.set(false);
+        shared.lock_timer_runs.set(false);
     });
 }

@@ -1,7 +1,8 @@
-//! One group: its members, its generation, its state; rules that need nothing else.
+//! The state of one classic group (members, generation, protocol), and the rules that depend only
+//! on that state.
 
 use crate::log_record::LogRecord;
-use crate::offsets::Unused;
+use crate::offsets::OffsetExpiry;
 use crate::records::{StoredGroup, StoredMember, group_record, group_value};
 use crate::step::{Now, Ticket};
 use model::ErrorCode;
@@ -9,25 +10,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::consumer_protocol::topics_of;
 use wire::messages::JoinGroupMember;
 
-/// Where a group is in its life, in Kafka's words.
+/// The state of a classic group, with Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
-    /// No members; perhaps offsets.
+    /// The group has no members, but may have committed offsets.
     Empty,
-    /// Members are asked to join again.
+    /// The coordinator waits for the members to rejoin.
     PreparingRebalance,
-    /// All have joined; the leader's assignment is awaited.
+    /// The join phase is over, and the coordinator waits for the leader's assignment.
     CompletingRebalance,
-    /// Everyone has an assignment.
+    /// The leader's assignment is in effect.
     Stable,
 }
 
 impl GroupState {
-    /// All of them.
+    /// All states.
     pub const ALL: [Self; 4] =
         [Self::Empty, Self::PreparingRebalance, Self::CompletingRebalance, Self::Stable];
 
-    /// The word that tools show.
+    /// The name of the state in ListGroups and DescribeGroups responses.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -39,41 +40,44 @@ impl GroupState {
     }
 }
 
-/// Bytes that a group's members may say of themselves: all are in one record, and in one answer to their leader.
+/// The limit on the total size of a group's member metadata. In a classic group, all of it goes
+/// into one record and into the leader's JoinGroup response.
 pub(crate) const GROUP_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The protocol type of ordinary consumers; only theirs is looked into.
+/// The protocol type of ordinary consumers. The coordinator parses member metadata only for this
+/// type.
 pub(crate) const CONSUMER: &str = "consumer";
 
-/// A member.
+/// A member of a classic group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Member {
-    /// The order of joining.
-    pub(crate) seat: u64,
+    /// The member's position in the order in which members joined.
+    pub(crate) join_order: u64,
     pub(crate) instance_id: Option<String>,
     pub(crate) client_id: String,
     pub(crate) client_host: String,
     pub(crate) rebalance_timeout_ms: u64,
     pub(crate) session_timeout_ms: u64,
-    /// What it can speak, the most wanted first.
+    /// The name and metadata of each supported protocol, in order of preference.
     pub(crate) protocols: Vec<(String, Vec<u8>)>,
     pub(crate) assignment: Vec<u8>,
     pub(crate) awaiting_join: Option<Ticket>,
     pub(crate) awaiting_sync: Option<Ticket>,
-    /// It has not yet come through a rebalance.
+    /// True until the member completes its first join phase.
     pub(crate) is_new: bool,
-    /// It is given up at this time (monotonic) unless heard of.
+    /// The monotonic time at which the session expires. Each heartbeat extends it.
     pub(crate) expires_at: u64,
 }
 
 impl Member {
-    /// Bytes that it says of itself and is told.
+    /// The approximate size of the member's metadata and assignment.
     pub(crate) fn bytes(&self) -> usize {
         let protocols = self.protocols.iter().map(|(name, metadata)| name.len() + metadata.len());
         100 + self.client_id.len() + self.assignment.len() + protocols.sum::<usize>()
     }
 
-    /// Whether its deadline counts: who waits for the others is alive, but a new member whose
-    /// client went away meanwhile must not be waited for for ever.
+    /// Whether `expires_at` applies. A member that waits for a JoinGroup or SyncGroup response does
+    /// not expire, unless it is new: the client of a new member may have disconnected, and must not
+    /// be waited for indefinitely.
     pub(crate) fn can_expire(&self) -> bool {
         self.is_new || (self.awaiting_join.is_none() && self.awaiting_sync.is_none())
     }
@@ -84,41 +88,46 @@ impl Member {
     }
 }
 
-/// A rebalance that waits for members.
+/// The join phase of a rebalance in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rebalance {
     pub(crate) ends_at: u64,
-    /// The first one of a group that was empty waits a while for others, and again while some come.
+    /// Set for the first rebalance of an empty group, which waits for
+    /// `group.initial.rebalance.delay.ms` and is extended while new members arrive.
     pub(crate) initial: Option<InitialDelay>,
 }
 
-/// How long the first rebalance may still be put off.
+/// The time by which the initial rebalance may still be extended, and whether a member joined
+/// during the current delay.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InitialDelay {
     pub(crate) remaining_ms: u64,
-    pub(crate) someone_came: bool,
+    pub(crate) new_member_added: bool,
 }
 
-/// A group of the classic protocol.
+/// A group that uses the classic protocol (JoinGroup and SyncGroup).
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) state: GroupState,
-    /// Since when, in milliseconds since the Unix epoch.
+    /// The time of the last state change, in milliseconds since the Unix epoch. Negative if
+    /// unknown.
     pub(crate) state_timestamp: i64,
     pub(crate) generation: i32,
     pub(crate) protocol_type: Option<String>,
     pub(crate) protocol: Option<String>,
     pub(crate) leader: Option<String>,
     pub(crate) members: BTreeMap<String, Member>,
-    pub(crate) next_seat: u64,
+    pub(crate) next_join_order: u64,
     /// Member ids by instance id.
     pub(crate) static_members: BTreeMap<String, String>,
-    /// Ids given out that have not joined yet, and until when they may.
+    /// Member ids that were returned with `MEMBER_ID_REQUIRED` and have not joined yet, each with
+    /// its monotonic deadline.
     pub(crate) pending: BTreeMap<String, u64>,
     pub(crate) rebalance: Option<Rebalance>,
-    /// Until when every member must have asked for its assignment.
-    pub(crate) sync_by: Option<u64>,
-    /// The value of the group's last record, if it has one.
+    /// The monotonic deadline for SyncGroup requests. It is set when the join phase ends, and
+    /// cleared when the leader's assignment arrives, a new rebalance starts or the deadline passes.
+    pub(crate) sync_deadline: Option<u64>,
+    /// The value of the group's latest GroupMetadata record, or `None` if the log has none.
     pub(crate) stored: Option<Vec<u8>>,
 }
 
@@ -132,11 +141,11 @@ impl ClassicGroup {
             protocol: None,
             leader: None,
             members: BTreeMap::new(),
-            next_seat: 0,
+            next_join_order: 0,
             static_members: BTreeMap::new(),
             pending: BTreeMap::new(),
             rebalance: None,
-            sync_by: None,
+            sync_deadline: None,
             stored: None,
         }
     }
@@ -154,30 +163,32 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(member_id)
     }
 
-    /// Protocols that every member speaks.
+    /// The protocols that every member supports.
     fn common_protocols(&self) -> Vec<&str> {
         let Some(first) = self.members.values().next() else { return Vec::new() };
-        let mut speakers: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut support_counts: BTreeMap<&str, usize> = BTreeMap::new();
         for (number, member) in self.members.values().enumerate() {
             for (name, _) in &member.protocols {
-                // Counted as far as everyone before speaks it, and once if a member names it twice.
-                let count = speakers.entry(name).or_default();
+                // Count a protocol only if all earlier members support it, and only once per
+                // member.
+                let count = support_counts.entry(name).or_default();
                 if *count == number {
                     *count += 1;
                 }
             }
         }
         let names = first.protocols.iter().map(|(name, _)| name.as_str());
-        names.filter(|name| speakers[name] == self.members.len()).collect()
+        names.filter(|name| support_counts[name] == self.members.len()).collect()
     }
 
-    /// Bytes that the members say of themselves and are told, but for one who comes anew.
+    /// The total size of all members except `member_id`.
     pub(crate) fn bytes_without(&self, member_id: &str) -> usize {
         let others = self.members.iter().filter(|(id, _)| *id != member_id);
         others.map(|(_, member)| member.bytes()).sum()
     }
 
-    /// Whether a member with these protocols fits in.
+    /// Whether a joining member's protocol type and protocols are compatible with the current
+    /// members.
     pub(crate) fn accepts(&self, protocol_type: &str, protocols: &[(String, Vec<u8>)]) -> bool {
         if protocol_type.is_empty() || protocols.is_empty() {
             return false;
@@ -190,7 +201,8 @@ impl ClassicGroup {
             && protocols.iter().any(|(name, _)| common.contains(name.as_str()))
     }
 
-    /// The protocol most members want most among those that all speak.
+    /// Selects the protocol by vote. Each member votes for its most preferred protocol among those
+    /// that all members support.
     pub(crate) fn elect_protocol(&self) -> Option<String> {
         let common = self.common_protocols();
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
@@ -202,17 +214,18 @@ impl ClassicGroup {
             }
         }
         let most = votes.values().max()?;
-        // Among equals, what comes first in the first member's list.
+        // A tie goes to the protocol that comes first in the first member's list.
         common.iter().find(|name| votes.get(*name) == Some(most)).map(|name| (*name).to_owned())
     }
 
-    /// Keeps the leader if it is still coming along, else takes who joined first. False if nobody
-    /// is there.
+    /// Keeps the leader if it has rejoined, and otherwise elects the longest-standing member that
+    /// has. Returns false if no member has rejoined.
     pub(crate) fn elect_leader(&mut self) -> bool {
         let joined = |member: &Member| member.awaiting_join.is_some();
         let kept = self.leader.as_ref().and_then(|id| self.members.get(id)).is_some_and(joined);
         if !kept {
-            let first = self.members.iter().filter(|(_, m)| joined(m)).min_by_key(|(_, m)| m.seat);
+            let first =
+                self.members.iter().filter(|(_, m)| joined(m)).min_by_key(|(_, m)| m.join_order);
             match first.map(|(id, _)| id.clone()) {
                 Some(id) => self.leader = Some(id),
                 None => return false,
@@ -229,22 +242,22 @@ impl ClassicGroup {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0)
     }
 
-    /// Adds a member; the first one decides the group's protocol type.
+    /// Adds a member. The first member sets the group's protocol type.
     pub(crate) fn add(&mut self, member_id: &str, protocol_type: &str, mut member: Member) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
         }
-        member.seat = self.next_seat;
-        self.next_seat += 1;
+        member.join_order = self.next_join_order;
+        self.next_join_order += 1;
         if let Some(instance) = &member.instance_id {
             self.static_members.insert(instance.clone(), member_id.to_owned());
         }
         self.leader.get_or_insert_with(|| member_id.to_owned());
         let before = self.members.insert(member_id.to_owned(), member);
-        assert!(before.is_none(), "a member is added once");
+        assert!(before.is_none(), "the member id is not in the group yet");
     }
 
-    /// Removes a member and names another leader if it was that.
+    /// Removes a member. If it was the leader, the longest-standing member becomes the leader.
     pub(crate) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let member = self.members.remove(member_id)?;
         if let Some(instance) = &member.instance_id
@@ -253,17 +266,18 @@ impl ClassicGroup {
             self.static_members.remove(instance);
         }
         if self.is_leader(member_id) {
-            let next = self.members.iter().min_by_key(|(_, member)| member.seat);
+            let next = self.members.iter().min_by_key(|(_, member)| member.join_order);
             self.leader = next.map(|(id, _)| id.clone());
         }
         Some(member)
     }
 
-    /// Every member's metadata for the chosen protocol, in the order of joining: for the leader.
+    /// Every member's metadata for the selected protocol, in join order, for the leader's JoinGroup
+    /// response.
     pub(crate) fn metadata_of_all(&self) -> Vec<JoinGroupMember> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut members: Vec<_> = self.members.iter().collect();
-        members.sort_by_key(|(_, member)| member.seat);
+        members.sort_by_key(|(_, member)| member.join_order);
         let shown = |(id, member): (&String, &Member)| JoinGroupMember {
             member_id: id.clone(),
             group_instance_id: member.instance_id.clone(),
@@ -272,7 +286,8 @@ impl ClassicGroup {
         members.into_iter().map(shown).collect()
     }
 
-    /// The topics that members are subscribed to; `None` if that cannot be told.
+    /// The topics that the members subscribe to. Returns `None` if this is not a group of
+    /// consumers, no protocol is selected, or a subscription cannot be parsed.
     pub(crate) fn subscribed_topics(&self) -> Option<Vec<String>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
@@ -289,24 +304,24 @@ impl ClassicGroup {
         self.subscribed_topics().is_none_or(|topics| topics.iter().any(|other| other == topic))
     }
 
-    /// Which of its offsets nobody uses.
-    pub(crate) fn unused_offsets(&self) -> Unused {
+    /// Which committed offsets may expire, and from when their retention counts.
+    pub(crate) fn unused_offsets(&self) -> OffsetExpiry {
         match (&self.protocol_type, self.state) {
-            (None, _) => Unused::SinceCommit,
-            (Some(_), GroupState::Empty) if self.state_timestamp < 0 => Unused::SinceCommit,
-            (Some(_), GroupState::Empty) => Unused::Since(self.state_timestamp),
+            (None, _) => OffsetExpiry::SinceCommit,
+            (Some(_), GroupState::Empty) if self.state_timestamp < 0 => OffsetExpiry::SinceCommit,
+            (Some(_), GroupState::Empty) => OffsetExpiry::Since(self.state_timestamp),
             (Some(_), GroupState::Stable) => {
-                self.subscribed_topics().map_or(Unused::None, Unused::Beside)
+                self.subscribed_topics().map_or(OffsetExpiry::None, OffsetExpiry::ExceptTopics)
             }
-            _ => Unused::None,
+            _ => OffsetExpiry::None,
         }
     }
 
-    /// The group as its record says it.
+    /// Serializes the group as the value of a GroupMetadata record.
     pub(crate) fn value(&self) -> Vec<u8> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut members: Vec<_> = self.members.iter().collect();
-        members.sort_by_key(|(_, member)| member.seat);
+        members.sort_by_key(|(_, member)| member.join_order);
         let stored = |(id, member): (&String, &Member)| StoredMember {
             member_id: id.clone(),
             instance_id: member.instance_id.clone(),
@@ -327,19 +342,19 @@ impl ClassicGroup {
         })
     }
 
-    /// What the log must say to bring it back.
+    /// The records that restore the last persisted state of the group.
     pub(crate) fn records(&self, id: &str) -> Vec<LogRecord> {
         self.stored.iter().map(|value| group_record(id, Some(value.clone()))).collect()
     }
 
-    /// Every member has its session from now on.
-    pub(crate) fn begin_sessions(&mut self, now: Now) {
+    /// Starts a full session timeout for every member.
+    pub(crate) fn start_sessions(&mut self, now: Now) {
         for member in self.members.values_mut() {
             member.expires_at = now.ms + member.session_timeout_ms;
         }
     }
 
-    /// Takes over what a record says.
+    /// Replaces the group's state with the contents of a GroupMetadata record.
     pub(crate) fn restore(&mut self, stored: StoredGroup) {
         self.generation = stored.generation;
         self.protocol_type = Some(stored.protocol_type).filter(|name| !name.is_empty());
@@ -369,7 +384,8 @@ impl ClassicGroup {
         self.leader = stored.leader.filter(|id| self.members.contains_key(id));
     }
 
-    /// Whether this is a member, and for a static one still the one.
+    /// Checks that the member exists and, if an instance id is given, that this member still owns
+    /// it.
     pub(crate) fn check_member(
         &self,
         member_id: &str,
@@ -385,19 +401,19 @@ impl ClassicGroup {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// A sign of life.
-    pub(crate) fn heard_of(&mut self, member_id: &str, now: Now) {
+    /// Restarts the member's session timeout.
+    pub(crate) fn renew_session(&mut self, member_id: &str, now: Now) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.expires_at = now.ms + member.session_timeout_ms;
         }
     }
 
-    /// When something is due next.
+    /// The earliest session, pending-member, join or sync deadline.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         let members = self.members.values().filter(|m| m.can_expire()).map(|m| m.expires_at);
         let pending = self.pending.values().copied();
         let rebalance = self.rebalance.map(|rebalance| rebalance.ends_at);
-        members.chain(pending).chain(rebalance).chain(self.sync_by).min()
+        members.chain(pending).chain(rebalance).chain(self.sync_deadline).min()
     }
 }
 
@@ -411,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn the_protocol_is_voted_for_among_those_that_all_speak() {
+    fn protocol_is_elected_among_those_all_members_support() {
         let mut group = ClassicGroup::new(0);
         assert!(group.accepts("consumer", &member(&["x"]).protocols));
         assert!(!group.accepts("", &member(&["x"]).protocols));
@@ -425,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_group_comes_back() {
+    fn group_is_restored_from_its_record() {
         let mut group = ClassicGroup::new(5);
         group.add("a", "consumer", Member { session_timeout_ms: 9, ..member(&["range"]) });
         let of_b = Member { instance_id: Some("i".to_owned()), ..member(&["range"]) };

@@ -1,8 +1,9 @@
-//! Who is in a group: joining, coming back, leaving (KIP-62, KIP-345, KIP-394, KIP-814).
+//! JoinGroup and LeaveGroup for classic groups, including static membership (KIP-62, KIP-345,
+//! KIP-394, KIP-814).
 
 use super::group::{ClassicGroup, GROUP_BYTES_MAX, GroupState, Member, Rebalance};
 use super::refusals::{join_refused, sync_refused};
-use crate::group_coordinator::{Answer, GroupCoordinator};
+use crate::group_coordinator::{DelayedResponse, GroupCoordinator};
 use crate::rebalance_event as reasons;
 use crate::step::{Client, Now, Ticket, Topics};
 use model::ErrorCode;
@@ -11,15 +12,16 @@ use wire::messages::{
     LeftMember,
 };
 
-/// Protocols that a member may speak: clients have one to three.
+/// The maximum number of protocols in a JoinGroup request. Clients send one to three.
 const PROTOCOLS_MAX: usize = 100;
-/// Member ids of a group that were given out and have not joined yet.
+/// The maximum number of pending members in a group: ids that were issued but have not joined yet.
 const PENDING_MAX: usize = 10_000;
-/// A new member whose client is gone is not waited for longer than this.
+/// The time after which a new member expires if its first join phase has not completed.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 5 * 60 * 1000;
-/// From this version of JoinGroup on a member must come back with the id it was given (KIP-394).
+/// From this JoinGroup version on, a new dynamic member must rejoin with the id that the
+/// coordinator issued (KIP-394).
 pub(crate) const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
-/// From here on a leader can be told to leave the assignment as it is (KIP-814).
+/// From this JoinGroup version on, the response can make the leader skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
 pub(crate) fn protocols_of(request: &JoinGroupRequest) -> Vec<(String, Vec<u8>)> {
@@ -27,7 +29,8 @@ pub(crate) fn protocols_of(request: &JoinGroupRequest) -> Vec<(String, Vec<u8>)>
 }
 
 impl GroupCoordinator {
-    /// A member joins. The answer comes to `ticket`, at once or when the rebalance is complete.
+    /// Handles JoinGroup. The response is delivered to `ticket` through the effects, either
+    /// immediately or when the join phase completes.
     pub fn join(
         &mut self,
         now: Now,
@@ -41,28 +44,28 @@ impl GroupCoordinator {
         self.close_streams_group(now, id);
         if self.is_share_group(id) || self.is_streams_group(id) {
             let refused = join_refused(&request.member_id, ErrorCode::InconsistentGroupProtocol);
-            self.answer_join(ticket, refused);
+            self.respond_to_join(ticket, refused);
             return;
         }
         if self.is_in_consumer_group(id) {
             let response = self.join_consumer_group(now, version, request, client, topics);
-            self.answer_join(ticket, response);
+            self.respond_to_join(ticket, response);
             self.note_client_reason(earlier, request.reason.as_deref());
-            self.look_later(id);
+            self.schedule_check(id);
             return;
         }
         if self.groups.get(id).is_some_and(|group| group.consumer().is_some()) {
-            self.close_consumer_group(now, id, topics);
+            self.downgrade_consumer_group(now, id, topics);
         }
         if let Err(error) = self.try_join(now, version, request, client, ticket) {
             let member_id = &request.member_id;
-            self.answer_join(ticket, join_refused(member_id, error));
+            self.respond_to_join(ticket, join_refused(member_id, error));
         }
         self.note_client_reason(earlier, request.reason.as_deref());
-        self.look_later(&request.group_id);
+        self.schedule_check(&request.group_id);
     }
 
-    /// Whether what a member asks for itself is within bounds.
+    /// Checks that the request's session timeout and number of protocols are within the limits.
     pub(crate) fn check_session(&self, request: &JoinGroupRequest) -> Result<(), ErrorCode> {
         let allowed = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
         if !allowed.contains(&request.session_timeout_ms) {
@@ -74,7 +77,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Whether a member may join, whoever it is.
+    /// Validates a JoinGroup request against the group's protocols and size limits.
     fn check_join(&self, request: &JoinGroupRequest) -> Result<(), ErrorCode> {
         let id = &request.group_id;
         if id.is_empty() {
@@ -103,12 +106,12 @@ impl GroupCoordinator {
         if !is_known_member && known.is_some_and(|g| self.is_full(g, request)) {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        if !self.has_place_for(id) {
+        if !self.has_capacity_for(id) {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
         let own: usize = protocols.iter().map(|(name, bytes)| name.len() + bytes.len()).sum();
         let others = known.map_or(0, |group| {
-            // A static member that comes back takes its own place.
+            // A returning static member replaces its old entry, so that entry is not counted.
             let instance = request.group_instance_id.as_ref();
             let replaced = instance.and_then(|instance| group.static_members.get(instance));
             group.bytes_without(replaced.unwrap_or(&request.member_id))
@@ -144,7 +147,7 @@ impl GroupCoordinator {
             ..Member::default()
         };
         if request.member_id.is_empty() {
-            self.join_first(now, version, request, (client, new_member), ticket);
+            self.join_without_member_id(now, version, request, (client, new_member), ticket);
             return Ok(());
         }
         let member_id = &request.member_id;
@@ -163,18 +166,18 @@ impl GroupCoordinator {
             GroupState::PreparingRebalance | GroupState::Empty => false,
         };
         if is_settled {
-            // It missed the answer: here it is again.
-            group.heard_of(member_id, now);
-            let response = self.joined(id, member_id);
-            self.answer_join(ticket, response);
+            // The member missed the JoinGroup response. Resend it without a rebalance.
+            group.renew_session(member_id, now);
+            let response = self.join_response(id, member_id);
+            self.respond_to_join(ticket, response);
             return Ok(());
         }
         self.rejoin(now, id, member_id, new_member, ticket);
         Ok(())
     }
 
-    /// A member joins that has no id yet.
-    fn join_first(
+    /// Handles the JoinGroup request of a member that has no member id yet.
+    fn join_without_member_id(
         &mut self,
         now: Now,
         version: i16,
@@ -194,7 +197,7 @@ impl GroupCoordinator {
         } else if version >= MEMBER_ID_REQUIRED_SINCE {
             group.pending.insert(member_id.clone(), now.ms + session_timeout_ms);
             let response = join_refused(&member_id, ErrorCode::MemberIdRequired);
-            self.answer_join(ticket, response);
+            self.respond_to_join(ticket, response);
             return;
         }
         self.add_and_rebalance(now, id, &member_id, &request.protocol_type, new_member);
@@ -221,12 +224,13 @@ impl GroupCoordinator {
         let group = self.classic_mut(id);
         group.add(member_id, protocol_type, member);
         if let Some(Rebalance { initial: Some(delay), .. }) = &mut group.rebalance {
-            delay.someone_came = true;
+            delay.new_member_added = true;
         }
         self.prepare_rebalance(now, id, (reasons::JOINED, Some(member_id)));
     }
 
-    /// A member joins again, perhaps with other protocols.
+    /// Updates an existing member from its new JoinGroup request, and starts or continues a
+    /// rebalance.
     fn rejoin(&mut self, now: Now, id: &str, member_id: &str, new: Member, ticket: Ticket) {
         let group = self.classic_mut(id);
         let member = group.members.get_mut(member_id).expect("checked by the caller");
@@ -240,17 +244,17 @@ impl GroupCoordinator {
         member.client_id = new.client_id;
         member.client_host = new.client_host;
         let before = member.awaiting_join.replace(ticket);
-        group.heard_of(member_id, now);
+        group.renew_session(member_id, now);
         if let Some(before) = before {
-            // The member gave that request up, or it would not ask again.
+            // The new request supersedes the member's earlier JoinGroup request.
             let response = join_refused(member_id, ErrorCode::RebalanceInProgress);
-            self.answer_join(before, response);
+            self.respond_to_join(before, response);
         }
         self.prepare_rebalance(now, id, (reason, Some(member_id)));
     }
 
-    /// A static member comes back under a new member id: the old one is fenced. If nothing else
-    /// changed the group goes on as it is.
+    /// Gives a returning static member a new member id and fences the old id. There is no rebalance
+    /// if the group is stable and the selected protocol stays the same.
     fn replace_static(
         &mut self,
         now: Now,
@@ -263,7 +267,7 @@ impl GroupCoordinator {
     ) {
         let group = self.classic_mut(id);
         let was_leader = group.is_leader(old_id);
-        let mut member = group.members.remove(old_id).expect("a static member is a member");
+        let mut member = group.members.remove(old_id).expect("every instance id maps to a member");
         let (joining, syncing) = (member.awaiting_join.take(), member.awaiting_sync.take());
         let is_stable = group.is(GroupState::Stable);
         member.protocols = new.protocols;
@@ -276,16 +280,16 @@ impl GroupCoordinator {
         if was_leader {
             group.leader = Some(new_id.to_owned());
         }
-        group.heard_of(new_id, now);
-        let goes_on = is_stable && group.elect_protocol() == group.protocol;
+        group.renew_session(new_id, now);
+        let skips_rebalance = is_stable && group.elect_protocol() == group.protocol;
         if let Some(joining) = joining {
-            self.answer_join(joining, join_refused(old_id, ErrorCode::FencedInstanceId));
+            self.respond_to_join(joining, join_refused(old_id, ErrorCode::FencedInstanceId));
         }
         if let Some(syncing) = syncing {
-            self.answer_sync(syncing, sync_refused(ErrorCode::FencedInstanceId));
+            self.respond_to_sync(syncing, sync_refused(ErrorCode::FencedInstanceId));
         }
         let group = self.classic_mut(id);
-        if !goes_on {
+        if !skips_rebalance {
             let member = group.members.get_mut(new_id).expect("inserted above");
             member.awaiting_join = Some(ticket);
             self.store_renamed(id, old_id, new_id);
@@ -293,21 +297,22 @@ impl GroupCoordinator {
             return;
         }
         self.store(id);
-        let mut response = self.joined(id, new_id);
+        let mut response = self.join_response(id, new_id);
         if was_leader {
             if version >= SKIP_ASSIGNMENT_SINCE {
                 response.skip_assignment = true;
             } else {
-                // It must not assign anew: it is told of a leader that it is not.
+                // An older client cannot skip the assignment. Return the old id as the leader, so
+                // that the member does not act as leader.
                 response.leader = old_id.to_owned();
                 response.members = Vec::new();
             }
         }
-        self.answer_join(ticket, response);
+        self.respond_to_join(ticket, response);
     }
 
-    /// The answer to a join, as the group is now.
-    pub(super) fn joined(&self, id: &str, member_id: &str) -> JoinGroupResponse {
+    /// Builds a successful JoinGroup response from the group's current state.
+    pub(super) fn join_response(&self, id: &str, member_id: &str) -> JoinGroupResponse {
         let group = self.classic(id);
         let leads = group.is_leader(member_id);
         JoinGroupResponse {
@@ -321,11 +326,11 @@ impl GroupCoordinator {
         }
     }
 
-    pub(super) fn answer_join(&mut self, ticket: Ticket, response: JoinGroupResponse) {
-        self.effects.answers.push((ticket, Answer::Join(response)));
+    pub(super) fn respond_to_join(&mut self, ticket: Ticket, response: JoinGroupResponse) {
+        self.effects.responses.push((ticket, DelayedResponse::Join(response)));
     }
 
-    /// Members leave, or are removed by their instance ids.
+    /// Handles LeaveGroup. An administrator can remove a static member by its instance id.
     pub fn leave(
         &mut self,
         now: Now,
@@ -376,13 +381,13 @@ impl GroupCoordinator {
             return self.leave_from_consumer_group(now, id, member_id, instance, topics);
         }
         let Some(group) = self.find_classic_mut(id) else { return ErrorCode::UnknownMemberId };
-        // Who was given an id and has not joined with it is nobody's instance.
+        // A pending member owns no instance id, so ignore the one in the request.
         let is_pending = group.pending.contains_key(member_id);
         let member_id = match instance
             .filter(|_| !is_pending)
             .map(|instance| group.static_members.get(instance))
         {
-            // An administrator names only the instance.
+            // An administrator sends only the instance id.
             Some(Some(known)) if member_id.is_empty() => known.clone(),
             Some(None) => return ErrorCode::UnknownMemberId,
             Some(Some(known)) if known != member_id => return ErrorCode::FencedInstanceId,
@@ -395,7 +400,7 @@ impl GroupCoordinator {
         } else {
             return ErrorCode::UnknownMemberId;
         }
-        self.look_later(id);
+        self.schedule_check(id);
         ErrorCode::None
     }
 }

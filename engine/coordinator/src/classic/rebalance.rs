@@ -1,9 +1,9 @@
-//! How a group comes to its assignments: everyone joins again, the leader assigns, time runs out
+//! The rebalance of a classic group: the join phase, SyncGroup, Heartbeat and their timeouts
 //! (KIP-62, KIP-389, KIP-429).
 
 use super::group::{GroupState, InitialDelay, Member, Rebalance};
 use super::refusals::{join_refused, sync_refused};
-use crate::group_coordinator::{Answer, GroupCoordinator};
+use crate::group_coordinator::{DelayedResponse, GroupCoordinator};
 use crate::rebalance_event::{self as reasons, Cause, RebalanceEvent};
 use crate::records::{group_record, group_value, read_group};
 use crate::step::{Now, Ticket, Topics};
@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use wire::messages::{HeartbeatRequest, SyncGroupRequest, SyncGroupResponse};
 
 impl GroupCoordinator {
-    /// A sign of life; the answer says whether to join again.
+    /// Handles Heartbeat. Returns `RebalanceInProgress` if the member must rejoin.
     pub fn heartbeat(&mut self, now: Now, request: &HeartbeatRequest) -> ErrorCode {
         let (id, member_id) = (&request.group_id, &request.member_id);
         if id.is_empty() {
             return ErrorCode::InvalidGroupId;
         }
         if self.is_in_consumer_group(id) {
-            let answer = self.beat_in_consumer_group(now, request);
-            self.look_later(id);
-            return answer;
+            let response = self.classic_heartbeat_in_consumer_group(now, request);
+            self.schedule_check(id);
+            return response;
         }
         let Some(group) = self.find_classic_mut(id) else {
             return ErrorCode::UnknownMemberId;
@@ -33,7 +33,7 @@ impl GroupCoordinator {
         if request.generation_id != group.generation {
             return ErrorCode::IllegalGeneration;
         }
-        group.heard_of(member_id, now);
+        group.renew_session(member_id, now);
         match group.state {
             GroupState::Empty => ErrorCode::UnknownMemberId,
             GroupState::PreparingRebalance => ErrorCode::RebalanceInProgress,
@@ -41,8 +41,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// A member asks for its assignment; the leader brings everyone's. The answer comes to
-    /// `ticket`.
+    /// Handles SyncGroup. The leader's request carries the assignments of all members. The response
+    /// is delivered to `ticket` through the effects.
     pub fn sync(
         &mut self,
         now: Now,
@@ -52,11 +52,11 @@ impl GroupCoordinator {
     ) {
         if self.is_in_consumer_group(&request.group_id) {
             let synced = self.sync_in_consumer_group(now, request, topics);
-            self.answer_sync(ticket, synced.unwrap_or_else(sync_refused));
+            self.respond_to_sync(ticket, synced.unwrap_or_else(sync_refused));
         } else if let Err(error) = self.try_sync(now, request, ticket) {
-            self.answer_sync(ticket, sync_refused(error));
+            self.respond_to_sync(ticket, sync_refused(error));
         }
-        self.look_later(&request.group_id);
+        self.schedule_check(&request.group_id);
     }
 
     fn try_sync(
@@ -89,7 +89,7 @@ impl GroupCoordinator {
                 let leads = group.is_leader(member_id);
                 let member = group.members.get_mut(member_id).expect("checked above");
                 if let Some(before) = member.awaiting_sync.replace(ticket) {
-                    self.answer_sync(before, sync_refused(ErrorCode::RebalanceInProgress));
+                    self.respond_to_sync(before, sync_refused(ErrorCode::RebalanceInProgress));
                 }
                 if leads {
                     self.assign(now, id, request);
@@ -97,15 +97,16 @@ impl GroupCoordinator {
                 Ok(())
             }
             GroupState::Stable => {
-                group.heard_of(member_id, now);
-                let response = self.synced(id, member_id);
-                self.answer_sync(ticket, response);
+                group.renew_session(member_id, now);
+                let response = self.sync_response(id, member_id);
+                self.respond_to_sync(ticket, response);
                 Ok(())
             }
         }
     }
 
-    /// The leader's assignment is in: the group is stable.
+    /// Applies the leader's assignment, persists the group as stable, and responds to the waiting
+    /// SyncGroup requests.
     fn assign(&mut self, now: Now, id: &str, request: &SyncGroupRequest) {
         let group = self.classic_mut(id);
         let mut theirs = BTreeMap::new();
@@ -116,7 +117,7 @@ impl GroupCoordinator {
             let assigned = theirs.get(member_id.as_str());
             member.assignment = assigned.map_or_else(Vec::new, |bytes| (*bytes).clone());
         }
-        group.sync_by = None;
+        group.sync_deadline = None;
         group.set_state(GroupState::Stable, now.unix_ms);
         let mut waiting = Vec::new();
         for (member_id, member) in &mut group.members {
@@ -125,12 +126,12 @@ impl GroupCoordinator {
         }
         self.store(id);
         for (ticket, member_id) in waiting {
-            let response = self.synced(id, &member_id);
-            self.answer_sync(ticket, response);
+            let response = self.sync_response(id, &member_id);
+            self.respond_to_sync(ticket, response);
         }
     }
 
-    pub(super) fn synced(&self, id: &str, member_id: &str) -> SyncGroupResponse {
+    pub(super) fn sync_response(&self, id: &str, member_id: &str) -> SyncGroupResponse {
         let group = self.classic(id);
         SyncGroupResponse {
             protocol_type: group.protocol_type.clone(),
@@ -140,11 +141,11 @@ impl GroupCoordinator {
         }
     }
 
-    pub(super) fn answer_sync(&mut self, ticket: Ticket, response: SyncGroupResponse) {
-        self.effects.answers.push((ticket, Answer::Sync(response)));
+    pub(super) fn respond_to_sync(&mut self, ticket: Ticket, response: SyncGroupResponse) {
+        self.effects.responses.push((ticket, DelayedResponse::Sync(response)));
     }
 
-    pub(crate) fn look_at_classic(&mut self, now: Now, id: &str) {
+    pub(crate) fn check_classic_timeouts(&mut self, now: Now, id: &str) {
         let group = self.classic_mut(id);
         let pending_before = group.pending.len();
         group.pending.retain(|_, until| *until > now.ms);
@@ -157,8 +158,8 @@ impl GroupCoordinator {
             self.remove_member(now, id, &member, reasons::SESSION_EXPIRED);
         }
         let group = self.classic_mut(id);
-        if group.sync_by.is_some_and(|by| by <= now.ms) {
-            group.sync_by = None;
+        if group.sync_deadline.is_some_and(|by| by <= now.ms) {
+            group.sync_deadline = None;
             if group.is(GroupState::CompletingRebalance) {
                 let late =
                     |(id, m): (&String, &Member)| m.awaiting_sync.is_none().then(|| id.clone());
@@ -177,10 +178,10 @@ impl GroupCoordinator {
             && rebalance.ends_at <= now.ms
         {
             match rebalance.initial {
-                Some(delay) if delay.someone_came && delay.remaining_ms > 0 => {
+                Some(delay) if delay.new_member_added && delay.remaining_ms > 0 => {
                     let wait = delay_ms.min(delay.remaining_ms);
                     let remaining_ms = delay.remaining_ms - wait;
-                    let initial = Some(InitialDelay { remaining_ms, someone_came: false });
+                    let initial = Some(InitialDelay { remaining_ms, new_member_added: false });
                     let ends_at = now.ms + wait;
                     group.rebalance = Some(Rebalance { ends_at, initial });
                 }
@@ -189,17 +190,18 @@ impl GroupCoordinator {
         }
     }
 
-    /// Whoever waits is to join again.
-    pub(crate) fn send_back(&mut self, member_id: &str, member: &Member) {
+    /// Responds to the member's waiting JoinGroup and SyncGroup requests with
+    /// `RebalanceInProgress`, so that it rejoins.
+    pub(crate) fn force_rejoin(&mut self, member_id: &str, member: &Member) {
         if let Some(ticket) = member.awaiting_join {
-            self.answer_join(ticket, join_refused(member_id, ErrorCode::RebalanceInProgress));
+            self.respond_to_join(ticket, join_refused(member_id, ErrorCode::RebalanceInProgress));
         }
         if let Some(ticket) = member.awaiting_sync {
-            self.answer_sync(ticket, sync_refused(ErrorCode::RebalanceInProgress));
+            self.respond_to_sync(ticket, sync_refused(ErrorCode::RebalanceInProgress));
         }
     }
 
-    /// Writes down the group as it is.
+    /// Emits a GroupMetadata record with the group's current state.
     pub(crate) fn store(&mut self, id: &str) {
         let group = self.classic_mut(id);
         let value = group.value();
@@ -207,8 +209,9 @@ impl GroupCoordinator {
         self.effects.records.push(group_record(id, Some(value)));
     }
 
-    /// Writes down the group as it was written last, with a static member's new id. Else whoever reads the log before the
-    /// rebalance is over would fence that member, which ends its client.
+    /// Rewrites the group's latest record with a static member's new id. Otherwise a coordinator
+    /// that loads the log before the rebalance completes would fence that member, which is fatal to
+    /// its client.
     pub(super) fn store_renamed(&mut self, id: &str, old_id: &str, new_id: &str) {
         let group = self.classic_mut(id);
         let Some(Ok(mut stored)) = group.stored.as_deref().map(read_group) else { return };
@@ -223,7 +226,8 @@ impl GroupCoordinator {
         self.effects.records.push(group_record(id, Some(value)));
     }
 
-    /// Asks everyone to join again, or goes on with the rebalance that is under way.
+    /// Starts a rebalance or continues the current one, and completes the join phase if all members
+    /// have joined.
     pub(crate) fn prepare_rebalance(&mut self, now: Now, id: &str, cause: Cause<'_>) {
         let delay = self.config.initial_rebalance_delay_ms;
         let group = self.classic_mut(id);
@@ -232,18 +236,19 @@ impl GroupCoordinator {
             for member in group.members.values_mut() {
                 member.assignment.clear();
                 if let Some(ticket) = member.awaiting_sync.take() {
-                    // It was silent because it waited for us: its session begins anew.
+                    // The member sent no heartbeats while it waited for this response, so restart
+                    // its session.
                     member.expires_at = now.ms + member.session_timeout_ms;
                     interrupted.push(ticket);
                 }
             }
         }
-        group.sync_by = None;
+        group.sync_deadline = None;
         if !group.is(GroupState::PreparingRebalance) {
             let timeout = group.max_rebalance_timeout_ms();
             group.rebalance = Some(if group.is(GroupState::Empty) {
                 let remaining_ms = timeout.saturating_sub(delay);
-                let initial = Some(InitialDelay { remaining_ms, someone_came: false });
+                let initial = Some(InitialDelay { remaining_ms, new_member_added: false });
                 Rebalance { ends_at: now.ms + delay, initial }
             } else {
                 Rebalance { ends_at: now.ms + timeout, initial: None }
@@ -253,7 +258,7 @@ impl GroupCoordinator {
             self.effects.rebalances.push(RebalanceEvent::new("classic", id, next, cause));
         }
         for ticket in interrupted {
-            self.answer_sync(ticket, sync_refused(ErrorCode::RebalanceInProgress));
+            self.respond_to_sync(ticket, sync_refused(ErrorCode::RebalanceInProgress));
         }
         self.complete_if_all_joined(now, id);
     }
@@ -267,10 +272,11 @@ impl GroupCoordinator {
         }
     }
 
-    /// Ends the joining: who has not come is out, the others get the next generation.
+    /// Ends the join phase. Dynamic members that have not rejoined are removed, and the group moves
+    /// to the next generation.
     fn complete_join(&mut self, now: Now, id: &str) {
         let group = self.classic_mut(id);
-        assert!(group.is(GroupState::PreparingRebalance), "only a rebalance is completed");
+        assert!(group.is(GroupState::PreparingRebalance), "the group is in the join phase");
         let absent = |(id, m): (&String, &Member)| {
             (m.awaiting_join.is_none() && m.instance_id.is_none()).then(|| id.clone())
         };
@@ -279,7 +285,8 @@ impl GroupCoordinator {
             group.remove(&member);
         }
         if !group.members.is_empty() && !group.elect_leader() {
-            // Only static members, and none came: they have until their sessions end.
+            // Only static members remain, and none has rejoined. Keep waiting until one rejoins or
+            // their sessions expire.
             let ends_at = now.ms + group.max_rebalance_timeout_ms().max(1);
             group.rebalance = Some(Rebalance { ends_at, initial: None });
             return;
@@ -294,9 +301,9 @@ impl GroupCoordinator {
             return;
         }
         group.protocol = group.elect_protocol();
-        assert!(group.protocol.is_some(), "members are let in only if they have one in common");
+        assert!(group.protocol.is_some(), "the members have a protocol in common");
         group.set_state(GroupState::CompletingRebalance, now.unix_ms);
-        group.sync_by = Some(now.ms + group.max_rebalance_timeout_ms());
+        group.sync_deadline = Some(now.ms + group.max_rebalance_timeout_ms());
         let mut joined = Vec::new();
         for (member_id, member) in &mut group.members {
             member.is_new = false;
@@ -306,12 +313,12 @@ impl GroupCoordinator {
             }
         }
         for (ticket, member_id) in joined {
-            let response = self.joined(id, &member_id);
-            self.answer_join(ticket, response);
+            let response = self.join_response(id, &member_id);
+            self.respond_to_join(ticket, response);
         }
     }
 
-    /// A member is gone.
+    /// Removes a member, fails its waiting requests, and starts or continues a rebalance.
     pub(super) fn remove_member(
         &mut self,
         now: Now,
@@ -323,10 +330,10 @@ impl GroupCoordinator {
         let Some(member) = group.remove(member_id) else { return };
         let state = group.state;
         if let Some(ticket) = member.awaiting_join {
-            self.answer_join(ticket, join_refused(member_id, ErrorCode::UnknownMemberId));
+            self.respond_to_join(ticket, join_refused(member_id, ErrorCode::UnknownMemberId));
         }
         if let Some(ticket) = member.awaiting_sync {
-            self.answer_sync(ticket, sync_refused(ErrorCode::UnknownMemberId));
+            self.respond_to_sync(ticket, sync_refused(ErrorCode::UnknownMemberId));
         }
         match state {
             GroupState::Stable | GroupState::CompletingRebalance => {

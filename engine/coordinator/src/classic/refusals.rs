@@ -1,4 +1,4 @@
-//! Answers that refuse a join or a sync.
+//! Error responses to JoinGroup and SyncGroup.
 
 use model::ErrorCode;
 use wire::messages::{JoinGroupResponse, SyncGroupResponse};

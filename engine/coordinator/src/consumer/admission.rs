@@ -1,65 +1,67 @@
-//! Who may come into a group whose coordinator assigns, and in whose place (KIP-848; KIP-1071 has the same rules).
+//! Validates the member id, instance id and member epoch of a heartbeat in a consumer group
+//! (KIP-848) or a streams group (KIP-1071).
 
 use super::refused::{Refused, refuse};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 
-/// The epoch of who joins.
-pub(crate) const JOINS: i32 = 0;
-/// The epoch of who leaves.
-pub(crate) const LEAVES: i32 = -1;
-/// The epoch of a static member that will be back.
-pub(crate) const LEAVES_FOR_NOW: i32 = -2;
+/// The member epoch in a request to join the group.
+pub(crate) const JOIN_EPOCH: i32 = 0;
+/// The member epoch in a request to leave the group.
+pub(crate) const LEAVE_EPOCH: i32 = -1;
+/// The member epoch of a static member that leaves temporarily.
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// Who a request is from.
-pub(crate) enum Who {
+/// How the sender of an accepted heartbeat relates to the group, with its member id.
+pub(crate) enum Admission {
     Member(String),
     New(String),
-    /// A static member comes back under another id.
+    /// A static member rejoins and takes over the entry `old`. The two ids may be equal.
     Replaces {
         old: String,
         new: String,
     },
 }
 
-/// Who comes, as the request says it.
-pub(crate) struct Comer<'a> {
+/// The identity that a heartbeat request states.
+pub(crate) struct Sender<'a> {
     pub(crate) group_id: &'a str,
     pub(crate) member_id: String,
     pub(crate) epoch: i32,
     pub(crate) instance_id: Option<&'a str>,
 }
 
-/// What is known of a member.
-pub(crate) struct Known {
+/// The facts about an existing member that `admit` needs.
+pub(crate) struct KnownMember {
     pub(crate) epoch: i32,
-    /// It speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub(crate) is_classic: bool,
-    /// Whether it may come with the epoch and the partitions that the request tells.
+    /// Whether the member epoch and owned partitions in the request are valid for this member.
     pub(crate) is_accepted: bool,
 }
 
-/// Who this is, if it may come. `holder` has its instance id; `known` looks up members, of which there are `size`.
+/// Accepts or rejects the sender of a heartbeat. `holder` is the member that owns the request's
+/// instance id, `known` looks up a member, and `size` is the current number of members.
 pub(crate) fn admit(
-    comer: Comer<'_>,
+    sender: Sender<'_>,
     holder: Option<&String>,
-    known: &dyn Fn(&str) -> Option<Known>,
+    known: &dyn Fn(&str) -> Option<KnownMember>,
     (size, size_max): (usize, usize),
-) -> Result<Who, Refused> {
-    let Comer { group_id, member_id, epoch, instance_id } = comer;
-    let joins = epoch == JOINS;
+) -> Result<Admission, Refused> {
+    let Sender { group_id, member_id, epoch, instance_id } = sender;
+    let joins = epoch == JOIN_EPOCH;
     if let Some(holder) = holder.filter(|holder| **holder != member_id) {
-        let current = known(holder).expect("who holds an instance id is a member");
-        let instance = instance_id.expect("it has a holder");
+        let current = known(holder).expect("every instance id maps to a member");
+        let instance = instance_id.expect("a holder implies an instance id");
         if !joins {
             let why = format!("instance {instance} now belongs to member {holder}");
             return refuse(ErrorCode::FencedInstanceId, why);
         }
-        if !current.is_classic && current.epoch != LEAVES_FOR_NOW {
+        if !current.is_classic && current.epoch != STATIC_LEAVE_EPOCH {
             let why = format!("instance {instance} is still in use by member {holder}");
             return refuse(ErrorCode::UnreleasedInstanceId, why);
         }
-        return Ok(Who::Replaces { old: holder.clone(), new: member_id });
+        return Ok(Admission::Replaces { old: holder.clone(), new: member_id });
     }
     let known = known(&member_id).filter(|_| instance_id.is_none() || holder.is_some());
     let Some(known) = known else {
@@ -71,12 +73,13 @@ pub(crate) fn admit(
             let why = format!("the group has reached its limit of {size_max} members");
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
-        return Ok(Who::New(member_id));
+        return Ok(Admission::New(member_id));
     };
-    if joins && known.epoch == LEAVES_FOR_NOW {
-        return Ok(Who::Replaces { old: member_id.clone(), new: member_id });
+    if joins && known.epoch == STATIC_LEAVE_EPOCH {
+        return Ok(Admission::Replaces { old: member_id.clone(), new: member_id });
     }
-    // Who joins again has given up all it had, as it is told to when it is fenced, and keeps its id.
+    // A member that rejoins with epoch 0 has released all its partitions, as a fenced member must,
+    // and keeps its id.
     if !known.is_accepted && !joins {
         let why = format!(
             "the member epoch is {}, not {epoch}; the member must release its assignment and \
@@ -85,10 +88,11 @@ pub(crate) fn admit(
         );
         return refuse(ErrorCode::FencedMemberEpoch, why);
     }
-    Ok(Who::Member(member_id))
+    Ok(Admission::Member(member_id))
 }
 
-/// A member has another instance id than before, or none. An id whose holder is gone would be looked up in vain.
+/// Updates `static_members` after a member's instance id was changed or removed. The map must never
+/// point to a member that no longer exists.
 pub(crate) fn change_instance(
     static_members: &mut BTreeMap<String, String>,
     member_id: &str,
@@ -105,7 +109,8 @@ pub(crate) fn change_instance(
     }
 }
 
-/// Whether who leaves is a member; `holder` has the instance id that it names, if it names one.
+/// Checks that the sender of a leave request is a member. `holder` is `None` if the request has no
+/// instance id, and otherwise the result of looking that id up.
 pub(crate) fn check_leaving(
     group_id: &str,
     member_id: &str,

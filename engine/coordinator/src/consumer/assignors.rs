@@ -1,36 +1,39 @@
-//! Who is to have which partitions: pure functions of members, topics and what was so before.
+//! The server-side assignors of consumer groups. Each is a pure function of the members, the topics
+//! and the previous target assignment.
 
 use super::partitions::Partitions;
-use super::racks::{self, Given};
+use super::racks::{self, Placement};
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member, as an assignor sees it.
+/// An assignor's view of a member.
 #[derive(Clone, Debug)]
 pub(crate) struct Subscriber<'a> {
     pub(crate) member_id: &'a str,
     pub(crate) instance_id: Option<&'a str>,
     pub(crate) rack: Option<&'a str>,
-    /// Which of the wishes is its own.
-    pub(crate) wish: usize,
-    /// What it was to have so far.
+    /// The index of the member's subscription in the list of distinct subscriptions.
+    pub(crate) subscription: usize,
+    /// The member's previous target assignment.
     pub(crate) before: &'a Partitions,
 }
 
-/// A way to assign (KIP-848's server-side assignors).
+/// A server-side assignor (KIP-848).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// As even as subscriptions allow; then in the racks of replicas; then as much as possible stays where it is.
+    /// Balances partitions as evenly as the subscriptions allow. Its second priority is rack
+    /// locality, and its third is stickiness.
     Uniform,
-    /// Each topic in ranges, in the order of members: the same numbers of different topics meet in one member.
+    /// Splits each topic into ranges in member order, so that a member gets the same partition
+    /// numbers of co-partitioned topics.
     Range,
 }
 
 impl Assignor {
-    /// All of them, the default first.
+    /// All assignors, with the default first.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
-    /// The name that members ask for it by.
+    /// The name by which a member selects this assignor.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -39,43 +42,47 @@ impl Assignor {
         }
     }
 
-    /// The one of this name.
+    /// Looks up an assignor by name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// Assigns every partition of every topic that somebody wants. `wishes` are sets of topics that members want,
-    /// `counts` says how many partitions each topic has. One result a member, in their order.
+    /// Assigns every partition of every subscribed topic. `subscriptions` lists the distinct sets
+    /// of subscribed topics, and `counts` has the partition count of each topic. Returns one
+    /// assignment per member, in the order of `members`.
     pub(crate) fn assign<'a>(
         self,
         members: &[Subscriber<'a>],
-        wishes: &[BTreeSet<TopicId>],
+        subscriptions: &[BTreeSet<TopicId>],
         counts: &BTreeMap<TopicId, i32>,
         racks_of: &dyn Fn(TopicId, i32) -> Vec<&'a str>,
     ) -> Vec<Partitions> {
         match self {
-            Self::Uniform => uniform(members, wishes, counts, racks_of),
-            Self::Range => range(members, wishes, counts),
+            Self::Uniform => uniform(members, subscriptions, counts, racks_of),
+            Self::Range => range(members, subscriptions, counts),
         }
     }
 }
 
 fn range(
     members: &[Subscriber<'_>],
-    wishes: &[BTreeSet<TopicId>],
+    subscriptions: &[BTreeSet<TopicId>],
     counts: &BTreeMap<TopicId, i32>,
 ) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Static members first, by names that outlive a restart.
+    // Static members come first, sorted by instance id, which is stable across restarts.
     order.sort_by_key(|&m| {
         let member = &members[m];
         (member.instance_id.is_none(), member.instance_id, member.member_id)
     });
     let mut assigned = vec![Partitions::new(); members.len()];
     for (topic, count) in counts {
-        let wanting: Vec<usize> =
-            order.iter().copied().filter(|&m| wishes[members[m].wish].contains(topic)).collect();
+        let wanting: Vec<usize> = order
+            .iter()
+            .copied()
+            .filter(|&m| subscriptions[members[m].subscription].contains(topic))
+            .collect();
         let mut next = 0;
         for (place, &member) in wanting.iter().enumerate() {
             let (each, more) = (*count as usize / wanting.len(), *count as usize % wanting.len());
@@ -89,7 +96,7 @@ fn range(
     assigned
 }
 
-/// Topics that the same members want.
+/// A set of topics that have the same subscribers.
 struct Class {
     members: Vec<usize>,
     topics: BTreeSet<TopicId>,
@@ -97,17 +104,18 @@ struct Class {
 
 fn classes(
     members: &[Subscriber<'_>],
-    wishes: &[BTreeSet<TopicId>],
+    subscriptions: &[BTreeSet<TopicId>],
     counts: &BTreeMap<TopicId, i32>,
 ) -> Vec<Class> {
-    // Most groups want the same, all of them: members with equal wishes are looked at once.
-    let mut alike: Vec<Vec<usize>> = vec![Vec::new(); wishes.len()];
+    // In most groups all members have the same subscription, so process each distinct subscription
+    // once.
+    let mut alike: Vec<Vec<usize>> = vec![Vec::new(); subscriptions.len()];
     for (number, member) in members.iter().enumerate() {
-        alike[member.wish].push(number);
+        alike[member.subscription].push(number);
     }
     let mut by_wanting: BTreeMap<Vec<usize>, BTreeSet<TopicId>> = BTreeMap::new();
     for topic in counts.keys() {
-        let wanting = (0..wishes.len()).filter(|&wish| wishes[wish].contains(topic));
+        let wanting = (0..subscriptions.len()).filter(|&wish| subscriptions[wish].contains(topic));
         let wanting: Vec<usize> = wanting.filter(|&wish| !alike[wish].is_empty()).collect();
         if !wanting.is_empty() {
             by_wanting.entry(wanting).or_default().insert(*topic);
@@ -118,14 +126,14 @@ fn classes(
         topics,
     };
     let mut classes: Vec<Class> = by_wanting.into_iter().map(class).collect();
-    // Who can take little else is served first.
+    // Assign the topics with the fewest subscribers first.
     classes.sort_by_key(|class| class.members.len());
     classes
 }
 
 fn uniform<'a>(
     members: &[Subscriber<'a>],
-    wishes: &[BTreeSet<TopicId>],
+    subscriptions: &[BTreeSet<TopicId>],
     counts: &BTreeMap<TopicId, i32>,
     racks_of: &dyn Fn(TopicId, i32) -> Vec<&'a str>,
 ) -> Vec<Partitions> {
@@ -135,7 +143,7 @@ fn uniform<'a>(
         counts.iter().map(|(topic, count)| (*topic, (0..*count).collect())).collect();
     for (number, member) in members.iter().enumerate() {
         for (topic, partitions) in member.before {
-            let is_wanted = wishes[member.wish].contains(topic);
+            let is_wanted = subscriptions[member.subscription].contains(topic);
             let Some(free) = free.get_mut(topic).filter(|_| is_wanted) else { continue };
             let kept: BTreeSet<i32> =
                 partitions.iter().copied().filter(|partition| free.remove(partition)).collect();
@@ -145,25 +153,29 @@ fn uniform<'a>(
             }
         }
     }
-    let classes = classes(members, wishes, counts);
+    let classes = classes(members, subscriptions, counts);
     for class in &classes {
         let mut by_load: BTreeSet<(usize, usize)> =
             class.members.iter().map(|&member| (loads[member], member)).collect();
         for topic in &class.topics {
-            for partition in std::mem::take(free.get_mut(topic).expect("made above")) {
-                let (load, member) = by_load.pop_first().expect("somebody wants it");
+            for partition in std::mem::take(free.get_mut(topic).expect("every topic has an entry"))
+            {
+                let (load, member) = by_load.pop_first().expect("every class has a subscriber");
                 assigned[member].entry(*topic).or_default().insert(partition);
                 loads[member] = load + 1;
                 by_load.insert((load + 1, member));
             }
         }
     }
-    // Each move makes the sum of the squares of the loads smaller: this ends.
-    while classes.iter().fold(false, |moved, class| level(class, &mut assigned, &mut loads) | moved)
-    {
-    }
+    // The loop terminates because each move reduces the sum of the squared loads.
+    while classes
+        .iter()
+        .fold(false, |moved, class| balance(class, &mut assigned, &mut loads) | moved)
+    {}
     if members.iter().any(|member| member.rack.is_some()) {
-        classes.iter().for_each(|class| bring_near(class, members, &mut assigned, racks_of));
+        classes
+            .iter()
+            .for_each(|class| improve_rack_locality(class, members, &mut assigned, racks_of));
     }
     assigned
 }
@@ -172,8 +184,9 @@ fn each(all: &Partitions) -> impl Iterator<Item = (TopicId, i32)> {
     all.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)))
 }
 
-/// Has the members of a class trade its partitions by racks: each keeps as many as it has.
-fn bring_near<'a>(
+/// Swaps partitions between the members of a class to improve rack locality. Each member keeps its
+/// number of partitions.
+fn improve_rack_locality<'a>(
     class: &Class,
     members: &[Subscriber<'a>],
     assigned: &mut [Partitions],
@@ -185,7 +198,7 @@ fn bring_near<'a>(
         let of_class = assigned[member].extract_if(.., |topic, _| class.topics.contains(topic));
         for (topic, partition) in each(&of_class.collect::<Partitions>()) {
             let stays = before.get(&topic).is_some_and(|had| had.contains(&partition));
-            given.push(Given { member, rack, replicas: racks_of(topic, partition), stays });
+            given.push(Placement { member, rack, replicas: racks_of(topic, partition), stays });
             partitions.push((topic, partition));
         }
     }
@@ -195,8 +208,9 @@ fn bring_near<'a>(
     }
 }
 
-/// Moves partitions of a class from who has most to who has least, while that evens them out. True if any was moved.
-fn level(class: &Class, assigned: &mut [Partitions], loads: &mut [usize]) -> bool {
+/// Moves partitions of a class from the most loaded member to the least loaded, while their loads
+/// differ by at least two. Returns true if a partition moved.
+fn balance(class: &Class, assigned: &mut [Partitions], loads: &mut [usize]) -> bool {
     let one_of = |assigned: &Partitions| {
         let mut topics = assigned.iter().rev().filter(|(topic, _)| class.topics.contains(topic));
         topics.next().and_then(|(topic, of_topic)| Some((*topic, *of_topic.last()?)))
@@ -210,7 +224,8 @@ fn level(class: &Class, assigned: &mut [Partitions], loads: &mut [usize]) -> boo
         if most < least + 2 {
             break;
         }
-        let (topic, partition) = one_of(&assigned[from]).expect("it is among the givers");
+        let (topic, partition) =
+            one_of(&assigned[from]).expect("a giver owns a partition of the class");
         let of_topic = assigned[from].get_mut(&topic).expect("found just now");
         of_topic.remove(&partition);
         if of_topic.is_empty() {
@@ -244,8 +259,9 @@ mod tests {
         TopicId([number as u8; 16])
     }
 
-    /// Members, topics and what was before, of any kind: `alike` makes all want the same.
-    fn some(seed: u64, alike: bool) -> (Vec<BTreeSet<TopicId>>, BTreeMap<TopicId, i32>) {
+    /// Random subscriptions and partition counts. With `alike`, all members subscribe to all
+    /// topics.
+    fn random_group(seed: u64, alike: bool) -> (Vec<BTreeSet<TopicId>>, BTreeMap<TopicId, i32>) {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let topics = 1 + random(&mut state, 6);
         let counts: BTreeMap<TopicId, i32> =
@@ -269,7 +285,7 @@ mod tests {
 
     const RACKS: [&str; 3] = ["a", "b", "c"];
 
-    /// Each fourth member names none.
+    /// Every fourth member has no rack.
     fn rack_of(member: usize) -> Option<&'static str> {
         RACKS.get(member % 4).copied()
     }
@@ -287,7 +303,7 @@ mod tests {
             member_id: &ids[number],
             instance_id: None,
             rack: rack_of(number),
-            wish: number,
+            subscription: number,
             before: before.get(number).unwrap_or(&none),
         };
         let members: Vec<_> = (0..wishes.len()).map(member).collect();
@@ -298,10 +314,13 @@ mod tests {
             given.sort_unstable();
             let wanted = wishes.iter().any(|topics| topics.contains(topic));
             let all = if wanted { (0..*count).collect() } else { Vec::new() };
-            assert_eq!(given, all, "every partition once");
+            assert_eq!(given, all, "every partition is assigned exactly once");
         }
         for (one, topics) in assigned.iter().zip(wishes) {
-            assert!(one.keys().all(|topic| topics.contains(topic)), "only what it wants");
+            assert!(
+                one.keys().all(|topic| topics.contains(topic)),
+                "only subscribed topics are assigned"
+            );
             assert!(one.values().all(|partitions| !partitions.is_empty()));
         }
         assigned
@@ -312,9 +331,9 @@ mod tests {
     }
 
     #[test]
-    fn uniform_is_even_and_moves_no_more_than_it_must() {
+    fn uniform_assignor_is_balanced_and_moves_the_fewest_partitions() {
         for seed in 0..2_000 {
-            let (mut wishes, counts) = some(seed, true);
+            let (mut wishes, counts) = random_group(seed, true);
             let before = assign(Assignor::Uniform, &wishes, &counts, &[]);
             let spread = |assigned: &[Partitions]| {
                 let loads: Vec<usize> = assigned.iter().map(load).collect();
@@ -322,7 +341,7 @@ mod tests {
             };
             assert!(spread(&before) <= 1, "seed {seed}");
             assert_eq!(assign(Assignor::Uniform, &wishes, &counts, &before), before, "seed {seed}");
-            // Some come, or the last one goes.
+            // Remove the last member, or add members.
             if seed % 3 == 0 && wishes.len() > 1 {
                 wishes.pop();
             } else {
@@ -340,7 +359,8 @@ mod tests {
                     load(before) - before.iter().map(kept).sum::<usize>()
                 })
                 .sum();
-            // At best: who has most keeps one more than the others, as many as there are over.
+            // The optimum: each member keeps up to its quota, and the most loaded members get the
+            // remainder, one partition each.
             let total: usize = counts.values().map(|count| *count as usize).sum();
             let (each, mut more) = (total / wishes.len(), total % wishes.len());
             let mut loads: Vec<usize> = before.iter().take(wishes.len()).map(load).collect();
@@ -355,9 +375,9 @@ mod tests {
     }
 
     #[test]
-    fn uniform_leaves_no_move_that_would_even_out_different_wishes() {
+    fn uniform_assignor_with_mixed_subscriptions_leaves_no_balancing_move() {
         for seed in 0..2_000 {
-            let (wishes, counts) = some(seed, false);
+            let (wishes, counts) = random_group(seed, false);
             let mut assigned = assign(Assignor::Uniform, &wishes, &counts, &[]);
             for round in 0..2 {
                 for (from, has) in assigned.iter().enumerate() {
@@ -370,10 +390,10 @@ mod tests {
                         );
                     }
                 }
-                // Nothing moves without a reason.
+                // The assignment is stable if nothing changes.
                 let again = assign(Assignor::Uniform, &wishes, &counts, &assigned);
                 assert_eq!(again, assigned, "seed {seed}");
-                let (other, _) = some(seed + 10_000, false);
+                let (other, _) = random_group(seed + 10_000, false);
                 let mut changed = wishes.clone();
                 for (mine, theirs) in changed.iter_mut().zip(other) {
                     if theirs.len() % 2 == 0 {
@@ -387,19 +407,22 @@ mod tests {
     }
 
     #[test]
-    fn uniform_leaves_no_trade_that_would_bring_a_partition_near() {
+    fn uniform_assignor_leaves_no_swap_that_improves_rack_locality() {
         for seed in 0..500 {
             let is_alike = seed % 3 > 0;
-            let (wishes, counts) = some(seed, is_alike);
+            let (wishes, counts) = random_group(seed, is_alike);
             let racks_of = |topic: TopicId, partition: i32| -> Vec<&str> {
                 let mut state = seed << 16 | u64::from(topic.0[0]) << 8 | partition as u64;
                 (0..=seed % 2).map(|_| RACKS[random(&mut state, 3) as usize]).collect()
             };
             let blind = assign(Assignor::Uniform, &wishes, &counts, &[]);
             let near = assign_in_racks(Assignor::Uniform, &wishes, &counts, &[], &racks_of);
-            assert!(near.iter().map(load).eq(blind.iter().map(load)), "seed {seed}: as even");
+            assert!(
+                near.iter().map(load).eq(blind.iter().map(load)),
+                "seed {seed}: racks do not change the loads"
+            );
             let again = assign_in_racks(Assignor::Uniform, &wishes, &counts, &near, &racks_of);
-            assert_eq!(again, near, "seed {seed}: nothing moves without a reason");
+            assert_eq!(again, near, "seed {seed}: the assignment is stable");
             let is_near = |member, (topic, index)| {
                 u8::from(rack_of(member).is_some_and(|rack| racks_of(topic, index).contains(&rack)))
             };
@@ -415,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn range_gives_the_same_numbers_of_equal_topics_to_one_member() {
+    fn range_assignor_colocates_partitions_of_copartitioned_topics() {
         let counts = BTreeMap::from([(topic(1), 5), (topic(2), 5), (topic(3), 1)]);
         let all: BTreeSet<TopicId> = counts.keys().copied().collect();
         let assigned = assign(Assignor::Range, &[all.clone(), all], &counts, &[]);
@@ -424,7 +447,7 @@ mod tests {
         assert_eq!((of(0, 1), of(1, 1)), (of(0, 2), of(1, 2)));
         assert_eq!((of(0, 3), of(1, 3)), (Some(BTreeSet::from([0])), None));
         for seed in 0..500 {
-            let (wishes, counts) = some(seed, seed % 2 == 0);
+            let (wishes, counts) = random_group(seed, seed % 2 == 0);
             assign(Assignor::Range, &wishes, &counts, &[]);
         }
     }
@@ -437,7 +460,7 @@ mod tests {
             member_id,
             instance_id,
             rack: None,
-            wish: 0,
+            subscription: 0,
             before: &none,
         };
         let members = [member("a", None), member("z", Some("i"))];

@@ -1,18 +1,19 @@
-//! What holds for all groups of the consumer protocol, as the broker's settings say.
+//! The broker settings that apply to all consumer groups.
 
 use super::assignors::Assignor;
 
-/// Which ways a group with members may go between the protocols (`group.consumer.migration.policy`).
+/// The directions in which a non-empty group may migrate between the protocols
+/// (`group.consumer.migration.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MigrationPolicy {
-    /// The first member of the consumer protocol takes the group along.
+    /// A classic group becomes a consumer group when the first consumer-protocol member joins.
     pub upgrade: bool,
-    /// When the last one leaves, the group goes back.
+    /// A consumer group becomes a classic group when the last consumer-protocol member leaves.
     pub downgrade: bool,
 }
 
 impl MigrationPolicy {
-    /// The policies and their names.
+    /// All policies, with their names.
     pub const ALL: [(&'static str, Self); 4] = [
         ("bidirectional", Self { upgrade: true, downgrade: true }),
         ("upgrade", Self { upgrade: true, downgrade: false }),
@@ -21,20 +22,20 @@ impl MigrationPolicy {
     ];
 }
 
-/// What holds for groups of the consumer protocol (`group.consumer.*`).
+/// The settings of consumer groups (`group.consumer.*`).
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct ConsumerGroupConfig {
     pub session_timeout_ms: u64,
-    /// Members are told to come so often.
+    /// The heartbeat interval that the coordinator returns to members.
     pub heartbeat_interval_ms: i32,
     pub size_max: usize,
-    /// Those that members may ask for; the first is used where nobody asks. Never empty.
+    /// The assignors that members may select. The first is the default. Never empty.
     pub assignors: Vec<Assignor>,
     pub migration: MigrationPolicy,
 }
 
-/// As Kafka has it.
+/// Kafka's defaults.
 impl Default for ConsumerGroupConfig {
     fn default() -> Self {
         Self {

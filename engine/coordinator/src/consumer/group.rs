@@ -1,4 +1,5 @@
-//! A group of the consumer protocol: its members, its epochs, who has which partition.
+//! The state of a consumer group (KIP-848): its members, epochs, target assignment and partition
+//! ownership.
 
 use super::admission::change_instance;
 use super::assignors::{Assignor, Subscriber};
@@ -8,50 +9,56 @@ use super::patterns::Patterns;
 use super::records::{self, Key, Value};
 use crate::classic::group::GROUP_BYTES_MAX;
 use crate::log_record::LogRecord;
-use crate::offsets::Unused;
+use crate::offsets::OffsetExpiry;
 use crate::step::{Now, Topics};
 use model::{ErrorCode, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From this version of OffsetCommit on members of the consumer protocol may use it.
+/// The first OffsetCommit version that consumer-protocol members may use.
 const COMMIT_SINCE: i16 = 9;
-/// So much is told of the patterns of a group with each assignment. Members of others give up their partitions once, if the
-/// group goes to Apache Kafka.
+/// The limit on the resolved regular expressions that are written with each target assignment. If
+/// the group moves to Apache Kafka, members whose pattern did not fit revoke their partitions once.
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
 
-/// A group.
+/// A consumer group. A partition is assigned to a member only while no other member owns it or is
+/// still revoking it.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
-    /// Raised with every change of members or topics.
+    /// The group epoch. It increases when the members, their subscriptions or the subscribed topics
+    /// change.
     pub(crate) epoch: i32,
-    /// The epoch that the target assignment was made for.
+    /// The group epoch for which the target assignment was computed.
     pub(crate) assignment_epoch: i32,
-    /// Stands for the topics that members want, and how many partitions they have.
+    /// A hash of the ids and partition counts of the subscribed topics, used to detect changes.
     pub(crate) topics_hash: i64,
     pub(crate) members: BTreeMap<String, Member>,
     /// Member ids by instance id.
     pub(crate) static_members: BTreeMap<String, String>,
-    /// What each member is to have.
+    /// The target assignment by member id. A member with an empty target has no entry.
     target: BTreeMap<String, Partitions>,
-    /// Partitions that a member has, or may still use.
+    /// The partitions that are assigned to a member or pending revocation. `set_current` and
+    /// `remove` update the set, and `on_loaded` rebuilds it.
     taken: BTreeSet<(TopicId, i32)>,
-    /// What its members say of themselves takes so much.
+    /// The total size of the members' metadata, which `GROUP_BYTES_MAX` limits.
     bytes: usize,
-    /// When a heartbeat may have the next target assignment made (monotonic).
-    pub(crate) assigns_at: u64,
-    /// Since when nobody is in it, as far as is known (milliseconds since the Unix epoch).
+    /// The earliest monotonic time at which a heartbeat may compute the next target assignment. It
+    /// rate-limits assignments in large groups.
+    pub(crate) next_assignment_at: u64,
+    /// When the last member left, in milliseconds since the Unix epoch. It is not persisted, so
+    /// loading the group resets it.
     pub(crate) empty_since: i64,
-    /// Keys that only other software reads, and that end with the group.
+    /// The keys of the group's records that Weir does not use but Apache Kafka does. They get
+    /// tombstones when the group is deleted.
     pub(crate) foreign: BTreeSet<Vec<u8>>,
 }
 
-/// How far a group is, in Kafka's words.
+/// The state of a consumer group, with Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConsumerGroupState {
     Empty,
-    /// A target assignment is to be made.
+    /// The group epoch is ahead of the assignment epoch, so a new target assignment is due.
     Assigning,
-    /// Members are on the way to it.
+    /// At least one member has not reached its target assignment.
     Reconciling,
     Stable,
 }
@@ -68,7 +75,7 @@ impl ConsumerGroupState {
 }
 
 impl ConsumerGroup {
-    /// A group without members, all of it at this epoch.
+    /// Creates an empty group whose group epoch and assignment epoch are `epoch`.
     pub(crate) fn new(epoch: i32, unix_ms: i64) -> Self {
         Self { epoch, assignment_epoch: epoch, empty_since: unix_ms, ..Self::default() }
     }
@@ -85,7 +92,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// What a member is to have.
+    /// The member's target assignment.
     pub(crate) fn target_of(&self, member_id: &str) -> &Partitions {
         static NONE: Partitions = Partitions::new();
         self.target.get(member_id).unwrap_or(&NONE)
@@ -103,13 +110,13 @@ impl ConsumerGroup {
         !self.taken.contains(&(topic, partition))
     }
 
-    /// Whether a member that says this of itself fits in beside the others.
-    pub(crate) fn has_place_for(&self, member_id: &str, metadata: &MemberMetadata) -> bool {
+    /// Whether the group stays within `GROUP_BYTES_MAX` if this member has this metadata.
+    pub(crate) fn has_capacity_for(&self, member_id: &str, metadata: &MemberMetadata) -> bool {
         let own = self.members.get(member_id).map_or(0, |member| member.bytes);
         self.bytes - own + member_id.len() + metadata.bytes() <= GROUP_BYTES_MAX
     }
 
-    /// Puts a member in, or what it says of itself anew.
+    /// Adds a member, or replaces its metadata.
     pub(crate) fn set_metadata(&mut self, member_id: &str, metadata: MemberMetadata) {
         let member = self.members.entry(member_id.to_owned()).or_default();
         self.bytes -= member.bytes;
@@ -120,9 +127,10 @@ impl ConsumerGroup {
         change_instance(&mut self.static_members, member_id, before.as_ref(), now);
     }
 
-    /// A member has taken a step.
+    /// Replaces the member's current assignment and updates partition ownership.
     pub(crate) fn set_current(&mut self, member_id: &str, current: CurrentAssignment) {
-        let member = self.members.get_mut(member_id).expect("asked for by who has it");
+        let member =
+            self.members.get_mut(member_id).expect("the caller has checked that it exists");
         for one in each(&member.current.assigned).chain(each(&member.current.revoking)) {
             self.taken.remove(&one);
         }
@@ -130,7 +138,7 @@ impl ConsumerGroup {
         member.current = current;
     }
 
-    /// Takes a member out; what it had is free.
+    /// Removes a member and releases its partitions.
     pub(crate) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let member = self.members.remove(member_id)?;
         self.bytes -= member.bytes;
@@ -143,7 +151,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Takes in a record; who has what is known when all are read.
+    /// Applies a record from the log. Partition ownership is rebuilt afterwards, in `on_loaded`.
     pub(crate) fn replay(&mut self, key: &Key, value: Option<Value>) {
         match (key, value) {
             (_, Some(Value::Epoch { epoch, topics_hash })) => {
@@ -168,25 +176,27 @@ impl ConsumerGroup {
                     member.current = CurrentAssignment::default();
                 }
             }
-            // Their ends come with the group's.
+            // These tombstones are written only when the whole group is deleted, which the caller
+            // handles.
             (Key::Epoch { .. } | Key::AssignmentEpoch { .. }, None) => {}
-            (_, Some(_)) => unreachable!("a value is read as its key says"),
+            (_, Some(_)) => unreachable!("the value type matches the key type"),
         }
     }
 
-    /// The log has been read: who has what is known, sessions begin.
+    /// Completes loading: rebuilds partition ownership, and starts the members' session and
+    /// revocation timeouts.
     pub(crate) fn on_loaded(&mut self, now: Now, session_timeout_ms: u64) {
         self.taken.clear();
         for member in self.members.values_mut() {
             let current = &member.current;
             self.taken.extend(each(&current.assigned).chain(each(&current.revoking)));
             member.expires_at = now.ms + member.session_timeout_ms(session_timeout_ms);
-            member.await_step(now);
+            member.reset_rebalance_deadline(now);
         }
         self.empty_since = now.unix_ms;
     }
 
-    /// The topics that members want.
+    /// The names of the topics that members subscribe to, by name or by pattern.
     pub(crate) fn subscribed_topics(
         &self,
         patterns: &mut Patterns,
@@ -206,8 +216,9 @@ impl ConsumerGroup {
         wanted
     }
 
-    /// Tells the log what patterns match: without that Apache Kafka's coordinator takes their partitions away at first.
-    pub(crate) fn tell_patterns(
+    /// Emits a record with the resolved topics of each pattern. Without it, Apache Kafka's
+    /// coordinator would initially revoke those partitions when it takes over the group.
+    pub(crate) fn write_resolved_patterns(
         &mut self,
         id: &str,
         patterns: &Patterns,
@@ -217,7 +228,7 @@ impl ConsumerGroup {
         for member in self.members.values().filter(|member| !member.metadata.pattern.is_empty()) {
             by_pattern.entry(&member.metadata.pattern).or_default().push(member);
         }
-        let (mut told, mut bytes) = (BTreeSet::new(), 0);
+        let (mut written, mut bytes) = (BTreeSet::new(), 0);
         for (pattern, members) in by_pattern {
             let Some(matched) = patterns.matched(pattern) else { continue };
             bytes +=
@@ -225,35 +236,37 @@ impl ConsumerGroup {
             if bytes > PATTERN_BYTES_MAX || pattern.len() > i16::MAX as usize {
                 break;
             }
-            // There all members of a pattern get the same topics.
+            // Apache Kafka gives all members with a pattern the same topics, so omit those that any
+            // of these members is not authorized for.
             let unseen: BTreeSet<_> =
-                members.iter().flat_map(|member| member.unseen.iter()).collect();
+                members.iter().flat_map(|member| member.unauthorized_topics.iter()).collect();
             let seen: Vec<_> = matched.iter().filter(|name| !unseen.contains(name)).collect();
             let record = records::pattern(id, pattern, &seen);
-            told.insert(record.key.clone());
+            written.insert(record.key.clone());
             out.push(record);
         }
-        self.end_patterns_but(&told, out);
-        self.foreign.append(&mut told);
+        self.delete_patterns_except(&written, out);
+        self.foreign.append(&mut written);
     }
 
-    /// Ends those records of patterns that nobody has any more: at Apache Kafka they would keep offsets from expiring.
-    pub(crate) fn end_unused_patterns(&mut self, id: &str, out: &mut Vec<LogRecord>) {
+    /// Emits tombstones for the patterns that no member uses. In Apache Kafka, their records would
+    /// keep offsets from expiring.
+    pub(crate) fn delete_unused_patterns(&mut self, id: &str, out: &mut Vec<LogRecord>) {
         if !self.foreign.is_empty() {
             let used: BTreeSet<_> =
                 self.members.values().map(|one| &one.metadata.pattern).collect();
             let fitting = used.into_iter().filter(|pattern| pattern.len() <= i16::MAX as usize);
             let keys = fitting.map(|pattern| records::pattern(id, pattern, &[]).key).collect();
-            self.end_patterns_but(&keys, out);
+            self.delete_patterns_except(&keys, out);
         }
     }
 
-    fn end_patterns_but(&mut self, keys: &BTreeSet<Vec<u8>>, out: &mut Vec<LogRecord>) {
+    fn delete_patterns_except(&mut self, keys: &BTreeSet<Vec<u8>>, out: &mut Vec<LogRecord>) {
         let is_over = |key: &Vec<u8>| records::is_of_pattern(key) && !keys.contains(key);
         out.extend(self.foreign.extract_if(.., is_over).map(|key| LogRecord { key, value: None }));
     }
 
-    /// Whether a member is subscribed to a topic.
+    /// Whether any member subscribes to the topic, by name or by pattern.
     pub(crate) fn is_subscribed(&self, topic: &str, patterns: &Patterns) -> bool {
         self.members.values().any(|Member { metadata, .. }| {
             let matched = patterns.matched(&metadata.pattern);
@@ -261,20 +274,22 @@ impl ConsumerGroup {
         })
     }
 
-    /// Which of its offsets nobody uses.
-    pub(crate) fn unused_offsets(&self, patterns: &Patterns) -> Unused {
+    /// Which committed offsets may expire, and from when their retention counts.
+    pub(crate) fn unused_offsets(&self, patterns: &Patterns) -> OffsetExpiry {
         if self.members.is_empty() {
-            return Unused::Since(self.empty_since);
+            return OffsetExpiry::Since(self.empty_since);
         }
         let mut used = BTreeSet::new();
         for Member { metadata, .. } in self.members.values() {
             used.extend(metadata.topics.iter());
             used.extend(patterns.matched(&metadata.pattern).into_iter().flatten());
         }
-        Unused::Beside(used.into_iter().cloned().collect())
+        OffsetExpiry::ExceptTopics(used.into_iter().cloned().collect())
     }
 
-    /// Whether a member may speak for this epoch. Returns it if the member is in a later one by now.
+    /// Validates the member epoch of an offset request. Returns `Some(epoch)` if it is older than
+    /// the member's current epoch; the caller must then reject it or check each partition
+    /// (KIP-1251).
     pub(crate) fn check_epoch(
         &self,
         member_id: &str,
@@ -286,14 +301,14 @@ impl ConsumerGroup {
         match &member.metadata.classic {
             Some(_) if epoch == current => Ok(None),
             Some(_) => Err(ErrorCode::IllegalGeneration),
-            // Older versions do not know the errors.
+            // Older versions do not define the member epoch errors.
             None if version < COMMIT_SINCE => Err(ErrorCode::UnsupportedVersion),
             None if epoch > current => Err(ErrorCode::StaleMemberEpoch),
             None => Ok((epoch < current).then_some(epoch)),
         }
     }
 
-    /// What stands for these topics as they are now: their ids and partitions (FNV-1a).
+    /// The FNV-1a hash of the current ids and partition counts of these topics.
     pub(crate) fn hash_of(wanted: &BTreeSet<String>, topics: &dyn Topics) -> i64 {
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;
         for (id, partitions) in wanted.iter().filter_map(|name| topics.find(name)) {
@@ -304,7 +319,7 @@ impl ConsumerGroup {
         hash as i64
     }
 
-    /// The assignor that most members ask for; `default` if none does.
+    /// The assignor that the most members request, or `default` if no member requests one.
     pub(crate) fn assignor(&self, default: Assignor) -> Assignor {
         let mut votes = [0; Assignor::ALL.len()];
         for member in self.members.values() {
@@ -317,7 +332,8 @@ impl ConsumerGroup {
         winner.map_or(default, |place| Assignor::ALL[place])
     }
 
-    /// Makes the target assignment for the group's epoch. Returns whose target is another one now.
+    /// Computes the target assignment for the current group epoch. Returns the ids of the members
+    /// whose target changed.
     pub(crate) fn assign(
         &mut self,
         default: Assignor,
@@ -325,34 +341,34 @@ impl ConsumerGroup {
         topics: &dyn Topics,
     ) -> Vec<String> {
         let mut counts = BTreeMap::new();
-        // Members mostly want the same: each wish is looked up once.
+        // Members usually share a subscription, so resolve each distinct one only once.
         let mut known = BTreeMap::new();
-        let (mut wishes, mut members) = (Vec::new(), Vec::new());
+        let (mut subscriptions, mut members) = (Vec::new(), Vec::new());
         for (member_id, member) in &self.members {
             let metadata = &member.metadata;
             let wish = *known
-                .entry((&metadata.topics, &metadata.pattern, &member.unseen))
+                .entry((&metadata.topics, &metadata.pattern, &member.unauthorized_topics))
                 .or_insert_with(|| {
                     let mut names = metadata.topics.clone();
                     if !metadata.pattern.is_empty() {
                         let matched = patterns.topics_of(&metadata.pattern, topics);
-                        names.extend(matched.difference(&member.unseen).cloned());
+                        names.extend(matched.difference(&member.unauthorized_topics).cloned());
                     }
                     let found: Vec<_> = names.iter().filter_map(|name| topics.find(name)).collect();
-                    wishes.push(found.iter().map(|(id, _)| *id).collect());
+                    subscriptions.push(found.iter().map(|(id, _)| *id).collect());
                     counts.extend(found);
-                    wishes.len() - 1
+                    subscriptions.len() - 1
                 });
             members.push(Subscriber {
                 member_id,
                 instance_id: metadata.instance_id.as_deref(),
                 rack: metadata.rack_id.as_deref(),
-                wish,
+                subscription: wish,
                 before: self.target_of(member_id),
             });
         }
         let racks_of = |topic, partition| topics.racks_of(topic, partition);
-        let assigned = self.assignor(default).assign(&members, &wishes, &counts, &racks_of);
+        let assigned = self.assignor(default).assign(&members, &subscriptions, &counts, &racks_of);
         let changed = members.iter().zip(assigned).filter(|(member, now)| member.before != now);
         let changed: Vec<(String, Partitions)> =
             changed.map(|(member, now)| (member.member_id.to_owned(), now)).collect();
@@ -365,7 +381,7 @@ impl ConsumerGroup {
         ids
     }
 
-    /// What the log must say to bring it back.
+    /// The records that restore the group's current state.
     pub(crate) fn records(&self, id: &str) -> Vec<LogRecord> {
         let mut records = Vec::new();
         for (member_id, member) in &self.members {
@@ -382,46 +398,48 @@ impl ConsumerGroup {
         records
     }
 
-    /// What ends its records.
+    /// The tombstones that delete the group's records, except its offsets.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<LogRecord> {
         let mut ends: Vec<LogRecord> = self
             .members
             .keys()
-            .flat_map(|member_id| records::ends_of_member(id, member_id))
+            .flat_map(|member_id| records::member_tombstones(id, member_id))
             .collect();
         ends.extend(self.foreign.iter().map(|key| LogRecord { key: key.clone(), value: None }));
-        ends.push(records::end(&Key::AssignmentEpoch { group: id.to_owned() }));
-        ends.push(records::end(&Key::Epoch { group: id.to_owned() }));
+        ends.push(records::tombstone(&Key::AssignmentEpoch { group: id.to_owned() }));
+        ends.push(records::tombstone(&Key::Epoch { group: id.to_owned() }));
         ends
     }
 
-    /// When something is due next.
+    /// The earliest deadline of any member.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         self.members.values().map(Member::deadline).min()
     }
 
-    /// Whether every member speaks the classic protocol.
+    /// Whether every member uses the classic protocol.
     pub(crate) fn is_classic(&self) -> bool {
         self.members.values().all(|member| member.metadata.classic.is_some())
     }
 }
 
 impl Member {
-    /// When it is out, unless it does something.
+    /// The time at which the member is removed: the earlier of its session and rebalance deadlines.
     pub(crate) fn deadline(&self) -> u64 {
-        self.expires_at.min(self.step_by.unwrap_or(u64::MAX))
+        self.expires_at.min(self.rebalance_deadline.unwrap_or(u64::MAX))
     }
 
-    /// How long it may be silent; `of_group` for those whose session is the group's.
+    /// The member's session timeout. A classic-protocol member has its own, and any other uses
+    /// `of_group`.
     pub(crate) fn session_timeout_ms(&self, of_group: u64) -> u64 {
         let own = self.metadata.classic.as_ref().map(|classic| classic.session_timeout_ms);
         own.map_or(of_group, |ms| u64::try_from(ms).unwrap_or(0))
     }
 
-    /// It was told to give up partitions: its time for that begins. In any other state nothing is awaited.
-    pub(crate) fn await_step(&mut self, now: Now) {
+    /// Starts the rebalance timeout if a consumer-protocol member has partitions to revoke, and
+    /// otherwise clears it.
+    pub(crate) fn reset_rebalance_deadline(&mut self, now: Now) {
         let is_awaited = self.metadata.classic.is_none() && !self.current.revoking.is_empty();
-        self.step_by = is_awaited.then(|| now.ms + self.rebalance_timeout_ms());
+        self.rebalance_deadline = is_awaited.then(|| now.ms + self.rebalance_timeout_ms());
     }
 
     pub(crate) fn rebalance_timeout_ms(&self) -> u64 {
@@ -429,7 +447,7 @@ impl Member {
     }
 }
 
-/// Partitions that a member has had since this epoch.
+/// Marks all these partitions as assigned in `epoch`.
 pub(crate) fn held_since(partitions: &Partitions, epoch: i32) -> Held {
     let since = |of_topic: &BTreeSet<i32>| of_topic.iter().map(|one| (*one, epoch)).collect();
     partitions.iter().map(|(topic, of_topic)| (*topic, since(of_topic))).collect()

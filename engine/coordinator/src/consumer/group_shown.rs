@@ -1,6 +1,6 @@
-//! ConsumerGroupDescribe: a group as tools show it.
+//! The ConsumerGroupDescribe handler.
 
-use super::partitions::{Held, Partitions, told};
+use super::partitions::{Held, Partitions, to_wire};
 use crate::group_coordinator::GroupCoordinator;
 use crate::step::Topics;
 use model::{ErrorCode, TopicId};
@@ -8,21 +8,22 @@ use wire::messages::{
     DescribedAssignment, DescribedConsumer, DescribedConsumerGroup, DescribedTopicPartitions,
 };
 
-/// Which protocol a member speaks (KIP-1099).
+/// The `member_type` values of the response (KIP-1099).
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 impl GroupCoordinator {
-    /// A consumer group and its members: what each has, and what it is to have.
+    /// Describes a consumer group, with the current and target assignment of each member.
     #[must_use]
     pub fn describe_consumer_group(&self, id: &str, topics: &dyn Topics) -> DescribedConsumerGroup {
-        let mut shown = DescribedConsumerGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described =
+            DescribedConsumerGroup { group_id: id.to_owned(), ..Default::default() };
         let known = self.groups.get(id);
         let Some(group) = known.and_then(|group| group.consumer()) else {
-            shown.error_code = ErrorCode::GroupIdNotFound.code();
+            described.error_code = ErrorCode::GroupIdNotFound.code();
             let why = if known.is_some() { "is not a consumer group" } else { "not found" };
-            shown.error_message = Some(format!("Group {id} {why}."));
-            return shown;
+            described.error_message = Some(format!("Group {id} {why}."));
+            return described;
         };
         let one = |topic_id: TopicId, partitions: Vec<i32>| DescribedTopicPartitions {
             topic_id,
@@ -36,16 +37,17 @@ impl GroupCoordinator {
                 .collect(),
         };
         let held = |held: &Held| DescribedAssignment {
-            topic_partitions: told(held)
+            topic_partitions: to_wire(held)
                 .into_iter()
                 .map(|topic| one(topic.topic_id, topic.partitions))
                 .collect(),
         };
-        shown.group_state = group.state().name().to_owned();
-        shown.group_epoch = group.epoch;
-        shown.assignment_epoch = group.assignment_epoch;
-        shown.assignor_name = group.assignor(self.config.consumer.assignors[0]).name().to_owned();
-        shown.members = group
+        described.group_state = group.state().name().to_owned();
+        described.group_epoch = group.epoch;
+        described.assignment_epoch = group.assignment_epoch;
+        described.assignor_name =
+            group.assignor(self.config.consumer.assignors[0]).name().to_owned();
+        described.members = group
             .members
             .iter()
             .map(|(member_id, member)| {
@@ -68,6 +70,6 @@ impl GroupCoordinator {
                 }
             })
             .collect();
-        shown
+        described
     }
 }

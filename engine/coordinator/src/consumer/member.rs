@@ -1,29 +1,30 @@
-//! A member of a consumer group: what it says of itself, and how far it is on the way to its target assignment.
+//! A member of a consumer group: its metadata, its current assignment, and the reconciliation with
+//! its target assignment.
 
-use super::partitions::{Held, Partitions, has, meets};
+use super::partitions::{Held, Partitions, has, intersects};
 use model::TopicId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What a member said of itself.
+/// A member's identity, subscription and settings, as its requests state them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberMetadata {
     pub(crate) instance_id: Option<String>,
     pub(crate) rack_id: Option<String>,
     pub(crate) client_id: String,
     pub(crate) client_host: String,
-    /// Topics wanted by name.
+    /// The topics subscribed to by name.
     pub(crate) topics: BTreeSet<String>,
-    /// Topics wanted by pattern; empty: none.
+    /// The subscribed regular expression, or an empty string if there is none.
     pub(crate) pattern: String,
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) assignor: Option<String>,
-    /// It speaks the classic protocol.
+    /// Set if the member uses the classic protocol.
     pub(crate) classic: Option<ClassicMember>,
 }
 
 impl MemberMetadata {
-    /// Bytes that it takes, about.
+    /// The approximate size of the metadata in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let topics = self.topics.iter().map(|topic| 40 + topic.len()).sum::<usize>();
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
@@ -36,98 +37,108 @@ impl MemberMetadata {
     }
 }
 
-/// What is known of a member that speaks the classic protocol.
+/// The additional metadata of a member that uses the classic protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClassicMember {
     pub(crate) session_timeout_ms: i32,
-    /// What it can speak, the most wanted first.
+    /// The name and metadata of each supported protocol, in order of preference.
     pub(crate) protocols: Vec<(String, Vec<u8>)>,
 }
 
-/// Where a member is between its last assignment and the next.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// It has all that it is to have in its epoch.
+    /// The member has the whole target assignment of its epoch.
     #[default]
     Stable,
-    /// It is to give up partitions first.
+    /// The member must revoke partitions before it can advance.
     Unrevoked,
-    /// Others are to give up partitions first.
+    /// The member waits for other members to revoke partitions of its target assignment.
     Unreleased,
 }
 
 impl MemberState {
-    /// As the log has it.
+    /// Decodes the state from its code in the log.
     pub(crate) fn of_code(code: i8) -> Self {
         match code {
             0 => Self::Stable,
             1 => Self::Unrevoked,
-            // One that is newer than this program: the member is led on from what it has.
+            // Code 2, or an unknown code from newer software. Reconciliation continues from the
+            // member's current assignment.
             _ => Self::Unreleased,
         }
     }
 }
 
-/// What a member has, as the log says it.
+/// A member's epoch and partitions, as persisted in its current-assignment record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CurrentAssignment<K = TopicId> {
     pub(crate) epoch: i32,
-    /// The epoch that it came with when it was given this one: it may not have heard of it.
+    /// The epoch in the request that last changed this assignment. The member may still use that
+    /// epoch if the response was lost.
     pub(crate) previous_epoch: i32,
     pub(crate) state: MemberState,
-    /// What it may use.
+    /// The partitions that the member may consume.
     pub(crate) assigned: Held<K>,
-    /// What it may still use until it says that it does not.
+    /// The partitions pending revocation. The member owns them until a heartbeat no longer lists
+    /// them.
     pub(crate) revoking: Held<K>,
 }
 
-/// A member.
+/// A member of a consumer group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Member {
     pub(crate) metadata: MemberMetadata,
-    /// What its group counts for that, and for its id.
+    /// The size of the metadata and the member id, as counted in the group's total.
     pub(crate) bytes: usize,
     pub(crate) current: CurrentAssignment,
-    /// It is out at this time (monotonic) unless heard of.
+    /// The monotonic time at which the session expires. Each heartbeat extends it.
     pub(crate) expires_at: u64,
-    /// Until when it must have done its next step, if one is awaited: given up partitions; of the classic protocol:
-    /// joined again, or asked for its assignment.
-    pub(crate) step_by: Option<u64>,
-    /// Topics that its pattern matches, and that it may not know of. Not stored: its next heartbeat finds them again.
-    pub(crate) unseen: Arc<BTreeSet<String>>,
-    /// In which epoch of the group, and when, its own rights said so.
-    pub(crate) looked: Option<(i32, u64)>,
+    /// The monotonic time at which the rebalance timeout expires. It is set while the coordinator
+    /// waits for the member to revoke partitions or, for a classic-protocol member, to send
+    /// JoinGroup or SyncGroup.
+    pub(crate) rebalance_deadline: Option<u64>,
+    /// The topics that match the member's pattern but that it is not authorized to describe. The
+    /// set is not persisted; the member's next heartbeat recomputes it.
+    pub(crate) unauthorized_topics: Arc<BTreeSet<String>>,
+    /// The group epoch and monotonic time of the last authorization check with this member's own
+    /// principal.
+    pub(crate) last_acl_check: Option<(i32, u64)>,
 }
 
-/// What a member is led to.
+/// The target assignment and assignment epoch that a member reconciles toward.
 pub(crate) struct Goal<'a, K = TopicId> {
     pub(crate) epoch: i32,
     pub(crate) target: &'a Partitions<K>,
-    /// Whether nobody has a partition.
+    /// Returns whether no member owns a partition.
     pub(crate) is_free: &'a dyn Fn(&K, i32) -> bool,
 }
 
 impl<K: Ord + Clone> CurrentAssignment<K> {
-    /// Whether it has come to this epoch's target.
+    /// Whether the member is fully reconciled at this assignment epoch.
     pub(crate) fn is_at(&self, epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == epoch
     }
 
-    /// The next step to the goal, if one can be taken. The member came with the epoch `came_with`, and has `owned` at
-    /// most; not told: as before.
+    /// Returns the next reconciliation step toward `goal`, or `None` if the member cannot advance.
+    /// `request_epoch` is the member epoch in the request. `owned` is the set of partitions that
+    /// the member reports, or `None` if it is unchanged.
     pub(crate) fn next(
         &self,
         goal: &Goal<'_, K>,
-        came_with: i32,
+        request_epoch: i32,
         owned: Option<&Partitions<K>>,
     ) -> Option<Self> {
         let epoch = match self.state {
             MemberState::Stable if self.epoch == goal.epoch => return None,
-            // Not given up yet, as far as is known.
-            MemberState::Unrevoked if owned.is_none_or(|owned| meets(&self.revoking, owned)) => {
+            // The member has not confirmed the revocation yet.
+            MemberState::Unrevoked
+                if owned.is_none_or(|owned| intersects(&self.revoking, owned)) =>
+            {
                 return None;
             }
-            // It has done what was asked: its time for the next begins anew.
+            // The member has confirmed the revocation, so its epoch advances even if it must revoke
+            // more partitions.
             MemberState::Unrevoked => (self.epoch + 1).min(goal.epoch),
             MemberState::Stable | MemberState::Unreleased => self.epoch,
         };
@@ -139,8 +150,8 @@ impl<K: Ord + Clone> CurrentAssignment<K> {
                 place.entry(topic.clone()).or_default().insert(*partition, *since);
             }
         }
-        let previous_epoch = came_with;
-        if !revoking.is_empty() && owned.is_none_or(|owned| meets(&revoking, owned)) {
+        let previous_epoch = request_epoch;
+        if !revoking.is_empty() && owned.is_none_or(|owned| intersects(&revoking, owned)) {
             let state = MemberState::Unrevoked;
             return Some(Self { epoch, previous_epoch, state, assigned, revoking });
         }
@@ -153,7 +164,7 @@ impl<K: Ord + Clone> CurrentAssignment<K> {
                 if has_it(&assigned) {
                     continue;
                 }
-                // What it has just given up itself nobody else can have taken.
+                // No other member can own a partition that this member has only just revoked.
                 if (goal.is_free)(topic, *partition) || has_it(&self.revoking) {
                     assigned.entry(topic.clone()).or_default().insert(*partition, goal.epoch);
                 } else {
@@ -170,7 +181,9 @@ impl<K: Ord + Clone> CurrentAssignment<K> {
         (!is_same).then_some(next)
     }
 
-    /// Whether the member may come with this epoch, owning `owned`: the answer that told it of a later one may be lost.
+    /// Whether a heartbeat with this epoch and these owned partitions is valid. The previous epoch
+    /// is accepted if the member owns only assigned partitions, because the response with the new
+    /// epoch may have been lost.
     pub(crate) fn accepts(&self, epoch: i32, owned: Option<&Partitions<K>>) -> bool {
         let is_subset = |owned: &Partitions<K>| {
             owned.iter().all(|(topic, partitions)| {
@@ -181,8 +194,9 @@ impl<K: Ord + Clone> CurrentAssignment<K> {
         epoch == self.epoch || epoch == self.previous_epoch && owned.is_some_and(is_subset)
     }
 
-    /// Whether the member may commit a partition's offset with this epoch: its own, or an older one since which it has
-    /// had the partition.
+    /// Whether the member may commit an offset for the partition with this epoch. The current epoch
+    /// is always valid. An older epoch is valid if the member has owned the partition continuously
+    /// since then (KIP-1251).
     pub(crate) fn may_commit(&self, epoch: i32, topic: Option<&K>, partition: i32) -> bool {
         let since = |held: &Held<K>| held.get(topic?)?.get(&partition).copied();
         let since = since(&self.assigned).or_else(|| since(&self.revoking));

@@ -1,4 +1,5 @@
-//! From the classic protocol to the consumer protocol and back, while members go on reading (KIP-848).
+//! Online migration of a group from the classic protocol to the consumer protocol and back
+//! (KIP-848).
 
 use super::group::{ConsumerGroup, held_since};
 use super::member::{ClassicMember, CurrentAssignment, Member, MemberMetadata};
@@ -14,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::consumer_protocol::{assignment, partitions_of, read_subscription};
 
 impl GroupCoordinator {
-    /// Makes sure that this is a consumer group: a new one, or one that was classic.
-    pub(super) fn open_consumer_group(
+    /// Ensures that the group is a consumer group, by creating it or by upgrading a classic group.
+    pub(super) fn create_or_upgrade_consumer_group(
         &mut self,
         now: Now,
         id: &str,
         topics: &dyn Topics,
     ) -> Result<(), Refused> {
-        if !self.has_place_for(id) {
+        if !self.has_capacity_for(id) {
             let why =
                 "this partition of __consumer_offsets has reached weir.groups.per.partition.max";
             return Err(Refused(ErrorCode::GroupMaxSizeReached, why.to_owned()));
@@ -60,26 +61,32 @@ impl GroupCoordinator {
                 }
             }
         };
-        let ends = group.tombstones(id);
+        let tombstones = group.tombstones(id);
         let waiting = match std::mem::replace(&mut group.kind, Kind::Consumer(Box::new(opened))) {
             Kind::Classic(classic) => classic.members,
-            _ => unreachable!("it was classic just now"),
+            _ => unreachable!("the group was classic before the upgrade"),
         };
-        self.effects.records.extend(ends);
-        let group = self.groups[id].consumer().expect("made just now");
+        self.effects.records.extend(tombstones);
+        let group = self.groups[id].consumer().expect("created above");
         if !group.members.is_empty() {
             self.effects.records.extend(group.records(id));
         }
         for (member_id, member) in waiting {
-            self.send_back(&member_id, &member);
+            self.force_rejoin(&member_id, &member);
         }
         Ok(())
     }
 
-    /// No member of the consumer protocol is left: the others go on as a classic group, and join it again. False if they
-    /// may not; a group without members always may.
-    pub(crate) fn close_consumer_group(&mut self, now: Now, id: &str, topics: &dyn Topics) -> bool {
-        let group = self.groups.get_mut(id).expect("asked for by who has it");
+    /// Converts a consumer group that has no consumer-protocol member to a classic group, and makes
+    /// the remaining members rejoin. Returns false if the migration policy or the size limit
+    /// forbids it. An empty group is always converted.
+    pub(crate) fn downgrade_consumer_group(
+        &mut self,
+        now: Now,
+        id: &str,
+        topics: &dyn Topics,
+    ) -> bool {
+        let group = self.groups.get_mut(id).expect("the caller has checked that it exists");
         let Kind::Consumer(consumer) = &group.kind else { return false };
         let is_small = consumer.members.len() <= self.config.group_size_max;
         let may_go = self.config.consumer.migration.downgrade && is_small;
@@ -97,7 +104,8 @@ impl GroupCoordinator {
     }
 }
 
-/// A classic group as a consumer group: every member has what it had. `None` if its members are no ordinary consumers.
+/// Converts a classic group to a consumer group in which every member keeps its partitions. Returns
+/// `None` if the members do not use the standard consumer protocol format.
 fn upgraded(now: Now, classic: &ClassicGroup, topics: &dyn Topics) -> Option<ConsumerGroup> {
     if classic.protocol_type.as_deref() != Some(CONSUMER) {
         return None;
@@ -120,11 +128,12 @@ fn upgraded(now: Now, classic: &ClassicGroup, topics: &dyn Topics) -> Option<Con
             }),
             ..Default::default()
         };
-        // In the middle of a rebalance nothing is assigned, and a cooperative member still reads what it said it has.
+        // During a rebalance the assignment is empty, but a cooperative member still consumes the
+        // partitions that it reported as owned.
         let assigned =
             Some(partitions_of(&old.assignment)?).filter(|assigned| !assigned.is_empty());
         let mut target = by_id(&assigned.unwrap_or(subscription.owned), topics);
-        // A leader may have given a partition to two: only the first has it here.
+        // If the leader assigned a partition to two members, only the first keeps it.
         target.retain(|topic, of_topic| {
             of_topic.retain(|partition| group.is_free(*topic, *partition));
             !of_topic.is_empty()
@@ -135,15 +144,16 @@ fn upgraded(now: Now, classic: &ClassicGroup, topics: &dyn Topics) -> Option<Con
             CurrentAssignment { epoch, previous_epoch: epoch, assigned, ..Default::default() };
         group.set_current(member_id, current);
         group.set_target(member_id, target);
-        let member = group.members.get_mut(member_id).expect("put in above");
+        let member = group.members.get_mut(member_id).expect("inserted above");
         member.expires_at = now.ms + old.session_timeout_ms;
     }
-    // What a leader assigned is not the target: topics may have grown since, and nobody follows them any more but us.
+    // Force a new target assignment. Topics may have grown since the leader's assignment, and only
+    // the coordinator tracks them from now on.
     group.epoch = epoch.saturating_add(1);
     Some(group)
 }
 
-/// Partitions by the ids of their topics; those that are not there are left out.
+/// Converts topic names to topic ids, and omits topics and partitions that do not exist.
 pub(super) fn by_id(partitions: &BTreeMap<String, Vec<i32>>, topics: &dyn Topics) -> Partitions {
     let mut found = Partitions::new();
     for (name, indexes) in partitions {
@@ -158,7 +168,7 @@ pub(super) fn by_id(partitions: &BTreeMap<String, Vec<i32>>, topics: &dyn Topics
     found
 }
 
-/// Partitions by the names of their topics; those that are not there are left out.
+/// Converts topic ids to topic names, and omits topics that do not exist.
 pub(super) fn by_name(held: &Held, topics: &dyn Topics) -> BTreeMap<String, Vec<i32>> {
     let named = |(topic, held): (&TopicId, &BTreeMap<i32, i32>)| {
         Some((topics.name_of(*topic)?.to_owned(), held.keys().copied().collect()))
@@ -166,7 +176,7 @@ pub(super) fn by_name(held: &Held, topics: &dyn Topics) -> BTreeMap<String, Vec<
     held.iter().filter_map(named).collect()
 }
 
-/// The members of a consumer group that speak the classic protocol, as a group of that.
+/// Builds a classic group from the classic-protocol members of a consumer group.
 fn downgraded(now: Now, group: &ConsumerGroup, topics: &dyn Topics) -> ClassicGroup {
     let mut classic = ClassicGroup::new(now.unix_ms);
     let speaks = |member: &Member| member.metadata.classic.clone();
@@ -181,7 +191,7 @@ fn downgraded(now: Now, group: &ConsumerGroup, topics: &dyn Topics) -> ClassicGr
             rebalance_timeout_ms: member.rebalance_timeout_ms(),
             session_timeout_ms: u64::try_from(session_timeout_ms).unwrap_or(0),
             protocols,
-            // It reads these until it joins again.
+            // The member consumes these partitions until it rejoins.
             assignment: assignment(&by_name(&member.current.assigned, topics)),
             expires_at: member.expires_at,
             ..OldMember::default()
@@ -191,7 +201,7 @@ fn downgraded(now: Now, group: &ConsumerGroup, topics: &dyn Topics) -> ClassicGr
     classic.generation = group.epoch;
     classic.protocol = classic.elect_protocol();
     if classic.members.is_empty() {
-        // How long its offsets are kept counts from when the last member left.
+        // Offset retention counts from the time at which the last member left.
         classic.protocol_type = Some(CONSUMER.to_owned());
         classic.set_state(GroupState::Empty, group.empty_since);
     } else {

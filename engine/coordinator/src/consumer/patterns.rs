@@ -1,28 +1,32 @@
-//! Topics that members want by pattern: a regular expression that matches the whole name, matched here (KIP-848).
+//! Server-side resolution of regular expression subscriptions. A pattern must match the whole topic
+//! name (KIP-848).
 
 use crate::step::Topics;
 use regex_lite::{Regex, RegexBuilder};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a compiled pattern may take: matching costs at most its size times the length of all names.
+/// The size limit of a compiled pattern. The cost of matching is at most this size times the total
+/// length of the topic names.
 const COMPILED_BYTES_MAX: usize = 64 * 1024;
-/// Different ones in one partition of `__consumer_offsets`.
+/// The maximum number of distinct patterns in one partition of `__consumer_offsets`.
 const PATTERNS_MAX: usize = 1000;
-/// How deep its brackets may go.
+/// The maximum nesting depth of a pattern.
 const NESTED_MAX: u32 = 50;
 
-/// The patterns in use, and the topics that match each. Many groups have the same ones: each is matched once.
+/// A cache of the patterns in use and the topics that match each. Groups share it, so each distinct
+/// pattern is matched once.
 #[derive(Debug, Default)]
 pub(crate) struct Patterns {
-    /// The topics that there were when patterns were matched last; none while there are no patterns.
+    /// The topic names at the time of the last match. The set is not maintained while there are no
+    /// patterns.
     names: BTreeSet<String>,
     known: BTreeMap<String, (Regex, BTreeSet<String>)>,
 }
 
-/// Compiles a pattern.
+/// Compiles a pattern so that it matches whole names.
 ///
 /// # Errors
-/// Why it is none, or too large.
+/// Returns a message if the pattern is invalid or too large.
 pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     let build = |text: &str| {
         let builder = &mut RegexBuilder::new(text);
@@ -30,16 +34,18 @@ pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
         limited.build().map_err(|error| error.to_string())
     };
     let bare = without_quotes(pattern);
-    // By itself first: within brackets `a)|(b` would be one, and match parts of names.
+    // Compile the pattern alone first. Inside the anchoring group, `a)|(b` would be valid and would
+    // match parts of names.
     build(&bare).and_then(|_| build(&format!("^(?:{bare})$")))
 }
 
-/// `\Q...\E`, which RE2 knows and many a client writes, spelled out.
+/// Replaces each `\Q...\E` section with its escaped text. RE2 supports this syntax, and many
+/// clients use it.
 fn without_quotes(pattern: &str) -> String {
     let mut out = String::new();
     let mut rest = pattern;
     while let Some((before, quoted)) = rest.split_once("\\Q") {
-        // A backslash before it makes it something else.
+        // The backslash is itself escaped, so this is not the start of a quote.
         if before.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
             out.push_str(before);
             out.push_str("\\Q");
@@ -56,14 +62,16 @@ fn without_quotes(pattern: &str) -> String {
 }
 
 impl Patterns {
-    /// The topics that match; none for what is no pattern.
+    /// The topics that match the pattern, which is cached on first use. An invalid pattern matches
+    /// nothing.
     pub(crate) fn topics_of(&mut self, pattern: &str, topics: &dyn Topics) -> &BTreeSet<String> {
         if self.known.is_empty() {
             self.names = topics.names().map(str::to_owned).collect();
         }
         let names = &self.names;
         let (_, topics) = self.known.entry(pattern.to_owned()).or_insert_with(|| {
-            // Patterns were looked at when their members brought them; what the log holds may be anything.
+            // Patterns from requests have been validated, but a pattern from the log may be
+            // invalid.
             let regex =
                 compile(pattern).unwrap_or_else(|_| Regex::new("$.^").expect("matches nothing"));
             let topics = names.iter().filter(|name| regex.is_match(name)).cloned().collect();
@@ -72,17 +80,17 @@ impl Patterns {
         topics
     }
 
-    /// The same, of a pattern that `topics_of` has seen.
+    /// The topics that match a cached pattern, or `None` if `topics_of` has not cached it.
     pub(crate) fn matched(&self, pattern: &str) -> Option<&BTreeSet<String>> {
         self.known.get(pattern).map(|(_, topics)| topics)
     }
 
-    /// Whether there is no place for another one.
+    /// Whether the cache has reached `PATTERNS_MAX`.
     pub(crate) fn is_full(&self) -> bool {
         self.known.len() >= PATTERNS_MAX
     }
 
-    /// Forgets those that are not used any more.
+    /// Evicts the patterns that are not in `in_use`.
     pub(crate) fn keep(&mut self, in_use: &BTreeSet<String>) {
         self.known.retain(|pattern, _| in_use.contains(pattern));
     }
@@ -104,7 +112,7 @@ impl Patterns {
         }
     }
 
-    /// These are the topics now. Only names that are new are matched.
+    /// Updates all patterns from the full topic list. Only new names are matched.
     pub(crate) fn on_topics(&mut self, topics: &dyn Topics) {
         if self.known.is_empty() {
             self.names.clear();
@@ -126,7 +134,7 @@ mod tests {
     use model::TopicId;
 
     #[test]
-    fn a_pattern_matches_whole_names_and_follows_the_topics() {
+    fn pattern_matches_whole_names_and_tracks_topic_changes() {
         let topics = |names: &[&str]| -> BTreeMap<String, (TopicId, i32)> {
             names.iter().map(|name| ((*name).to_owned(), (TopicId::ZERO, 1))).collect()
         };
@@ -141,7 +149,7 @@ mod tests {
         patterns.on_topics(&second);
         assert_eq!(patterns.matched("a.*"), Some(&BTreeSet::from(["a2".to_owned()])));
         assert_eq!(patterns.topics_of("b|c", &second).len(), 2);
-        assert_eq!(patterns.matched("("), None, "nobody uses it any more");
+        assert_eq!(patterns.matched("("), None, "an unused pattern is evicted");
         patterns.keep(&BTreeSet::new());
         patterns.on_topics(&second);
         assert!(patterns.names.is_empty());
@@ -149,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn quoted_text_is_meant_as_it_is() {
+    fn quoted_text_matches_literally() {
         let matches = |pattern: &str, name: &str| compile(pattern).unwrap().is_match(name);
         assert!(matches(r"\Qa.b\E.*", "a.b-c") && !matches(r"\Qa.b\E.*", "axb"));
         assert!(matches(r"x\Q.", "x.") && !matches(r"x\Q.", "xy"));
@@ -157,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn what_would_explode_is_refused() {
+    fn invalid_or_oversized_pattern_is_rejected() {
         for pattern in ["((a{100}){100}){100}", "(", "a)|(b", "a{99999999}", &"(".repeat(10_000)] {
             assert!(compile(pattern).is_err(), "{pattern}");
         }
         let many: Vec<String> = (0..50).map(|number| format!("orders-{number}")).collect();
         assert!(compile(&many.join("|")).is_ok());
-        // Slow where a matcher goes back; not here.
+        // This pattern takes exponential time in a backtracking engine, but not in this one.
         assert!(!compile("(a*)*b").unwrap().is_match(&"a".repeat(249)));
     }
 }

@@ -1,36 +1,40 @@
-//! Members trade partitions, one for one, so that more are read in a rack that has a replica of them (KIP-881).
+//! Rack-aware assignment: members swap partitions one for one, so that more partitions are consumed
+//! in a rack that has a replica (KIP-881).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A partition, and who is to have it.
-pub(super) struct Given<'a> {
+/// A partition and the member that it is assigned to.
+pub(super) struct Placement<'a> {
     pub(super) member: usize,
-    /// Where that member stands.
+    /// The member's rack.
     pub(super) rack: Option<&'a str>,
-    /// Where the partition's replicas are.
+    /// The racks of the partition's replicas.
     pub(super) replicas: Vec<&'a str>,
-    /// The member has had it so far: others are traded first.
+    /// Whether the member had this partition in the previous assignment. Other partitions are
+    /// swapped first.
     pub(super) stays: bool,
 }
 
-/// The rack of who has a partition, and a rack to which it may go without loss; `None`: to any, for it is far now.
+/// The rack of a partition's current member, and a rack to which the partition can move without
+/// losing locality. The second is `None`, meaning any rack, if the partition is not rack-local now.
 type Offer<'a> = (Option<&'a str>, Option<&'a str>);
 
-impl<'a> Given<'a> {
-    fn is_near(&self) -> bool {
+impl<'a> Placement<'a> {
+    fn is_rack_local(&self) -> bool {
         self.rack.is_some_and(|rack| self.replicas.contains(&rack))
     }
 
     fn offers(&self) -> Vec<Offer<'a>> {
-        match self.is_near() {
+        match self.is_rack_local() {
             true => self.replicas.iter().map(|to| (self.rack, Some(*to))).collect(),
             false => vec![(self.rack, None)],
         }
     }
 }
 
-/// Trades until no trade of two brings one more near. Each member must be willing to take any of them.
-pub(super) fn trade(all: &mut [Given<'_>]) {
+/// Swaps partitions until no pairwise swap increases the number of rack-local partitions. Every
+/// member must subscribe to all the partitions in `all`.
+pub(super) fn trade(all: &mut [Placement<'_>]) {
     let mut market: BTreeMap<Offer<'_>, BTreeSet<(bool, usize)>> = BTreeMap::new();
     for (at, one) in all.iter().enumerate() {
         for offer in one.offers() {
@@ -41,7 +45,7 @@ pub(super) fn trade(all: &mut [Given<'_>]) {
     while std::mem::take(&mut has_traded) {
         for at in 0..all.len() {
             let far = &all[at];
-            let better = far.replicas.iter().filter(|_| !far.is_near());
+            let better = far.replicas.iter().filter(|_| !far.is_rack_local());
             let wanted = better.flat_map(|rack| [(Some(*rack), None), (Some(*rack), far.rack)]);
             let found = wanted.filter_map(|offer| market.get(&offer)?.first()).min();
             let Some(&(_, other)) = found else { continue };

@@ -1,5 +1,6 @@
-//! The records of consumer groups in `__consumer_offsets`, in Kafka's format: keys 3, 5 to 8 and 16. Read with what newer
-//! versions add as tagged fields, written with those that Weir has.
+//! The records of consumer groups in `__consumer_offsets`, in Kafka's format: key types 3 to 8 and
+//! 16. The reader skips tagged fields that newer versions add, and the writer emits those that Weir
+//! supports.
 
 use super::member::{ClassicMember, CurrentAssignment, MemberMetadata, MemberState};
 use super::partitions::{Held, Partitions};
@@ -11,24 +12,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::WireError;
 use wire::primitives::{Reader, put_count, put_no_tags, put_string};
 
-/// What a record is about.
+/// The key of a consumer group record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
-    /// The group and its epoch.
+    /// ConsumerGroupMetadata: the group epoch.
     Epoch { group: String },
-    /// What a member says of itself.
+    /// ConsumerGroupMemberMetadata: a member's identity and subscription.
     Member { group: String, member_id: String },
-    /// The epoch of the target assignment.
+    /// ConsumerGroupTargetAssignmentMetadata: the assignment epoch.
     AssignmentEpoch { group: String },
-    /// What a member is to have.
+    /// ConsumerGroupTargetAssignmentMember: a member's target assignment.
     Target { group: String, member_id: String },
-    /// What a member has.
+    /// ConsumerGroupCurrentMemberAssignment: a member's current assignment.
     Current { group: String, member_id: String },
-    /// Of the group, and read by other software alone: its topics' metadata (key 4), a resolved pattern (16).
+    /// A record of the group whose value Weir does not read: partition metadata (key type 4) or a
+    /// resolved regular expression (16).
     Foreign { group: String, key: Vec<u8> },
 }
 
-/// What a record says of a group.
+/// The decoded value of a consumer group record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Epoch { epoch: i32, topics_hash: i64 },
@@ -39,7 +41,7 @@ pub(crate) enum Value {
     Foreign,
 }
 
-/// A record of a consumer group; no value ends what its key names.
+/// A decoded consumer group record. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
     pub(crate) key: Key,
@@ -47,7 +49,7 @@ pub struct ConsumerRecord {
 }
 
 impl Key {
-    /// The group that it is of.
+    /// The group id in the key.
     pub(crate) fn group(&self) -> &str {
         match self {
             Self::Epoch { group }
@@ -68,7 +70,8 @@ const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
 const PATTERN: i16 = 16;
 
-/// The topics of a pattern. Without version and time: Apache Kafka's coordinator goes on with them, and matches anew at once.
+/// The record of a resolved regular expression. Its version and timestamp are zero, so Apache
+/// Kafka's coordinator uses these topics and resolves the pattern again immediately.
 pub(crate) fn pattern(group: &str, pattern: &str, topics: &[&String]) -> LogRecord {
     record(key_of(PATTERN, group, Some(pattern)), |out| {
         put_count(out, Some(topics.len()), true);
@@ -78,7 +81,7 @@ pub(crate) fn pattern(group: &str, pattern: &str, topics: &[&String]) -> LogReco
     })
 }
 
-/// Whether a key is that of such a record.
+/// Whether this is the key of a resolved regular expression.
 pub(crate) fn is_of_pattern(key: &[u8]) -> bool {
     key.starts_with(&PATTERN.to_be_bytes())
 }
@@ -95,7 +98,8 @@ fn key_bytes(key: &Key) -> Vec<u8> {
     key_of(number, group, member_id.map(String::as_str))
 }
 
-/// Reads a key, after its number; `None` for numbers that are not of consumer groups.
+/// Decodes the whole key, whose type is `number`. Returns `None` if the type does not belong to
+/// consumer groups.
 pub(crate) fn read_key(number: i16, whole: &[u8]) -> Result<Option<Key>, WireError> {
     let mut reader = Reader::new(whole);
     reader.i16()?;
@@ -111,20 +115,20 @@ pub(crate) fn read_key(number: i16, whole: &[u8]) -> Result<Option<Key>, WireErr
     }))
 }
 
-/// A tombstone.
-pub(crate) fn end(key: &Key) -> LogRecord {
+/// The tombstone for a key.
+pub(crate) fn tombstone(key: &Key) -> LogRecord {
     LogRecord { key: key_bytes(key), value: None }
 }
 
-/// The tombstones of a member, as Kafka orders them: what it has goes first.
-pub(crate) fn ends_of_member(group: &str, member_id: &str) -> [LogRecord; 3] {
+/// The tombstones of a member in Kafka's order: current assignment, target assignment, metadata.
+pub(crate) fn member_tombstones(group: &str, member_id: &str) -> [LogRecord; 3] {
     let (group, member_id) = (group.to_owned(), member_id.to_owned());
     let all = [
         Key::Current { group: group.clone(), member_id: member_id.clone() },
         Key::Target { group: group.clone(), member_id: member_id.clone() },
         Key::Member { group, member_id },
     ];
-    all.map(|key| end(&key))
+    all.map(|key| tombstone(&key))
 }
 
 fn value(key: &Key, write: impl FnOnce(&mut Vec<u8>)) -> LogRecord {
@@ -157,9 +161,9 @@ pub(crate) fn member(group: &str, member_id: &str, metadata: &MemberMetadata) ->
         put_string(out, Some(&metadata.pattern), true);
         out.extend_from_slice(&metadata.rebalance_timeout_ms.to_be_bytes());
         put_string(out, metadata.assignor.as_deref(), true);
-        // Without the tag Apache Kafka takes it for a classic member.
+        // Without this tag, Apache Kafka would treat the member as a classic-protocol member.
         let Some(classic) = &metadata.classic else { return put_tag(out, &[0]) };
-        // A structure that may be null.
+        // The struct is nullable, and 1 marks it as present.
         let mut inside = vec![1];
         inside.extend_from_slice(&classic.session_timeout_ms.to_be_bytes());
         put_count(&mut inside, Some(classic.protocols.len()), true);
@@ -206,7 +210,7 @@ pub(crate) fn current(group: &str, member_id: &str, current: &CurrentAssignment)
     })
 }
 
-/// Reads the value of a key.
+/// Decodes the value that belongs to `key`.
 pub(crate) fn read_value(key: &Key, value: &[u8]) -> Result<Value, WireError> {
     let mut reader = Reader::new(value);
     if reader.i16()? != 0 && !matches!(key, Key::Foreign { .. }) {
@@ -283,7 +287,8 @@ fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment, WireError>
             }
             let mut of_topic = BTreeMap::new();
             for partition in partitions {
-                // Older software does not say since when.
+                // Older versions do not record when a partition was assigned, so use the member
+                // epoch.
                 let since = since.as_mut().map(Reader::i32).transpose()?;
                 of_topic.insert(partition, since.unwrap_or(epoch));
             }
@@ -339,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn records_read_back_as_written_and_damage_never_panics() {
+    fn records_round_trip_and_corrupt_values_never_panic() {
         for (record, expected) in all() {
             let number = i16::from_be_bytes([record.key[0], record.key[1]]);
             let key = read_key(number, &record.key).unwrap().unwrap();
@@ -348,25 +353,25 @@ mod tests {
             assert_eq!(read_value(&key, &value).unwrap(), expected);
             for cut in 0..value.len() {
                 let _ = read_value(&key, &value[..cut]);
-                let mut damaged = value.clone();
-                damaged[cut] ^= 0x81;
-                let _ = read_value(&key, &damaged);
+                let mut corrupt = value.clone();
+                corrupt[cut] ^= 0x81;
+                let _ = read_value(&key, &corrupt);
             }
         }
     }
 
     #[test]
-    fn a_value_is_what_kafka_writes() {
+    fn current_assignment_record_matches_kafka_bytes() {
         let (record, _) = all().swap_remove(5);
         assert_eq!(record.key, b"\0\x08\0\x01g\0\x01m");
         let mut expected = b"\0\0\0\0\0\x05\0\0\0\x04\x01\x02".to_vec();
         expected.extend_from_slice(&[1; 16]);
-        // Partitions 0 and 3; the tagged field says: since epochs 4 and 4.
+        // Partitions 0 and 3, followed by a tagged field with their assignment epochs, 4 and 4.
         expected.extend_from_slice(b"\x03\0\0\0\0\0\0\0\x03\x01\0\x09\x03\0\0\0\x04\0\0\0\x04\x02");
         expected.extend_from_slice(&[2; 16]);
         expected.extend_from_slice(b"\x02\0\0\0\x01\x01\0\x05\x02\0\0\0\x02\0");
         assert_eq!(record.value.unwrap(), expected);
-        // Kafka 4.0 knows no epochs of partitions.
+        // Kafka 4.0 does not write per-partition assignment epochs.
         let old = b"\0\0\0\0\0\x05\0\0\0\x04\0\x02AAAAAAAAAAAAAAAA\x02\0\0\0\x01\0\x01\0";
         let key = Key::Current { group: "g".to_owned(), member_id: "m".to_owned() };
         let Value::Current(read) = read_value(&key, old).unwrap() else { panic!() };
@@ -374,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_not_classic_is_as_kafka_writes_it() {
+    fn consumer_protocol_member_record_matches_kafka_bytes() {
         // From a log of Apache Kafka 4.4.
         let theirs =
             b"\0\0\0\0\x08rdkafka\x0b/127.0.0.1\x02\x06mixed\x01\0\x04\x93\xe0\0\x01\0\x01\0";

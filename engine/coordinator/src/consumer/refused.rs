@@ -1,8 +1,9 @@
-//! Why a request of the consumer protocol is refused.
+//! The error type for rejected group requests.
 
 use model::ErrorCode;
 
-/// Why a request is refused: Kafka's code, and words for a person.
+/// A Kafka error code and an error message. On the JoinGroup path, the string is the member id for
+/// the response instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Refused(pub(crate) ErrorCode, pub(crate) String);
 

@@ -1,30 +1,31 @@
-//! The assignor "simple": every partition has somebody, every member has something, and little moves.
+//! The `simple` assignor of share groups. Every subscribed partition gets at least one member,
+//! every member with a subscribed topic gets at least one partition, and the assignment is sticky.
 
 use crate::consumer::partitions::{Partitions, has};
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member as the assignor sees it.
+/// The assignor's view of a member.
 #[derive(Clone, Debug)]
 pub(super) struct Worker<'a> {
-    /// Topics that it wants.
-    pub(super) wants: BTreeSet<TopicId>,
-    /// What it was to have so far.
+    /// The subscribed topics.
+    pub(super) subscribed: BTreeSet<TopicId>,
+    /// The member's previous target assignment.
     pub(super) before: &'a Partitions,
 }
 
-/// What was given so far.
-struct Given<'a> {
+/// The assignment under construction.
+struct AssignmentBuilder<'a> {
     workers: &'a [Worker<'a>],
     assigned: Vec<Partitions>,
-    /// Members by how much they have.
+    /// Pairs of partition count and member index, with the least loaded member first.
     by_load: BTreeSet<(usize, usize)>,
     loads: Vec<usize>,
-    /// How many members each partition has.
+    /// The number of members assigned to each partition.
     shared: BTreeMap<(TopicId, i32), usize>,
 }
 
-impl Given<'_> {
+impl AssignmentBuilder<'_> {
     fn give(&mut self, worker: usize, place: (TopicId, i32)) {
         let load = self.loads[worker];
         self.assigned[worker].entry(place.0).or_default().insert(place.1);
@@ -38,7 +39,8 @@ impl Given<'_> {
         self.shared.get(&place).copied().unwrap_or(0)
     }
 
-    /// Lets members keep what they had, as far as that is not more than their part.
+    /// Lets each member keep its previous partitions, up to its quota and up to `sharing` members
+    /// per partition.
     fn keep(&mut self, topics: &BTreeMap<TopicId, i32>, sharing: usize, working: usize) {
         let total = topics.values().map(|count| *count as usize).sum::<usize>() * sharing;
         let (each, mut more) = (total / working, total % working);
@@ -46,7 +48,7 @@ impl Given<'_> {
         let mut order: Vec<usize> = (0..self.workers.len()).collect();
         order.sort_by_key(|at| std::cmp::Reverse(load(&self.workers[*at])));
         for worker in order {
-            let Worker { wants, before } = &self.workers[worker];
+            let Worker { subscribed: wants, before } = &self.workers[worker];
             let is_larger = more > 0 && load(&self.workers[worker]) > each;
             more -= usize::from(is_larger);
             let part = each + usize::from(is_larger);
@@ -61,17 +63,20 @@ impl Given<'_> {
     }
 }
 
-/// What each is to have, in their order. `counts` says how many partitions each topic has.
+/// Returns the target assignment of each member, in the order of `workers`. `counts` has the
+/// partition count of each topic.
 pub(super) fn assign(workers: &[Worker<'_>], counts: &BTreeMap<TopicId, i32>) -> Vec<Partitions> {
-    let wanted: BTreeSet<TopicId> = workers.iter().flat_map(|one| &one.wants).copied().collect();
+    let wanted: BTreeSet<TopicId> =
+        workers.iter().flat_map(|one| &one.subscribed).copied().collect();
     let topics: BTreeMap<TopicId, i32> = counts
         .iter()
         .filter(|(topic, count)| **count > 0 && wanted.contains(topic))
         .map(|(topic, count)| (*topic, *count))
         .collect();
-    let is_working = |one: &&Worker<'_>| one.wants.iter().any(|topic| topics.contains_key(topic));
+    let is_working =
+        |one: &&Worker<'_>| one.subscribed.iter().any(|topic| topics.contains_key(topic));
     let working = workers.iter().filter(is_working).count();
-    let mut given = Given {
+    let mut given = AssignmentBuilder {
         workers,
         assigned: vec![Partitions::new(); workers.len()],
         by_load: (0..workers.len()).map(|worker| (0, worker)).collect(),
@@ -82,22 +87,22 @@ pub(super) fn assign(workers: &[Worker<'_>], counts: &BTreeMap<TopicId, i32>) ->
         return given.assigned;
     }
     let all = || topics.iter().flat_map(|(topic, count)| (0..*count).map(|index| (*topic, index)));
-    // With more members than partitions each partition has several.
+    // If there are more members than partitions, several members share each partition.
     let sharing = working.div_ceil(all().count());
     given.keep(&topics, sharing, working);
     for place in all() {
         for _ in given.members_of(place)..sharing {
             let can = |(_, worker): &&(usize, usize)| {
                 let has_it = has(&given.assigned[*worker], &place.0, place.1);
-                workers[*worker].wants.contains(&place.0) && !has_it
+                workers[*worker].subscribed.contains(&place.0) && !has_it
             };
             let Some(&(_, worker)) = given.by_load.iter().find(can) else { break };
             given.give(worker, place);
         }
     }
-    // Whoever wants other topics than most may have been left out.
+    // A member whose subscription differs from the others may still have no partition.
     for (worker, one) in workers.iter().enumerate() {
-        let fewest = all().filter(|(topic, _)| one.wants.contains(topic));
+        let fewest = all().filter(|(topic, _)| one.subscribed.contains(topic));
         let fewest = fewest.min_by_key(|place| given.members_of(*place));
         if let Some(place) = fewest.filter(|_| given.loads[worker] == 0) {
             given.give(worker, place);
@@ -120,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_has_somebody_and_every_member_something() {
+    fn every_partition_gets_a_member_and_every_member_a_partition() {
         for seed in 0..3_000u64 {
             let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
             let topics = 1 + random(&mut state, 4);
@@ -137,7 +142,7 @@ mod tests {
             let mut before = vec![Partitions::new(); wishes.len()];
             for round in 0..4 {
                 let worker = |(wants, before): (&BTreeSet<TopicId>, _)| Worker {
-                    wants: wants.clone(),
+                    subscribed: wants.clone(),
                     before,
                 };
                 let workers: Vec<_> = wishes.iter().zip(&before).map(worker).collect();
@@ -159,7 +164,11 @@ mod tests {
                     let spread = loads.iter().max().unwrap() - loads.iter().min().unwrap();
                     assert!(spread <= 1, "{at}: {loads:?}");
                     let workers: Vec<_> = wishes.iter().zip(&assigned).map(worker).collect();
-                    assert_eq!(assign(&workers, &counts), assigned, "{at}: nothing moves unasked");
+                    assert_eq!(
+                        assign(&workers, &counts),
+                        assigned,
+                        "{at}: the assignment is stable"
+                    );
                 }
                 before = assigned;
                 if round % 2 == 0 {

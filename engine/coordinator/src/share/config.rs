@@ -1,16 +1,16 @@
-//! What holds for all share groups, as the broker's settings say.
+//! The broker settings that apply to all share groups.
 
-/// What holds for share groups (`group.share.*`).
+/// The settings of share groups (`group.share.*`).
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct ShareGroupConfig {
     pub session_timeout_ms: u64,
-    /// Members are told to come so often.
+    /// The heartbeat interval that the coordinator returns to members.
     pub heartbeat_interval_ms: i32,
     pub size_max: usize,
 }
 
-/// As Kafka has it.
+/// Kafka's defaults.
 impl Default for ShareGroupConfig {
     fn default() -> Self {
         Self { session_timeout_ms: 45_000, heartbeat_interval_ms: 5_000, size_max: 200 }

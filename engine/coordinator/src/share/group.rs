@@ -1,7 +1,8 @@
-//! A share group: its members, its epochs, and of which partitions it has a state.
+//! The state of a share group (KIP-932): its members, epochs, target assignment, and the partitions
+//! for which it has share-partition state.
 
 use super::assignor::{Worker, assign};
-use super::member::{ShareMember, WithState};
+use super::member::{ShareMember, StatePartitions};
 use super::records::{self, Key, Value};
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::partitions::Partitions;
@@ -10,21 +11,22 @@ use crate::step::{Now, Topics};
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A group.
+/// A share group. Several members may be assigned the same partition, so there is no revocation.
 #[derive(Debug, Default)]
 pub(crate) struct ShareGroup {
-    /// Raised with every change of members or topics.
+    /// The group epoch. It increases when the members, their subscriptions or the subscribed topics
+    /// change.
     pub(crate) epoch: i32,
-    /// The epoch that the target assignment was made for.
+    /// The group epoch for which the target assignment was computed.
     pub(crate) assignment_epoch: i32,
     pub(crate) topics_hash: i64,
     pub(crate) members: BTreeMap<String, ShareMember>,
     target: BTreeMap<String, Partitions>,
-    pub(crate) with_state: WithState,
+    pub(crate) state_partitions: StatePartitions,
 }
 
 impl ShareGroup {
-    /// How far it is, in Kafka's words.
+    /// The name of the group's state, as Kafka reports it.
     pub(crate) fn state(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }
     }
@@ -34,7 +36,7 @@ impl ShareGroup {
         self.target.get(member_id).unwrap_or(&NONE)
     }
 
-    /// Takes a member out.
+    /// Removes a member and its target assignment.
     pub(crate) fn remove(&mut self, member_id: &str) {
         self.members.remove(member_id);
         self.target.remove(member_id);
@@ -44,19 +46,25 @@ impl ShareGroup {
         self.members.values().flat_map(|member| &member.metadata.topics).cloned().collect()
     }
 
-    /// What stands for the topics that members want, as they are now.
+    /// The hash of the current ids and partition counts of the subscribed topics.
     pub(crate) fn hash_now(&self, topics: &dyn Topics) -> i64 {
         ConsumerGroup::hash_of(&self.subscribed_topics(), topics)
     }
 
-    /// Makes the target assignment for the group's epoch. Returns whose target is another one now.
+    /// Computes the target assignment for the current group epoch. Returns the ids of the members
+    /// whose target changed.
     pub(crate) fn assign(&mut self, topics: &dyn Topics) -> Vec<String> {
         let names = self.subscribed_topics();
         let known: BTreeMap<&String, (TopicId, i32)> =
             names.iter().filter_map(|name| Some((name, topics.find(name)?))).collect();
         let counts = known.values().copied().collect();
         let worker = |(member_id, member): (&String, &ShareMember)| Worker {
-            wants: member.metadata.topics.iter().filter_map(|t| Some(known.get(t)?.0)).collect(),
+            subscribed: member
+                .metadata
+                .topics
+                .iter()
+                .filter_map(|t| Some(known.get(t)?.0))
+                .collect(),
             before: self.target_of(member_id),
         };
         let workers: Vec<_> = self.members.iter().map(worker).collect();
@@ -72,20 +80,21 @@ impl ShareGroup {
         ids
     }
 
-    /// Notes that the group has a state of all partitions that somebody is to fetch from. True if any is new.
+    /// Adds every partition of the target assignment to the partitions that have share-partition
+    /// state. Returns true if any was new.
     pub(crate) fn note_states(&mut self, topics: &dyn Topics) -> bool {
-        let known: BTreeSet<TopicId> = self.with_state.all.keys().copied().collect();
+        let known: BTreeSet<TopicId> = self.state_partitions.all.keys().copied().collect();
         let mut any = false;
         for (topic, partitions) in self.target.values().flatten() {
             let name = topics.name_of(*topic).unwrap_or_default();
             for partition in partitions {
-                any |= self.with_state.note(*topic, name, *partition, known.contains(topic));
+                any |= self.state_partitions.note(*topic, name, *partition, known.contains(topic));
             }
         }
         any
     }
 
-    /// Takes in a record.
+    /// Applies a record from the log.
     pub(crate) fn replay(&mut self, key: Key, value: Option<Value>) {
         match (key, value) {
             (Key::Member(id), Some(Value::Member(metadata))) => {
@@ -103,22 +112,23 @@ impl ShareGroup {
                 (member.epoch, member.previous_epoch) = (epoch, previous_epoch);
                 member.assigned = assigned;
             }
-            (_, Some(Value::WithState(with_state))) => self.with_state = with_state,
-            (Key::WithState, None) => self.with_state = WithState::default(),
-            // Their ends come with the group's, or the member's.
+            (_, Some(Value::StatePartitions(with_state))) => self.state_partitions = with_state,
+            (Key::StatePartitions, None) => self.state_partitions = StatePartitions::default(),
+            // These tombstones are written only when the group or the member is deleted, which
+            // another tombstone signals.
             (Key::Epoch | Key::AssignmentEpoch | Key::Current(_), None) => {}
-            (_, Some(_)) => unreachable!("a value is read as its key says"),
+            (_, Some(_)) => unreachable!("the value type matches the key type"),
         }
     }
 
-    /// The log has been read: sessions begin.
+    /// Completes loading by starting the members' session timeouts.
     pub(crate) fn on_loaded(&mut self, now: Now, session_timeout_ms: u64) {
         for member in self.members.values_mut() {
             member.expires_at = now.ms + session_timeout_ms;
         }
     }
 
-    /// What the log must say to bring it back.
+    /// The records that restore the group's current state.
     pub(crate) fn records(&self, id: &str) -> Vec<LogRecord> {
         let members = || self.members.iter();
         let metadata = members().map(|(member, m)| records::member(id, member, &m.metadata));
@@ -130,18 +140,18 @@ impl ShareGroup {
             .chain(targets)
             .chain([records::assignment_epoch(id, self.assignment_epoch)])
             .chain(current)
-            .chain([records::with_state(id, &self.with_state)])
+            .chain([records::state_partitions(id, &self.state_partitions)])
             .collect()
     }
 
-    /// What ends its records.
+    /// The tombstones that delete the group's records.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<LogRecord> {
-        let members = self.members.keys().flat_map(|member| records::ends_of_member(id, member));
-        let own = [Key::WithState, Key::AssignmentEpoch, Key::Epoch];
-        members.chain(own.map(|key| records::end(id, &key))).collect()
+        let members = self.members.keys().flat_map(|member| records::member_tombstones(id, member));
+        let own = [Key::StatePartitions, Key::AssignmentEpoch, Key::Epoch];
+        members.chain(own.map(|key| records::tombstone(id, &key))).collect()
     }
 
-    /// When something is due next.
+    /// The earliest session deadline of any member.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
         self.members.values().map(|member| member.expires_at).min()
     }

@@ -1,4 +1,5 @@
-//! ShareGroupDescribe, and of which partitions a group has a state.
+//! The ShareGroupDescribe handler, and access to the list of partitions for which a share group has
+//! state.
 
 use super::group::ShareGroup;
 use super::member::NamedPartitions;
@@ -12,7 +13,7 @@ use wire::messages::{
     DescribedAssignment, DescribedShareGroup, DescribedShareMember, DescribedTopicPartitions,
 };
 
-/// The name of the one way to assign.
+/// The name of the only share group assignor.
 const ASSIGNOR: &str = "simple";
 
 impl GroupCoordinator {
@@ -23,26 +24,26 @@ impl GroupCoordinator {
         }
     }
 
-    /// A share group and its members.
+    /// Describes a share group and its members.
     #[must_use]
     pub fn describe_share_group(&self, id: &str, topics: &dyn Topics) -> DescribedShareGroup {
-        let mut shown = DescribedShareGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described = DescribedShareGroup { group_id: id.to_owned(), ..Default::default() };
         let Some(group) = self.share_group(id) else {
-            shown.error_code = ErrorCode::GroupIdNotFound.code();
+            described.error_code = ErrorCode::GroupIdNotFound.code();
             let is_there = self.groups.contains_key(id);
             let why = if is_there { "is not a share group" } else { "not found" };
-            shown.error_message = Some(format!("Group {id} {why}."));
-            return shown;
+            described.error_message = Some(format!("Group {id} {why}."));
+            return described;
         };
         let topic = |(topic_id, partitions): (&TopicId, &BTreeSet<i32>)| DescribedTopicPartitions {
             topic_id: *topic_id,
             topic_name: topics.name_of(*topic_id).unwrap_or_default().to_owned(),
             partitions: partitions.iter().copied().collect(),
         };
-        shown.group_state = group.state().to_owned();
-        shown.group_epoch = group.epoch;
-        shown.assignment_epoch = group.assignment_epoch;
-        shown.assignor_name = ASSIGNOR.to_owned();
+        described.group_state = group.state().to_owned();
+        described.group_epoch = group.epoch;
+        described.assignment_epoch = group.assignment_epoch;
+        described.assignor_name = ASSIGNOR.to_owned();
         let members = group.members.iter().map(|(member_id, member)| DescribedShareMember {
             member_id: member_id.clone(),
             rack_id: member.metadata.rack_id.clone(),
@@ -54,37 +55,40 @@ impl GroupCoordinator {
                 topic_partitions: member.assigned.iter().map(topic).collect(),
             },
         });
-        shown.members = members.collect();
-        shown
+        described.members = members.collect();
+        described
     }
 
-    /// Whether there is a share group of this name, or no group at all.
+    /// Whether the id belongs to a share group or to no group at all.
     #[must_use]
     pub fn may_be_share_group(&self, id: &str) -> bool {
         self.share_group(id).is_some() || !self.groups.contains_key(id)
     }
 
-    /// Partitions of which a share group has a state, by topic, and whether it has members; `None`: it is no such group.
+    /// The partitions for which the group has share-partition state, by topic, and whether the
+    /// group has members. Returns `None` if the id is not a share group.
     #[must_use]
     pub fn share_states_of(&self, id: &str) -> Option<(Vec<(TopicId, Vec<i32>)>, bool)> {
         let group = self.share_group(id)?;
-        let all = group.with_state.all.iter();
+        let all = group.state_partitions.all.iter();
         let all =
             all.map(|(topic, (_, partitions))| (*topic, partitions.iter().copied().collect()));
         Some((all.collect(), !group.members.is_empty()))
     }
 
-    /// Whether a share group begins with a partition's first record, whatever its settings say: its topic got it later.
-    /// `None`: the group has nothing to do with it.
+    /// Whether the group starts this partition at its first record, regardless of
+    /// `share.auto.offset.reset`. That applies to a partition that was added to a topic that the
+    /// group already consumed. Returns `None` if the group has no state for the partition.
     #[must_use]
-    pub fn share_begins_with_all(&self, id: &str, topic: TopicId, index: i32) -> Option<bool> {
-        let with_state = &self.share_group(id)?.with_state;
+    pub fn share_starts_at_earliest(&self, id: &str, topic: TopicId, index: i32) -> Option<bool> {
+        let with_state = &self.share_group(id)?.state_partitions;
         let has =
             |all: &NamedPartitions| all.get(&topic).is_some_and(|(_, all)| all.contains(&index));
         has(&with_state.all).then(|| has(&with_state.added))
     }
 
-    /// A share group without members forgets these topics, or has a state of these partitions from now on.
+    /// Updates and persists the list of partitions that have share-partition state. Removes the
+    /// topics in `forgotten` if the group is empty, and adds the partitions in `new`.
     pub fn change_share_states(
         &mut self,
         id: &str,
@@ -94,13 +98,13 @@ impl GroupCoordinator {
         let Some(Kind::Share(group)) = self.groups.get_mut(id).map(|group| &mut group.kind) else {
             return;
         };
-        // Who joined meanwhile is to fetch from them.
+        // A member that has joined in the meantime may fetch from these topics, so keep them.
         if group.members.is_empty() {
-            group.with_state.retain(|topic| !forgotten.contains(topic));
+            group.state_partitions.retain(|topic| !forgotten.contains(topic));
         }
         for (topic, name, partition) in new {
-            group.with_state.note(*topic, name, *partition, false);
+            group.state_partitions.note(*topic, name, *partition, false);
         }
-        self.effects.records.push(records::with_state(id, &group.with_state));
+        self.effects.records.push(records::state_partitions(id, &group.state_partitions));
     }
 }

@@ -1,6 +1,6 @@
-//! The records of share groups in `__consumer_offsets`, in Kafka's format: keys 10 to 15.
+//! The records of share groups in `__consumer_offsets`, in Kafka's format: key types 10 to 15.
 
-use super::member::{ShareMember, ShareMemberMetadata, WithState};
+use super::member::{ShareMember, ShareMemberMetadata, StatePartitions};
 use crate::consumer::partitions::Partitions;
 use crate::log_record::LogRecord;
 use crate::typed_records::{
@@ -11,24 +11,25 @@ use std::collections::BTreeSet;
 use wire::WireError;
 use wire::primitives::{Reader, put_count, put_no_tags, put_string};
 
-/// What a record is about.
+/// The key of a share group record, without the group id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
-    /// What a member says of itself.
+    /// ShareGroupMemberMetadata: a member's identity and subscription.
     Member(String),
-    /// The group and its epoch.
+    /// ShareGroupMetadata: the group epoch.
     Epoch,
-    /// The epoch of the target assignment.
+    /// ShareGroupTargetAssignmentMetadata: the assignment epoch.
     AssignmentEpoch,
-    /// What a member is to have.
+    /// ShareGroupTargetAssignmentMember: a member's target assignment.
     Target(String),
-    /// What a member has.
+    /// ShareGroupCurrentMemberAssignment: a member's current assignment.
     Current(String),
-    /// Partitions of which the group has a state.
-    WithState,
+    /// ShareGroupStatePartitionMetadata: the partitions for which the group has share-partition
+    /// state.
+    StatePartitions,
 }
 
-/// What a record says of a group.
+/// The decoded value of a share group record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Member(ShareMemberMetadata),
@@ -36,10 +37,10 @@ pub(crate) enum Value {
     AssignmentEpoch(i32),
     Target(Partitions),
     Current { epoch: i32, previous_epoch: i32, assigned: Partitions },
-    WithState(WithState),
+    StatePartitions(StatePartitions),
 }
 
-/// A record of a share group; no value ends what its key names.
+/// A decoded share group record. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupRecord {
     pub(crate) group: String,
@@ -52,7 +53,7 @@ const EPOCH: i16 = 11;
 const ASSIGNMENT_EPOCH: i16 = 12;
 const TARGET: i16 = 13;
 const CURRENT: i16 = 14;
-const WITH_STATE: i16 = 15;
+const STATE_PARTITIONS: i16 = 15;
 
 fn key_bytes(group: &str, key: &Key) -> Vec<u8> {
     match key {
@@ -61,11 +62,12 @@ fn key_bytes(group: &str, key: &Key) -> Vec<u8> {
         Key::AssignmentEpoch => key_of(ASSIGNMENT_EPOCH, group, None),
         Key::Target(id) => key_of(TARGET, group, Some(id)),
         Key::Current(id) => key_of(CURRENT, group, Some(id)),
-        Key::WithState => key_of(WITH_STATE, group, None),
+        Key::StatePartitions => key_of(STATE_PARTITIONS, group, None),
     }
 }
 
-/// Reads a record whose key has this number; `None` for those that are not of share groups.
+/// Decodes a record whose key type is `number`. Returns `None` if the type does not belong to share
+/// groups.
 pub(crate) fn read(
     number: i16,
     key: &[u8],
@@ -73,7 +75,7 @@ pub(crate) fn read(
 ) -> Result<Option<ShareGroupRecord>, WireError> {
     let mut reader = Reader::new(key);
     reader.i16()?;
-    if !(MEMBER..=WITH_STATE).contains(&number) {
+    if !(MEMBER..=STATE_PARTITIONS).contains(&number) {
         return Ok(None);
     }
     let group = text(&mut reader, false)?;
@@ -83,7 +85,7 @@ pub(crate) fn read(
         ASSIGNMENT_EPOCH => Key::AssignmentEpoch,
         TARGET => Key::Target(text(&mut reader, false)?),
         CURRENT => Key::Current(text(&mut reader, false)?),
-        _ => Key::WithState,
+        _ => Key::StatePartitions,
     };
     let value = value.map(|value| read_value(&key, value)).transpose()?;
     Ok(Some(ShareGroupRecord { group, key, value }))
@@ -113,9 +115,10 @@ fn read_value(key: &Key, value: &[u8]) -> Result<Value, WireError> {
             reader.i8()?;
             Value::Current { epoch, previous_epoch, assigned: read_all(&mut reader)? }
         }
-        Key::WithState => {
-            let mut with_state = WithState::default();
-            // Those that are to be initialised, those that are, and those that are being deleted, which have no partitions.
+        Key::StatePartitions => {
+            let mut with_state = StatePartitions::default();
+            // The record lists initializing topics, initialized topics and deleting topics. The
+            // third list has no partitions and is ignored.
             for is_added in [true, false] {
                 for _ in 0..reader.count(true)?.unwrap_or(0) {
                     let (topic, name) = (reader.topic_id()?, text(&mut reader, true)?);
@@ -125,7 +128,7 @@ fn read_value(key: &Key, value: &[u8]) -> Result<Value, WireError> {
                     reader.skip_tags(true)?;
                 }
             }
-            Value::WithState(with_state)
+            Value::StatePartitions(with_state)
         }
     })
 }
@@ -148,18 +151,18 @@ fn put_all(out: &mut Vec<u8>, all: &Partitions) {
     }
 }
 
-/// A tombstone.
-pub(crate) fn end(group: &str, key: &Key) -> LogRecord {
+/// The tombstone for a key.
+pub(crate) fn tombstone(group: &str, key: &Key) -> LogRecord {
     LogRecord { key: key_bytes(group, key), value: None }
 }
 
-/// The tombstones of a member: what it has goes first.
-pub(crate) fn ends_of_member(group: &str, member_id: &str) -> [LogRecord; 3] {
+/// The tombstones of a member in Kafka's order: current assignment, target assignment, metadata.
+pub(crate) fn member_tombstones(group: &str, member_id: &str) -> [LogRecord; 3] {
     let all = [Key::Current, Key::Target, Key::Member];
-    all.map(|key| end(group, &key(member_id.to_owned())))
+    all.map(|key| tombstone(group, &key(member_id.to_owned())))
 }
 
-/// A value that ends without tagged fields.
+/// Builds a record whose value ends with an empty section of tagged fields.
 fn value(group: &str, key: &Key, write: impl FnOnce(&mut Vec<u8>)) -> LogRecord {
     record(key_bytes(group, key), |out| {
         write(out);
@@ -196,14 +199,14 @@ pub(crate) fn current(group: &str, member_id: &str, member: &ShareMember) -> Log
     value(group, &Key::Current(member_id.to_owned()), |out| {
         out.extend_from_slice(&member.epoch.to_be_bytes());
         out.extend_from_slice(&member.previous_epoch.to_be_bytes());
-        // Stable: it has nothing to give up.
+        // The member state is always stable, because share group members never revoke partitions.
         out.push(0);
         put_all(out, &member.assigned);
     })
 }
 
-pub(crate) fn with_state(group: &str, all: &WithState) -> LogRecord {
-    value(group, &Key::WithState, |out| {
+pub(crate) fn state_partitions(group: &str, all: &StatePartitions) -> LogRecord {
+    value(group, &Key::StatePartitions, |out| {
         let is_added = |topic: &TopicId, index: &i32| {
             all.added.get(topic).is_some_and(|(_, added)| added.contains(index))
         };
@@ -244,7 +247,7 @@ mod tests {
             assigned: assigned.clone(),
             ..Default::default()
         };
-        let mut states = WithState::default();
+        let mut states = StatePartitions::default();
         states.note(TopicId([1; 16]), "t", 0, false);
         states.note(TopicId([1; 16]), "t", 2, true);
         vec![
@@ -253,12 +256,12 @@ mod tests {
             (assignment_epoch("g", 5), Value::AssignmentEpoch(5)),
             (target("g", "m", &assigned), Value::Target(assigned.clone())),
             (current("g", "m", &has), Value::Current { epoch: 5, previous_epoch: 4, assigned }),
-            (with_state("g", &states), Value::WithState(states)),
+            (state_partitions("g", &states), Value::StatePartitions(states)),
         ]
     }
 
     #[test]
-    fn records_read_back_as_written_and_damage_never_panics() {
+    fn records_round_trip_and_corrupt_values_never_panic() {
         for (record, expected) in all() {
             let number = i16::from_be_bytes([record.key[0], record.key[1]]);
             let value = record.value.unwrap();
@@ -267,18 +270,19 @@ mod tests {
             assert_eq!(found.value, Some(expected));
             for cut in 0..value.len() {
                 let _ = read(number, &record.key, Some(&value[..cut]));
-                let mut damaged = value.clone();
-                damaged[cut] ^= 0x81;
-                let _ = read(number, &record.key, Some(&damaged));
+                let mut corrupt = value.clone();
+                corrupt[cut] ^= 0x81;
+                let _ = read(number, &record.key, Some(&corrupt));
             }
         }
     }
 
     #[test]
-    fn a_value_is_what_kafka_writes() {
+    fn state_partition_record_matches_kafka_bytes() {
         let (record, _) = all().swap_remove(5);
         assert_eq!(record.key, b"\0\x0f\0\x01g");
-        // To be initialised: partition 2, which came later; initialised: partition 0; nothing goes.
+        // Partition 2 was added later and is initializing, partition 0 is initialized, and no topic
+        // is being deleted.
         let mut expected = b"\0\0\x02".to_vec();
         expected.extend_from_slice(&[1; 16]);
         expected.extend_from_slice(b"\x02t\x02\0\0\0\x02\0\x02");

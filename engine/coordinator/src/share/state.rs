@@ -1,26 +1,28 @@
-//! What a share group has done with a partition, and by what name.
+//! The persisted delivery state of a share-partition, and the key that identifies it.
 
 use model::TopicId;
 
-/// A group and a partition.
+/// Identifies a share-partition: one topic partition as consumed by one share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SharePartitionKey {
-    /// The group.
+    /// The share group id.
     pub group: String,
-    /// The topic.
+    /// The topic id.
     pub topic: TopicId,
-    /// The partition's index.
+    /// The partition index.
     pub partition: i32,
 }
 
-/// As Kafka names it: what it is placed in `__share_group_state` by.
+/// Kafka's form of the key, `group:topicId:partition`. It determines the partition of
+/// `__share_group_state`.
 impl std::fmt::Display for SharePartitionKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}:{}", self.group, self.topic, self.partition)
     }
 }
 
-/// Offsets that are equally far: 0 available, 2 acknowledged, 4 archived.
+/// An inclusive range of offsets with the same delivery count and state: 0 is available, 2 is
+/// acknowledged, and 4 is archived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct DeliveryBatch {
@@ -30,19 +32,21 @@ pub struct DeliveryBatch {
     pub delivery_count: i16,
 }
 
-/// What a group has done with a partition.
+/// The persisted delivery state of a share-partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct ShareState {
     pub snapshot_epoch: i32,
-    /// Raised when somebody sets where the group begins.
+    /// Increases when the start offset is reset. Writes with a lower state epoch are fenced.
     pub state_epoch: i32,
     pub leader_epoch: i32,
-    /// Everything below is done with; -1: not known yet.
+    /// The share-partition start offset. All lower offsets are acknowledged or archived. It is -1
+    /// until it has been determined.
     pub start_offset: i64,
-    /// Offsets from there on that are done with; -1: not known.
+    /// The number of acknowledged or archived offsets at or above the start offset, or -1 if
+    /// unknown.
     pub completed: i32,
-    /// Milliseconds since the Unix epoch.
+    /// The time at which the state was initialized, in milliseconds since the Unix epoch.
     pub created_ms: i64,
     pub batches: Vec<DeliveryBatch>,
 }

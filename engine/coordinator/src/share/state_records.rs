@@ -1,4 +1,5 @@
-//! The records of `__share_group_state`, in Kafka's format: key 0 a snapshot, key 1 what changed since.
+//! The records of `__share_group_state`, in Kafka's format: key type 0 is a ShareSnapshot, and key
+//! type 1 is a ShareUpdate.
 
 use super::state::{DeliveryBatch, SharePartitionKey, ShareState};
 use crate::log_record::LogRecord;
@@ -9,7 +10,7 @@ use wire::primitives::{Reader, put_count, put_no_tags, put_string};
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 
-/// What a record says; no value ends what its key names.
+/// A decoded record of `__share_group_state`. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum ShareStateRecord {
@@ -17,12 +18,12 @@ pub enum ShareStateRecord {
         key: SharePartitionKey,
         value: Option<ShareState>,
     },
-    /// What changed since the snapshot of that epoch.
+    /// The changes since the snapshot whose epoch the value names.
     Update {
         key: SharePartitionKey,
         value: Option<ShareState>,
     },
-    /// Newer software wrote it.
+    /// A record with an unknown key type, which newer software wrote.
     Unknown,
 }
 
@@ -34,12 +35,12 @@ fn key_bytes(key: &SharePartitionKey) -> Vec<u8> {
     out
 }
 
-/// A tombstone.
-pub(super) fn end(key: &SharePartitionKey) -> LogRecord {
+/// The tombstone for a share-partition.
+pub(super) fn tombstone(key: &SharePartitionKey) -> LogRecord {
     LogRecord { key: key_bytes(key), value: None }
 }
 
-/// All that is known of a partition.
+/// Builds a ShareSnapshot record, which holds the whole state of a share-partition.
 pub(super) fn snapshot(key: &SharePartitionKey, state: &ShareState, unix_ms: i64) -> LogRecord {
     record(key_bytes(key), |out| {
         for epoch in [state.snapshot_epoch, state.state_epoch, state.leader_epoch] {
@@ -60,10 +61,10 @@ pub(super) fn snapshot(key: &SharePartitionKey, state: &ShareState, unix_ms: i64
     })
 }
 
-/// Reads a record of `__share_group_state`.
+/// Decodes a record of `__share_group_state`.
 ///
 /// # Errors
-/// Bytes that are no such record.
+/// The key or value is malformed, or the value has an unsupported version.
 pub fn read(whole_key: &[u8], value: Option<&[u8]>) -> Result<ShareStateRecord, WireError> {
     let mut reader = Reader::new(whole_key);
     let number = reader.i16()?;
@@ -112,7 +113,7 @@ mod tests {
     use model::TopicId;
 
     #[test]
-    fn a_snapshot_is_what_kafka_writes_and_damage_never_panics() {
+    fn snapshot_matches_kafka_bytes_and_corrupt_values_never_panic() {
         let key = SharePartitionKey { group: "g".into(), topic: TopicId([1; 16]), partition: 2 };
         let batch =
             DeliveryBatch { first_offset: 5, last_offset: 6, delivery_state: 2, delivery_count: 3 };
@@ -141,11 +142,11 @@ mod tests {
         assert_eq!(found, ShareStateRecord::Snapshot { key: key.clone(), value: Some(state) });
         for cut in 0..value.len() {
             let _ = read(&written.key, Some(&value[..cut]));
-            let mut damaged = value.clone();
-            damaged[cut] ^= 0x81;
-            let _ = read(&written.key, Some(&damaged));
+            let mut corrupt = value.clone();
+            corrupt[cut] ^= 0x81;
+            let _ = read(&written.key, Some(&corrupt));
         }
-        // What changed: no epoch of the state, no times.
+        // A ShareUpdate has no state epoch and no timestamps.
         let mut update = written.key.clone();
         update[1] = 1;
         let changed = b"\0\0\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0\x09\x01\0";

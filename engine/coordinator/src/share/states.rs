@@ -1,7 +1,8 @@
-//! The share coordinator: what share groups have done with partitions, as the records of `__share_group_state` say it.
+//! The share coordinator: the delivery state of share-partitions, backed by `__share_group_state`.
 //!
-//! Each change writes the whole state of its partition, as Kafka's ShareSnapshot: compaction or pruning keeps the last, and a start
-//! needs no other. ShareUpdates, which say what changed, are read where other software has written them.
+//! Each change writes the whole state of its share-partition as a ShareSnapshot. Loading therefore
+//! needs only the latest record, which compaction or pruning keeps. Weir never writes ShareUpdate
+//! deltas, but reads those that Apache Kafka wrote.
 
 use super::state::{DeliveryBatch, SharePartitionKey, ShareState};
 use super::state_records::{self, ShareStateRecord, snapshot};
@@ -10,25 +11,28 @@ use crate::step::{Now, Topics};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 
-/// Batches that a state may have by requests of others: it is one record, and written whole.
+/// The maximum number of batches that `write` accepts in a request or in the merged state. The
+/// state is one record, which is always written whole.
 const BATCHES_MAX: usize = 10_000;
 
-/// A change of a state, by whoever leads the partition.
+/// A state change from the partition's leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct ShareStateUpdate {
     pub state_epoch: i32,
     pub leader_epoch: i32,
-    /// -1: as before.
+    /// The new start offset. In `write`, -1 leaves it unchanged.
     pub start_offset: i64,
     pub completed: i32,
     pub batches: Vec<DeliveryBatch>,
 }
 
 impl ShareState {
-    /// What is said now takes the place of what was said of the same offsets.
+    /// Merges an update into the state. The new batches overwrite the same offsets in existing
+    /// batches, and offsets below the start offset are dropped.
     fn merge(&mut self, start_offset: i64, batches: &[DeliveryBatch]) {
-        // A write that comes late must not bring back what is done.
+        // The start offset never decreases, so a delayed write cannot cause completed records to be
+        // redelivered.
         self.start_offset = self.start_offset.max(start_offset);
         let mut all: BTreeMap<i64, DeliveryBatch> =
             self.batches.drain(..).map(|batch| (batch.first_offset, batch)).collect();
@@ -56,28 +60,29 @@ impl ShareState {
     }
 }
 
-/// The states of one partition of `__share_group_state`.
+/// The share-partition states of one partition of `__share_group_state`.
 #[derive(Debug, Default)]
 pub struct ShareStates {
     states: BTreeMap<SharePartitionKey, ShareState>,
     records: Vec<LogRecord>,
-    /// The log has records that are not understood: `restate` could not say them again.
+    /// Set when replay meets a record of an unknown type. `snapshot_all` cannot rewrite such a
+    /// record, so the log must not be pruned.
     has_unknown: bool,
 }
 
 impl ShareStates {
-    /// The records that the steps since the last call are to append.
+    /// Returns and clears the records to append, accumulated since the last call.
     pub fn take_records(&mut self) -> Vec<LogRecord> {
         std::mem::take(&mut self.records)
     }
 
-    /// How many states there are.
+    /// The number of share-partitions that have a state.
     #[must_use]
     pub fn count(&self) -> usize {
         self.states.len()
     }
 
-    /// Takes in a record that was read back from the log.
+    /// Applies a record read from the log.
     pub fn replay(&mut self, record: ShareStateRecord) {
         match record {
             ShareStateRecord::Snapshot { key, value: Some(state) } => {
@@ -85,7 +90,7 @@ impl ShareStates {
             }
             ShareStateRecord::Snapshot { key, value: None } => drop(self.states.remove(&key)),
             ShareStateRecord::Update { key, value: Some(update) } => {
-                // One of an older snapshot says nothing any more.
+                // Ignore an update that belongs to an older snapshot.
                 let state = self.states.entry(key).or_default();
                 if update.snapshot_epoch >= state.snapshot_epoch {
                     state.leader_epoch = update.leader_epoch;
@@ -98,14 +103,15 @@ impl ShareStates {
         }
     }
 
-    /// What is known of a partition.
+    /// The state of a share-partition, if it has one.
     #[must_use]
     pub fn read(&self, key: &SharePartitionKey) -> Option<&ShareState> {
         self.states.get(key)
     }
 
-    /// The same, for who leads the partition in this epoch: whoever led before changes nothing from now on.
-    pub fn read_for(
+    /// Reads the state on behalf of the partition leader in `leader_epoch`. A higher epoch is
+    /// persisted, which fences the writes of earlier leaders.
+    pub fn read_and_fence(
         &mut self,
         now: Now,
         key: &SharePartitionKey,
@@ -124,8 +130,9 @@ impl ShareStates {
         self.states.insert(key.clone(), state);
     }
 
-    /// Writes every state once more; true if no record before is needed then.
-    pub fn restate(&mut self, now: Now) -> bool {
+    /// Writes a new snapshot of every state. Returns true if all earlier records are then
+    /// redundant. If the log has unknown records, writes nothing and returns false.
+    pub fn snapshot_all(&mut self, now: Now) -> bool {
         if self.has_unknown {
             return false;
         }
@@ -135,10 +142,11 @@ impl ShareStates {
         true
     }
 
-    /// Begins a state anew: `start_offset` -1 leaves it to whoever leads the partition.
+    /// Creates or resets a state. A `start_offset` of -1 leaves the choice to the partition leader.
     pub fn initialize(&mut self, now: Now, key: &SharePartitionKey, epoch: i32, start_offset: i64) {
         let known = self.states.get(key);
-        // It never goes down: Apache Kafka's coordinator would go by the highest in the log, and refuse every write.
+        // The state epoch never decreases. Apache Kafka's coordinator would use the highest epoch
+        // in the log and reject every later write.
         let higher = known.map(|known| known.state_epoch).filter(|known| *known > epoch);
         let state = ShareState {
             snapshot_epoch: known.map_or(0, |known| known.snapshot_epoch),
@@ -152,10 +160,11 @@ impl ShareStates {
         self.store(now, key, state);
     }
 
-    /// Keeps a change.
+    /// Merges an update into the state and persists the result.
     ///
     /// # Errors
-    /// Somebody else leads the partition by now, or the state was begun anew; or it would have too many batches.
+    /// `FencedStateEpoch` if the state has been reset, `FencedLeaderEpoch` if the partition has a
+    /// newer leader, and `InvalidRequest` if there are too many batches.
     pub fn write(
         &mut self,
         now: Now,
@@ -174,10 +183,10 @@ impl ShareStates {
         Ok(())
     }
 
-    /// As `write`, of all there is to say.
+    /// Replaces the start offset and all batches with those of the update, and persists the result.
     ///
     /// # Errors
-    /// As `write`.
+    /// `FencedStateEpoch` or `FencedLeaderEpoch`, as for `write`.
     pub fn replace(
         &mut self,
         now: Now,
@@ -208,14 +217,14 @@ impl ShareStates {
         Ok(ShareState { state_epoch, leader_epoch, completed: update.completed, ..state })
     }
 
-    /// Forgets what a group has done with a partition.
+    /// Deletes the state of a share-partition.
     pub fn delete(&mut self, key: &SharePartitionKey) {
         if self.states.remove(key).is_some() {
-            self.records.push(state_records::end(key));
+            self.records.push(state_records::tombstone(key));
         }
     }
 
-    /// Topics went: nothing of them is to be known.
+    /// Deletes the states of topics that no longer exist.
     pub fn on_topics(&mut self, topics: &dyn Topics) {
         let gone = self.states.keys().filter(|key| topics.name_of(key.topic).is_none());
         for key in gone.cloned().collect::<Vec<_>>() {
@@ -244,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_later_counts_offset_by_offset() {
+    fn later_write_overrides_earlier_batches_per_offset() {
         let mut states = ShareStates::default();
         states.initialize(NOW, &key(), 0, 10);
         states.write(NOW, &key(), &update(-1, &[batch(10, 19, 0)])).unwrap();
@@ -260,7 +269,7 @@ mod tests {
             let refused = states.write(NOW, &key(), &update(-1, some));
             assert_eq!(refused, Err(ErrorCode::InvalidRequest));
         }
-        // The log brings back what is there.
+        // Replaying the log restores the same state.
         let mut replayed = ShareStates::default();
         for record in states.take_records() {
             let read = state_records::read(&record.key, record.value.as_deref());
@@ -272,15 +281,15 @@ mod tests {
     }
 
     #[test]
-    fn a_log_with_records_that_are_not_understood_is_needed_whole() {
+    fn log_with_unknown_records_cannot_be_pruned() {
         let mut states = ShareStates::default();
-        assert!(states.restate(NOW));
+        assert!(states.snapshot_all(NOW));
         states.replay(ShareStateRecord::Unknown);
-        assert!(!states.restate(NOW));
+        assert!(!states.snapshot_all(NOW));
     }
 
     #[test]
-    fn whoever_leads_no_more_changes_nothing() {
+    fn write_with_stale_leader_or_state_epoch_is_fenced() {
         let mut states = ShareStates::default();
         states.initialize(NOW, &key(), 3, 10);
         let by = |state_epoch, leader_epoch| ShareStateUpdate {
@@ -294,7 +303,7 @@ mod tests {
         assert_eq!(states.write(NOW, &key(), &by(3, 4)), Err(ErrorCode::FencedLeaderEpoch));
         assert_eq!(states.replace(NOW, &key(), by(3, 4)), Err(ErrorCode::FencedLeaderEpoch));
         assert_eq!(states.read(&key()).unwrap().leader_epoch, 5);
-        states.read_for(NOW, &key(), 6).unwrap();
+        states.read_and_fence(NOW, &key(), 6).unwrap();
         assert_eq!(states.write(NOW, &key(), &by(3, 5)), Err(ErrorCode::FencedLeaderEpoch));
         states.initialize(NOW, &key(), 1, 0);
         assert_eq!(states.write(NOW, &key(), &by(3, 6)), Err(ErrorCode::FencedStateEpoch));

@@ -1,49 +1,52 @@
-//! Who is to have which tasks, and in which role: a pure function of members, tasks and what was so before.
+//! The task assignor of streams groups: a pure function of the members, the tasks and the previous
+//! target assignment.
 //!
-//! Active tasks are even over the members, those with state by themselves as well, and stay where they are or go where a copy
-//! of their state is. One that would go where none is stays for now, and a warm-up begins there. Standbys are in other
-//! processes than their task, as even as that allows.
+//! Active tasks are balanced across members, both overall and among the stateful tasks. A task
+//! stays with its owner or moves to a member that has its state. If the destination has not caught
+//! up, the task stays for now and the destination gets a warm-up task. Standby tasks run in other
+//! processes than their active task, and are balanced as far as that allows.
 
 use super::member::Progress;
 use super::tasks::{Role, Tasks};
-use super::topology::Job;
+use super::topology::SubtopologyTasks;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member, as the assignor sees it.
+/// The assignor's view of a member, which is a stream thread.
 #[derive(Clone, Debug)]
 pub(crate) struct Thread<'a> {
     pub(crate) process: &'a str,
-    /// What it was to have so far.
+    /// The member's previous target assignment.
     pub(crate) before: &'a Tasks,
     pub(crate) progress: &'a Progress,
 }
 
-/// How many copies there are to be.
+/// The settings for standby and warm-up tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Copies {
-    /// Standbys of each task with state.
+pub(crate) struct ReplicaConfig {
+    /// The number of standby replicas of each stateful task.
     pub(crate) standby: usize,
-    /// Warm-ups of all tasks.
+    /// The maximum number of warm-up tasks in the whole group.
     pub(crate) warmup: usize,
-    /// A copy that lacks no more records than this may become active.
+    /// A standby or warm-up task that lags by at most this number of records may become active.
     pub(crate) lag: i64,
 }
 
-/// A task, and who had it before in which role.
+/// A task, with the members that had it in the previous assignment and their roles.
 struct Task<'a> {
     subtopology: &'a str,
     partition: i32,
     is_stateful: bool,
     before: Vec<(Role, usize)>,
-    /// Who says that it has some of its state; after a restart nobody had anything.
+    /// The members that report local state for the task. After an application restart, this is the
+    /// only hint, because `before` is empty.
     known: Vec<usize>,
 }
 
-/// One result a member, in their order.
+/// Returns the target assignment of each member, in the order of `threads`.
 pub(crate) fn assign(
     threads: &[Thread<'_>],
-    jobs: &BTreeMap<String, Job>,
-    copies: Copies,
+    jobs: &BTreeMap<String, SubtopologyTasks>,
+    replicas: ReplicaConfig,
 ) -> Vec<Tasks> {
     if threads.is_empty() {
         return Vec::new();
@@ -55,7 +58,7 @@ pub(crate) fn assign(
         processes.entry(thread.process).or_insert(next);
     }
     let process_of = threads.iter().map(|thread| processes[thread.process]).collect();
-    let mut given = Given {
+    let mut given = AssignmentBuilder {
         threads,
         tasks: &tasks,
         process_of,
@@ -64,8 +67,8 @@ pub(crate) fn assign(
         by_load: (0..threads.len()).map(|thread| (0, thread)).collect(),
     };
     let wanted = given.spread_active();
-    given.place_active(&wanted, copies);
-    given.place_standbys(copies.standby.min(processes.len() - 1));
+    given.place_active(&wanted, replicas);
+    given.place_standbys(replicas.standby.min(processes.len() - 1));
     let mut assigned = vec![Tasks::new(); threads.len()];
     for (task, holders) in tasks.iter().zip(&given.holders) {
         for (role, thread) in holders {
@@ -76,8 +79,12 @@ pub(crate) fn assign(
     assigned
 }
 
-/// All tasks: partition by partition, so that those of a subtopology are spread.
-fn tasks_of<'a>(threads: &[Thread<'_>], jobs: &'a BTreeMap<String, Job>) -> Vec<Task<'a>> {
+/// Lists all tasks by partition and then by subtopology, so that the tasks of a subtopology are
+/// spread across members.
+fn tasks_of<'a>(
+    threads: &[Thread<'_>],
+    jobs: &'a BTreeMap<String, SubtopologyTasks>,
+) -> Vec<Task<'a>> {
     let mut had: BTreeMap<(&str, i32), Vec<(Role, usize)>> = BTreeMap::new();
     let mut known: BTreeMap<(&str, i32), Vec<usize>> = BTreeMap::new();
     for (at, thread) in threads.iter().enumerate() {
@@ -107,18 +114,19 @@ fn tasks_of<'a>(threads: &[Thread<'_>], jobs: &'a BTreeMap<String, Job>) -> Vec<
     tasks
 }
 
-/// What was given so far.
-struct Given<'a> {
+/// The assignment under construction.
+struct AssignmentBuilder<'a> {
     threads: &'a [Thread<'a>],
     tasks: &'a [Task<'a>],
     process_of: Vec<usize>,
-    /// By task.
+    /// For each task, the roles and indexes of the members that have it.
     holders: Vec<Vec<(Role, usize)>>,
     loads: Vec<usize>,
     by_load: BTreeSet<(usize, usize)>,
 }
 
-/// Parts as even as possible: so many each, and so many members have one more.
+/// Tracks an even split of tasks. Every member may take `each` tasks, and `more` further members
+/// may take one extra.
 struct Quota {
     each: usize,
     more: usize,
@@ -133,7 +141,7 @@ impl Quota {
         Self { each, more: (tasks % members).saturating_sub(above), taken }
     }
 
-    fn has_room(&self, thread: usize) -> bool {
+    fn has_capacity(&self, thread: usize) -> bool {
         self.taken[thread] < self.each || self.taken[thread] == self.each && self.more > 0
     }
 
@@ -143,7 +151,7 @@ impl Quota {
     }
 }
 
-impl Given<'_> {
+impl AssignmentBuilder<'_> {
     fn give(&mut self, task: usize, role: Role, thread: usize) {
         self.holders[task].push((role, thread));
         self.set_load(thread, self.loads[thread] + 1);
@@ -155,26 +163,26 @@ impl Given<'_> {
         self.loads[thread] = load;
     }
 
-    /// Who had a task active before.
+    /// The member that had the task as an active task in the previous assignment.
     fn owner(&self, task: usize) -> Option<usize> {
         let before = self.tasks[task].before.iter();
         before.filter(|(role, _)| *role == Role::Active).map(|(_, thread)| *thread).next()
     }
 
-    fn had_copy(&self, task: usize, thread: usize) -> bool {
+    fn process_had_task(&self, task: usize, thread: usize) -> bool {
         let process = self.process_of[thread];
         self.tasks[task].before.iter().any(|(_, other)| self.process_of[*other] == process)
     }
 
-    /// Whether a copy in a member's process lacks no more than `lag` records.
-    fn is_near(&self, task: usize, thread: usize, lag: i64) -> bool {
+    /// Whether the member's process has state for the task that lags by at most `lag` records.
+    fn is_caught_up(&self, task: usize, thread: usize, lag: i64) -> bool {
         let Task { subtopology, partition, ref known, .. } = self.tasks[task];
         let key = (subtopology.to_owned(), partition);
         let beside = known.iter().filter(|at| self.process_of[**at] == self.process_of[thread]);
-        beside.into_iter().any(|at| self.threads[*at].progress.is_near(&key, lag))
+        beside.into_iter().any(|at| self.threads[*at].progress.is_caught_up(&key, lag))
     }
 
-    /// Who is to have each task active in the end.
+    /// For each task, the member that should eventually run it as an active task.
     fn spread_active(&self) -> Vec<usize> {
         let mut wanted = vec![usize::MAX; self.tasks.len()];
         let mut taken = vec![0; self.threads.len()];
@@ -191,15 +199,16 @@ impl Given<'_> {
         wanted
     }
 
-    /// The same for tasks of one class.
+    /// Chooses the eventual active member for each task of one class, stateful or stateless.
     fn spread(&self, class: Vec<usize>, quota: &mut Quota, wanted: &mut [usize]) {
-        // What a copy is being made of elsewhere is given away first.
+        // Visit tasks that are warming up elsewhere last, so that they are the first to exceed
+        // their owner's quota.
         let is_leaving =
             |task: &usize| self.tasks[*task].before.iter().any(|(role, _)| *role == Role::Warmup);
         let (leaving, staying): (Vec<usize>, Vec<usize>) = class.into_iter().partition(is_leaving);
         let mut open = Vec::new();
         for task in staying.into_iter().chain(leaving) {
-            match self.owner(task).filter(|owner| quota.has_room(*owner)) {
+            match self.owner(task).filter(|owner| quota.has_capacity(*owner)) {
                 Some(owner) => {
                     quota.take(owner);
                     wanted[task] = owner;
@@ -207,13 +216,14 @@ impl Given<'_> {
                 None => open.push(task),
             }
         }
-        // Then to who has a copy; a warm-up was begun for just this.
+        // Next, prefer a member that has the task's state: a warm-up first, then a standby, then
+        // reported local state.
         open.retain(|task| {
             let Task { before, known, .. } = &self.tasks[*task];
             let copies = before.iter().filter(|(role, _)| *role != Role::Active);
             let copies = copies.map(|(role, thread)| (u8::from(*role != Role::Warmup), *thread));
             let copies = copies.chain(known.iter().map(|thread| (2, *thread)));
-            let place = copies.filter(|(_, thread)| quota.has_room(*thread)).min();
+            let place = copies.filter(|(_, thread)| quota.has_capacity(*thread)).min();
             if let Some((_, thread)) = place {
                 quota.take(thread);
                 wanted[*task] = thread;
@@ -230,33 +240,34 @@ impl Given<'_> {
         }
     }
 
-    /// Gives active tasks to who is to have them, or for now to who has them, with a copy on its way.
-    fn place_active(&mut self, wanted: &[usize], copies: Copies) {
+    /// Assigns each active task to its eventual member. If that member must restore state first,
+    /// the task stays with its owner and the member may get a warm-up task.
+    fn place_active(&mut self, wanted: &[usize], replicas: ReplicaConfig) {
         let mut begun = Vec::new();
         for (task, wanted) in wanted.iter().copied().enumerate() {
             let owner = self.owner(task).filter(|owner| *owner != wanted);
-            let is_told = self.threads[wanted].progress.is_told;
-            let may_wait = self.tasks[task].is_stateful && copies.warmup > 0 && is_told;
+            let is_told = self.threads[wanted].progress.reports_offsets;
+            let may_wait = self.tasks[task].is_stateful && replicas.warmup > 0 && is_told;
             match owner {
                 Some(owner)
                     if may_wait
                         && self.process_of[owner] != self.process_of[wanted]
-                        && !self.is_near(task, wanted, copies.lag) =>
+                        && !self.is_caught_up(task, wanted, replicas.lag) =>
                 {
                     self.give(task, Role::Active, owner);
-                    begun.push((!self.had_copy(task, wanted), task, wanted));
+                    begun.push((!self.process_had_task(task, wanted), task, wanted));
                 }
                 _ => self.give(task, Role::Active, wanted),
             }
         }
-        // Those that were begun go on.
+        // Within the limit on warm-up tasks, those already in progress come first.
         begun.sort_unstable();
-        for (_, task, wanted) in begun.into_iter().take(copies.warmup) {
+        for (_, task, wanted) in begun.into_iter().take(replicas.warmup) {
             self.give(task, Role::Warmup, wanted);
         }
     }
 
-    /// Whether a member's process has nothing to do with a task.
+    /// Whether no member of this member's process has the task in any role.
     fn is_apart(&self, task: usize, thread: usize) -> bool {
         let process = self.process_of[thread];
         self.holders[task].iter().all(|(_, other)| self.process_of[*other] != process)
@@ -272,7 +283,7 @@ impl Given<'_> {
             holders.iter().filter(|(role, _)| *role == Role::Standby).count()
         };
         for task in &stateful {
-            // A copy stays a copy, also that of who just had it active.
+            // Prefer members that already had the task, including its previous active owner.
             let mut copies = self.tasks[*task].before.clone();
             copies.sort_by_key(|(role, _)| (*role != Role::Standby, *role));
             for (_, thread) in copies {
@@ -291,7 +302,8 @@ impl Given<'_> {
         self.even_standbys(&stateful);
     }
 
-    /// Moves standbys to who has less, as long as that makes it more even. Every move does, so it ends.
+    /// Moves standby tasks to less loaded members. Every move improves the balance, so the loop
+    /// terminates.
     fn even_standbys(&mut self, stateful: &[usize]) {
         let mut is_done = false;
         while !is_done {
@@ -322,16 +334,16 @@ impl Given<'_> {
 mod tests {
     use super::*;
 
-    /// A group whose assignments follow on each other.
+    /// A test group in which each assignment is the input of the next.
     #[derive(Clone, Default)]
     struct Group {
-        /// Each member's process, tasks, and how far its copies are.
+        /// Each member's process id, tasks and reported changelog offsets.
         members: Vec<(String, Tasks, Progress)>,
-        jobs: BTreeMap<String, Job>,
+        jobs: BTreeMap<String, SubtopologyTasks>,
     }
 
     impl Group {
-        fn assigned(&self, copies: Copies) -> Vec<Tasks> {
+        fn assigned(&self, copies: ReplicaConfig) -> Vec<Tasks> {
             let threads: Vec<_> = self
                 .members
                 .iter()
@@ -340,17 +352,17 @@ mod tests {
             assign(&threads, &self.jobs, copies)
         }
 
-        fn renew(&mut self, copies: Copies) {
+        fn renew(&mut self, copies: ReplicaConfig) {
             let assigned = self.assigned(copies);
             for ((_, tasks, _), now) in self.members.iter_mut().zip(assigned) {
                 *tasks = now;
             }
         }
 
-        /// Every copy has come as far as its task.
+        /// Reports every assigned task as fully caught up.
         fn catch_up(&mut self) {
             for (_, tasks, progress) in &mut self.members {
-                progress.is_told = true;
+                progress.reports_offsets = true;
                 for ((_, subtopology), partitions) in &*tasks {
                     for partition in partitions {
                         progress.reached.insert((subtopology.clone(), *partition), 100);
@@ -368,8 +380,8 @@ mod tests {
             of_role.map(|(_, partitions)| partitions.len()).sum()
         }
 
-        /// What always holds.
-        fn check(&self, copies: Copies) {
+        /// Asserts the invariants of every assignment.
+        fn check(&self, copies: ReplicaConfig) {
             let mut held: BTreeMap<(&str, i32), Vec<(Role, &str)>> = BTreeMap::new();
             for (process, tasks, _) in &self.members {
                 for ((role, id), partitions) in tasks {
@@ -410,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn any_group_settles_evenly_and_then_nothing_moves() {
+    fn random_group_converges_to_a_balanced_and_stable_assignment() {
         for seed in 0..400u64 {
             let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
             let mut below = |bound: u64| {
@@ -421,10 +433,10 @@ mod tests {
             };
             let mut group = Group::default();
             for id in 0..=below(4) {
-                let job = Job { tasks: below(9) as i32, is_stateful: below(3) > 0 };
+                let job = SubtopologyTasks { tasks: below(9) as i32, is_stateful: below(3) > 0 };
                 group.jobs.insert(id.to_string(), job);
             }
-            let copies = Copies {
+            let copies = ReplicaConfig {
                 standby: below(3) as usize,
                 warmup: below(4) as usize,
                 lag: below(10) as i64,
@@ -432,7 +444,7 @@ mod tests {
             for _ in 0..6 {
                 if group.members.is_empty() || below(3) > 0 {
                     let process = format!("p{}", below(4));
-                    let progress = Progress { is_told: below(4) > 0, ..Default::default() };
+                    let progress = Progress { reports_offsets: below(4) > 0, ..Default::default() };
                     group.members.push((process, Tasks::new(), progress));
                 } else if group.members.len() > 1 {
                     group.members.remove(below(group.members.len() as u64) as usize);
@@ -441,8 +453,8 @@ mod tests {
                 group.check(copies);
                 let before = group.members.clone();
                 group.renew(copies);
-                assert_eq!(before, group.members, "seed {seed}: it moves again");
-                // Copies come as far as their tasks: some of them take over, until all is even.
+                assert_eq!(before, group.members, "seed {seed}: the assignment is not stable");
+                // As warm-up tasks catch up, they become active, until the group is balanced.
                 for _ in 0..40 {
                     group.catch_up();
                     group.renew(copies);
@@ -451,55 +463,56 @@ mod tests {
                 group.check_even();
                 let settled = group.members.clone();
                 group.renew(copies);
-                assert_eq!(settled, group.members, "seed {seed}: it never settles");
+                assert_eq!(settled, group.members, "seed {seed}: the assignment does not converge");
             }
         }
     }
 
     fn stateful(tasks: i32) -> Group {
-        let jobs = BTreeMap::from([("0".to_owned(), Job { tasks, is_stateful: true })]);
+        let jobs =
+            BTreeMap::from([("0".to_owned(), SubtopologyTasks { tasks, is_stateful: true })]);
         Group { jobs, ..Default::default() }
     }
 
-    fn tells() -> Progress {
-        Progress { is_told: true, ..Default::default() }
+    fn reporting_progress() -> Progress {
+        Progress { reports_offsets: true, ..Default::default() }
     }
 
     #[test]
-    fn a_task_goes_where_a_copy_of_its_state_is_ready() {
-        let copies = Copies { standby: 0, warmup: 1, lag: 10 };
+    fn active_task_moves_only_after_its_warmup_catches_up() {
+        let copies = ReplicaConfig { standby: 0, warmup: 1, lag: 10 };
         let mut group = stateful(4);
-        group.members.push(("a".to_owned(), Tasks::new(), tells()));
+        group.members.push(("a".to_owned(), Tasks::new(), reporting_progress()));
         group.renew(copies);
-        group.members.push(("b".to_owned(), Tasks::new(), tells()));
+        group.members.push(("b".to_owned(), Tasks::new(), reporting_progress()));
         group.renew(copies);
         let has = |group: &Group| {
             [0, 1].map(|m| (group.count(m, Role::Active, None), group.count(m, Role::Warmup, None)))
         };
-        assert_eq!(has(&group), [(4, 0), (0, 1)], "one copy at a time");
+        assert_eq!(has(&group), [(4, 0), (0, 1)], "one warm-up task at a time");
         let warm = group.members[1].1.clone();
         let progress = &mut group.members[1].2;
         let task = ("0".to_owned(), *warm.values().next().unwrap().first().unwrap());
         progress.reached.insert(task.clone(), 89);
         progress.ends.insert(task.clone(), 100);
         group.renew(copies);
-        assert_eq!(group.members[1].1, warm, "it lacks 11 records");
+        assert_eq!(group.members[1].1, warm, "the warm-up task lags by 11 records");
         group.members[1].2.reached.insert(task, 90);
         group.renew(copies);
         assert_eq!(has(&group), [(3, 0), (1, 1)]);
-        // Who does not tell how far it is gets its tasks at once.
+        // A member that does not report task offsets gets its active tasks immediately.
         group.members.push(("c".to_owned(), Tasks::new(), Progress::default()));
         group.renew(copies);
         assert_eq!(group.count(2, Role::Active, None), 1);
     }
 
     #[test]
-    fn who_comes_back_with_its_state_gets_its_tasks() {
-        let copies = Copies { standby: 0, warmup: 2, lag: 10 };
+    fn restarted_member_gets_the_tasks_of_its_local_state() {
+        let copies = ReplicaConfig { standby: 0, warmup: 2, lag: 10 };
         let mut group = stateful(6);
         for (process, own) in [("a", [1, 3, 5]), ("b", [0, 2, 4])] {
             let reached = own.map(|partition| (("0".to_owned(), partition), 7)).into();
-            let progress = Progress { reached, is_told: true, ..Default::default() };
+            let progress = Progress { reached, reports_offsets: true, ..Default::default() };
             group.members.push((process.to_owned(), Tasks::new(), progress));
         }
         group.renew(copies);

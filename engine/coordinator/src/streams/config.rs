@@ -1,29 +1,31 @@
-//! What holds for all streams groups, as the broker's settings say, and what a group has set for itself.
+//! The broker settings of streams groups, and their per-group overrides.
 
 use crate::step::Topics;
 
-/// What holds for streams groups (`group.streams.*`); what has a name of its own in a group may be set there.
+/// The settings of streams groups (`group.streams.*`). A group config can override all of them
+/// except `size_max`.
 #[derive(Clone, Debug)]
 pub struct StreamsGroupConfig {
-    /// A member that is silent for so long is out.
+    /// The coordinator removes a member that sends no heartbeat within this time.
     pub session_timeout_ms: u64,
-    /// Members are told to come so often.
+    /// The heartbeat interval that the coordinator returns to members.
     pub heartbeat_interval_ms: i32,
-    /// Members of a group at most.
+    /// The maximum number of members in a group.
     pub size_max: usize,
-    /// How long the first member of a group waits for others before tasks are assigned.
+    /// The delay between the first member's join and the first assignment, which lets more members
+    /// join.
     pub initial_rebalance_delay_ms: u64,
-    /// Standbys of each task that has state.
+    /// The number of standby replicas of each stateful task.
     pub standby_replicas: usize,
-    /// Warm-ups of all tasks together, at most.
+    /// The maximum number of warm-up tasks in a group.
     pub warmup_replicas: usize,
-    /// A copy that lacks no more records than this may become active.
+    /// A standby or warm-up task that lags by at most this number of records may become active.
     pub acceptable_recovery_lag: i64,
-    /// Members tell so often how far their copies are.
+    /// The interval at which members report their changelog offsets.
     pub task_offset_interval_ms: i32,
 }
 
-/// As Kafka has it.
+/// Kafka's defaults.
 impl Default for StreamsGroupConfig {
     fn default() -> Self {
         Self {
@@ -40,9 +42,9 @@ impl Default for StreamsGroupConfig {
 }
 
 impl StreamsGroupConfig {
-    /// What holds for one group.
+    /// These settings with the overrides of one group applied.
     pub(super) fn of_group(&self, id: &str, topics: &dyn Topics) -> Self {
-        let set = |name| topics.set_on_group(id, name);
+        let set = |name| topics.group_config(id, name);
         let count = |name, unless_set| set(name).map_or(unless_set, |count| count as usize);
         let ms = |name, unless_set| set(name).map_or(unless_set, |ms| ms as u64);
         let interval = |name, unless_set| set(name).map_or(unless_set, |ms| ms as i32);

@@ -1,48 +1,51 @@
-//! How many partitions the topics between the parts of an application have: as many as the largest that is read where they
-//! are written. In one pass, however long or knotted the way from topic to topic is.
+//! Derives the partition counts of repartition topics. Each gets the largest partition count among
+//! the source topics of the subtopologies that write to it. The computation takes one pass, even
+//! for deep or cyclic topologies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{Subtopology, Topology};
 
-/// The topics that a subtopology reads, those of the application among them.
+/// The topics that a subtopology reads, including repartition topics.
 pub(crate) fn sources(subtopology: &Subtopology) -> impl Iterator<Item = &str> {
     let internal = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
     subtopology.source_topics.iter().chain(internal).map(String::as_str)
 }
 
-/// A subtopology: what it reads decides how large its tasks are.
+/// A subtopology. Its task count is the largest partition count among its source topics.
 struct Part<'a> {
     subtopology: &'a Subtopology,
-    /// Topics that it reads and that are not counted yet.
+    /// The number of source topics whose partition count is still unknown.
     open: usize,
-    /// The largest of those that are.
+    /// The largest known partition count among the source topics.
     most: i32,
     is_done: bool,
 }
 
-/// A topic that is to be counted.
+/// A repartition topic whose partition count is still unknown.
 #[derive(Default)]
-struct Between {
-    /// Parts that write it and are not done.
+struct UnresolvedTopic {
+    /// The number of unfinished subtopologies that write to the topic.
     writers: usize,
     most: i32,
     readers: Vec<usize>,
 }
 
-/// What is known so far.
+/// The state of the traversal.
 struct Flow<'a> {
     parts: Vec<Part<'a>>,
-    open: BTreeMap<&'a str, Between>,
+    open: BTreeMap<&'a str, UnresolvedTopic>,
     ready: Vec<usize>,
-    /// Parts that are not ready, but read something that is counted.
+    /// The subtopologies that are not finished and have at least one source topic with a known
+    /// partition count.
     begun: BTreeSet<usize>,
     counted: BTreeMap<&'a str, i32>,
 }
 
-/// Counts the topics that are `open`. `known` tells of all others.
+/// Derives the partition counts of the topics in `open`. `known` returns the partition count of any
+/// other topic.
 ///
 /// # Errors
-/// Topics of which nothing tells how large they are.
+/// Returns the topics whose partition count cannot be derived.
 pub(super) fn count<'a>(
     topology: &'a Topology,
     open: impl Iterator<Item = &'a str>,
@@ -51,7 +54,7 @@ pub(super) fn count<'a>(
     let part = |subtopology| Part { subtopology, open: 0, most: 0, is_done: false };
     let mut flow = Flow {
         parts: topology.subtopologies.iter().map(part).collect(),
-        open: open.map(|topic| (topic, Between::default())).collect(),
+        open: open.map(|topic| (topic, UnresolvedTopic::default())).collect(),
         ready: Vec::new(),
         begun: BTreeSet::new(),
         counted: BTreeMap::new(),
@@ -61,7 +64,7 @@ pub(super) fn count<'a>(
         while let Some(part) = flow.ready.pop() {
             flow.finish(part);
         }
-        // Parts that write what they read, in a circle, are counted by what comes from outside.
+        // Break a cycle at a subtopology that has an input with a known partition count.
         let Some(part) = flow.begun.pop_first() else { break };
         flow.finish(part);
     }
@@ -91,7 +94,7 @@ impl<'a> Flow<'a> {
         }
     }
 
-    /// A part reads a topic of so many partitions.
+    /// Records that subtopology `at` reads a topic with `count` partitions.
     fn reads(&mut self, at: usize, count: i32) {
         let part = &mut self.parts[at];
         part.most = part.most.max(count);
@@ -100,7 +103,8 @@ impl<'a> Flow<'a> {
         }
     }
 
-    /// A part's size is known, and so are the topics that it was the last to write.
+    /// Fixes the task count of a subtopology, and resolves the topics for which it was the last
+    /// unfinished writer.
     fn finish(&mut self, at: usize) {
         self.begun.remove(&at);
         let Part { subtopology, most, ref mut is_done, .. } = self.parts[at];
@@ -114,8 +118,8 @@ impl<'a> Flow<'a> {
             if topic.writers > 0 || topic.most == 0 {
                 continue;
             }
-            let (name, Between { most, readers, .. }) =
-                self.open.remove_entry(sink.as_str()).expect("looked at just now");
+            let (name, UnresolvedTopic { most, readers, .. }) =
+                self.open.remove_entry(sink.as_str()).expect("checked above");
             self.counted.insert(name, most);
             for reader in readers {
                 self.reads(reader, most);

@@ -1,66 +1,77 @@
-//! A streams group: the application, its members, its epochs, who has which task.
+//! The state of a streams group (KIP-1071): its topology, members, epochs, target assignment and
+//! task ownership.
 
-use super::assignor::{Copies, Thread, assign};
+use super::assignor::{ReplicaConfig, Thread, assign};
 use super::config::StreamsGroupConfig;
 use super::flow::sources;
 use super::member::{StreamsMember, StreamsMemberMetadata};
 use super::records::{self, Key, Value};
 use super::status::Status;
-use super::tasks::{Role, Tasks, Work};
+use super::tasks::{Role, TaskKey, Tasks};
 use super::topology::{self, Plan};
 use crate::classic::group::GROUP_BYTES_MAX;
 use crate::consumer::admission::change_instance;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::CurrentAssignment;
 use crate::log_record::LogRecord;
-use crate::offsets::Unused;
+use crate::offsets::OffsetExpiry;
 use crate::step::{Now, Topics};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use wire::messages::{StreamsGroupStatus, Topology};
 
-/// A group.
+/// A streams group. A task is active on at most one member, and at most one member of a process has
+/// it in any role.
 #[derive(Debug, Default)]
 pub(crate) struct StreamsGroup {
-    /// Raised with every change of members, application or topics.
+    /// The group epoch. It increases when the members, topology, topics or standby setting change,
+    /// or when a caught-up task can move.
     pub(crate) epoch: i32,
-    /// The epoch that the target assignment was made for.
+    /// The group epoch for which the target assignment was computed.
     pub(crate) assignment_epoch: i32,
-    /// Stands for the topics that the application needs, and how many partitions they have.
+    /// A hash of the ids and partition counts of the topics that the topology requires, used to
+    /// detect changes.
     pub(crate) topics_hash: i64,
-    /// The application's epoch once all its topics are there.
+    /// The topology epoch if all required topics exist with the right partition counts, and
+    /// otherwise `None`.
     pub(crate) ready_epoch: Option<i32>,
-    /// What was set for copies when tasks were assigned last.
-    pub(crate) copies: BTreeMap<String, String>,
+    /// The assignment configs (`num.standby.replicas`) at the last heartbeat. A change bumps the
+    /// group epoch.
+    pub(crate) assignment_configs: BTreeMap<String, String>,
     topology: Option<Topology>,
-    /// The subtopologies that read a topic.
+    /// For each source topic, the ids of the subtopologies that read it.
     readers: BTreeMap<String, Vec<String>>,
-    /// What it needs now; none: it is to be looked at.
+    /// The topology resolved against the current topics. `None` means that it must be recomputed.
     pub(crate) plan: Option<Plan>,
     pub(crate) members: BTreeMap<String, StreamsMember>,
     /// Member ids by instance id.
     pub(crate) static_members: BTreeMap<String, String>,
-    /// What each member is to have.
+    /// The target assignment by member id. A member with an empty target has no entry.
     target: BTreeMap<String, Tasks>,
-    /// Who has a task, or may still use it, by subtopology and partition.
+    /// The members that own each task, with their roles, by subtopology and partition. It includes
+    /// tasks pending revocation.
     holders: BTreeMap<String, BTreeMap<i32, Vec<(Role, String)>>>,
-    /// Until when more members are waited for.
+    /// The monotonic end of the initial rebalance delay. It is set when a member joins the empty
+    /// group.
     pub(crate) waits_until: Option<u64>,
-    /// Raised with every change of where state can be asked for.
+    /// The endpoint information epoch. It increases when the mapping from interactive query
+    /// endpoints to partitions changes.
     pub(crate) endpoint_epoch: i32,
-    /// Who asked that all of the application stops.
-    pub(crate) stopped_by: Option<String>,
-    /// Since when nobody is in it, as far as is known (milliseconds since the Unix epoch).
+    /// The member that requested a shutdown of the application. It is cleared when the group
+    /// becomes empty.
+    pub(crate) shutdown_requested_by: Option<String>,
+    /// When the last member left, in milliseconds since the Unix epoch. It is not persisted, so
+    /// loading the group resets it.
     pub(crate) empty_since: i64,
 }
 
 impl StreamsGroup {
-    /// A group without members, all of it at this epoch.
+    /// Creates an empty group whose group epoch and assignment epoch are `epoch`.
     pub(crate) fn new(epoch: i32, unix_ms: i64) -> Self {
         Self { epoch, assignment_epoch: epoch, empty_since: unix_ms, ..Self::default() }
     }
 
-    /// How far it is, in Kafka's words.
+    /// The name of the group's state, as Kafka reports it.
     pub(crate) fn state(&self) -> &'static str {
         let epoch = self.topology.as_ref().map(|topology| topology.epoch);
         if self.members.is_empty() {
@@ -76,7 +87,7 @@ impl StreamsGroup {
         }
     }
 
-    /// What a member is to have.
+    /// The member's target assignment.
     pub(crate) fn target_of(&self, member_id: &str) -> &Tasks {
         static NONE: Tasks = Tasks::new();
         self.target.get(member_id).unwrap_or(&NONE)
@@ -90,8 +101,14 @@ impl StreamsGroup {
         }
     }
 
-    /// Whether a member may take a task: nobody else has it active, and no other thread of its process has it at all.
-    pub(crate) fn is_free(&self, member_id: &str, (role, subtopology): &Work, index: i32) -> bool {
+    /// Whether the member may take the task in this role. No other member of its process may have
+    /// the task in any role, and an active task must not be active elsewhere.
+    pub(crate) fn is_free(
+        &self,
+        member_id: &str,
+        (role, subtopology): &TaskKey,
+        index: i32,
+    ) -> bool {
         let holders = self.holders.get(subtopology).and_then(|tasks| tasks.get(&index));
         let process = |member_id: &str| self.members.get(member_id).map(|m| &m.metadata.process_id);
         let own = process(member_id);
@@ -103,14 +120,18 @@ impl StreamsGroup {
         )
     }
 
-    /// Whether a member that says this of itself fits in beside the others.
-    pub(crate) fn has_place_for(&self, member_id: &str, metadata: &StreamsMemberMetadata) -> bool {
+    /// Whether the group stays within `GROUP_BYTES_MAX` if this member has this metadata.
+    pub(crate) fn has_capacity_for(
+        &self,
+        member_id: &str,
+        metadata: &StreamsMemberMetadata,
+    ) -> bool {
         let others = self.members.iter().filter(|(id, _)| *id != member_id);
         let taken: usize = others.map(|(_, member)| member.metadata.bytes()).sum();
         taken + metadata.bytes() <= GROUP_BYTES_MAX
     }
 
-    /// Puts a member in, or what it says of itself anew.
+    /// Adds a member, or replaces its metadata.
     pub(crate) fn set_metadata(&mut self, member_id: &str, metadata: StreamsMemberMetadata) {
         let member = self.members.entry(member_id.to_owned()).or_default();
         let before = std::mem::replace(&mut member.metadata, metadata).instance_id;
@@ -118,14 +139,14 @@ impl StreamsGroup {
         change_instance(&mut self.static_members, member_id, before.as_ref(), now);
     }
 
-    /// Notes who has what (`is_held`), or had it.
+    /// Adds the member's tasks to `holders` if `is_held` is true, and otherwise removes them.
     fn note_holdings(&mut self, member_id: &str, is_held: bool) {
         let Some(member) = self.members.get(member_id) else { return };
         for (role, subtopology, index) in member.holdings() {
             if !self.holders.contains_key(subtopology) {
                 self.holders.insert(subtopology.to_owned(), BTreeMap::new());
             }
-            let tasks = self.holders.get_mut(subtopology).expect("put in above");
+            let tasks = self.holders.get_mut(subtopology).expect("inserted above");
             let of_task = tasks.entry(index).or_default();
             of_task.retain(|(held, other)| *held != role || other != member_id);
             if is_held {
@@ -136,14 +157,15 @@ impl StreamsGroup {
         }
     }
 
-    /// A member has taken a step.
-    pub(crate) fn set_current(&mut self, member_id: &str, current: CurrentAssignment<Work>) {
+    /// Replaces the member's current assignment and updates task ownership.
+    pub(crate) fn set_current(&mut self, member_id: &str, current: CurrentAssignment<TaskKey>) {
         self.note_holdings(member_id, false);
-        self.members.get_mut(member_id).expect("asked for by who has it").current = current;
+        self.members.get_mut(member_id).expect("the caller has checked that it exists").current =
+            current;
         self.note_holdings(member_id, true);
     }
 
-    /// Takes a member out; what it had is free.
+    /// Removes a member and releases its tasks.
     pub(crate) fn remove(&mut self, member_id: &str) -> Option<StreamsMember> {
         self.note_holdings(member_id, false);
         let member = self.members.remove(member_id)?;
@@ -151,17 +173,20 @@ impl StreamsGroup {
         let instance = member.metadata.instance_id.as_ref();
         change_instance(&mut self.static_members, member_id, instance, None);
         if self.members.is_empty() {
-            (self.stopped_by, self.waits_until) = (None, None);
+            (self.shutdown_requested_by, self.waits_until) = (None, None);
         }
         Some(member)
     }
 
-    /// Takes in a record; who has what is known when all are read.
+    /// Applies a record from the log. Task ownership is rebuilt afterwards, in `on_loaded`.
     pub(crate) fn replay(&mut self, key: Key, value: Option<Value>) {
         match (key, value) {
-            (_, Some(Value::Epoch { epoch, topics_hash, ready_epoch, copies })) => {
+            (
+                _,
+                Some(Value::Epoch { epoch, topics_hash, ready_epoch, assignment_configs: copies }),
+            ) => {
                 (self.epoch, self.topics_hash) = (epoch, topics_hash);
-                (self.ready_epoch, self.copies) = (ready_epoch, copies);
+                (self.ready_epoch, self.assignment_configs) = (ready_epoch, copies);
             }
             (_, Some(Value::AssignmentEpoch(epoch))) => self.assignment_epoch = epoch,
             (_, Some(Value::Topology(topology))) => self.set_topology(Some(topology)),
@@ -178,42 +203,46 @@ impl StreamsGroup {
                     member.current = CurrentAssignment::default();
                 }
             }
-            // Their ends come with the group's.
+            // These tombstones are written only when the whole group is deleted, which the caller
+            // handles.
             (Key::Epoch | Key::AssignmentEpoch, None) => {}
-            (_, Some(_)) => unreachable!("a value is read as its key says"),
+            (_, Some(_)) => unreachable!("the value type matches the key type"),
         }
     }
 
-    /// The log has been read: who has what is known, sessions begin.
+    /// Completes loading: rebuilds task ownership, and starts the members' session and revocation
+    /// timeouts.
     pub(crate) fn on_loaded(&mut self, now: Now, session_timeout_ms: u64) {
         self.holders.clear();
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.note_holdings(&member_id, true);
         }
         for (id, member) in &mut self.members {
-            // Else the tasks that wait for its copies would come to it cold.
+            // A member with warm-up tasks is known to report offsets. Without this flag, those
+            // tasks would become active on it before they have caught up.
             let warms_up = |tasks: &Tasks| tasks.keys().any(|(role, _)| *role == Role::Warmup);
-            member.progress.is_told = self.target.get(id).is_some_and(warms_up);
+            member.progress.reports_offsets = self.target.get(id).is_some_and(warms_up);
             member.expires_at = now.ms + session_timeout_ms;
-            member.await_step(now);
+            member.reset_rebalance_deadline(now);
         }
         self.empty_since = now.unix_ms;
-        // What members were told before may be of any epoch up to now.
+        // The endpoint epoch is not persisted. Derive it from the clock, so that it is unlikely to
+        // equal an epoch that a member still has.
         self.endpoint_epoch = now.unix_ms as i32;
     }
 
-    /// What stands for the topics that the application needs, as they are now.
+    /// The hash of the current ids and partition counts of the topics that the topology requires.
     pub(crate) fn hash_now(&self, topics: &dyn Topics) -> i64 {
         let required = self.topology.as_ref().map(topology::required).unwrap_or_default();
         ConsumerGroup::hash_of(&required, topics)
     }
 
-    /// The application.
+    /// The group's topology, if a member has supplied one.
     pub(crate) fn topology(&self) -> Option<&Topology> {
         self.topology.as_ref()
     }
 
-    /// This is the application now.
+    /// Replaces the topology, rebuilds `readers`, and invalidates the plan.
     pub(crate) fn set_topology(&mut self, topology: Option<Topology>) {
         self.readers.clear();
         for part in topology.iter().flat_map(|topology| &topology.subtopologies) {
@@ -225,20 +254,22 @@ impl StreamsGroup {
         (self.topology, self.plan) = (topology, None);
     }
 
-    /// Whether it reads a topic.
+    /// Whether the topology reads the topic.
     pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
         self.readers.contains_key(topic)
     }
 
-    /// Which of its offsets nobody uses.
-    pub(crate) fn unused_offsets(&self) -> Unused {
+    /// Which committed offsets may expire, and from when their retention counts.
+    pub(crate) fn unused_offsets(&self) -> OffsetExpiry {
         if self.members.is_empty() {
-            return Unused::Since(self.empty_since);
+            return OffsetExpiry::Since(self.empty_since);
         }
-        Unused::Beside(self.readers.keys().cloned().collect())
+        OffsetExpiry::ExceptTopics(self.readers.keys().cloned().collect())
     }
 
-    /// Whether a member may speak for this epoch. Returns it if the member is in a later one by now.
+    /// Validates the member epoch of an offset request. Returns `Some(epoch)` if it is older than
+    /// the member's current epoch; the caller must then reject it or check each partition
+    /// (KIP-1251).
     pub(crate) fn check_epoch(
         &self,
         member_id: &str,
@@ -251,7 +282,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Whether a member has had the task that reads this partition since an epoch.
+    /// Whether the member has owned an active task that reads this partition continuously since
+    /// `epoch`.
     pub(crate) fn held_since(
         &self,
         member_id: &str,
@@ -265,61 +297,67 @@ impl StreamsGroup {
         keys.any(|key| member.current.may_commit(epoch, Some(&key), partition))
     }
 
-    /// What is to be told of the group as a whole.
+    /// The status entries for this member's heartbeat response.
     pub(crate) fn statuses(
         &self,
         member: &StreamsMemberMetadata,
         is_waiting: bool,
     ) -> Vec<StreamsGroupStatus> {
-        let mut told = Vec::new();
+        let mut statuses = Vec::new();
         let epoch = self.topology.as_ref().map_or(0, |topology| topology.epoch);
         if member.topology_epoch < epoch {
             let own = member.topology_epoch;
             let why = format!("The member's topology epoch {own} is behind the group's, {epoch}.");
-            told.push(Status::StaleTopology.told(why));
+            statuses.push(Status::StaleTopology.with_detail(why));
         }
         if is_waiting {
-            told.push(
-                Status::AssignmentDelayed.told("The coordinator is waiting for more members."),
+            statuses.push(
+                Status::AssignmentDelayed
+                    .with_detail("The coordinator is waiting for more members."),
             );
         }
         if let Some((status_code, why)) = self.plan.as_ref().and_then(|plan| plan.problem.clone()) {
-            told.push(StreamsGroupStatus { status_code, status_detail: why });
+            statuses.push(StreamsGroupStatus { status_code, status_detail: why });
         }
-        if let Some(by) = &self.stopped_by {
+        if let Some(by) = &self.shutdown_requested_by {
             let why = format!("Member {by} requested a shutdown of the application.");
-            told.push(Status::ShutdownApplication.told(why));
+            statuses.push(Status::ShutdownApplication.with_detail(why));
         }
-        told
+        statuses
     }
 
-    /// The targets for the group as it is now, by member; only those that are not what they were.
-    pub(crate) fn other_targets(&self, config: &StreamsGroupConfig) -> Vec<(String, Tasks)> {
+    /// Runs the assignor, and returns the new target of each member whose target would change.
+    pub(crate) fn changed_targets(&self, config: &StreamsGroupConfig) -> Vec<(String, Tasks)> {
         let threads = self.members.iter().map(|(member_id, member)| Thread {
             process: &member.metadata.process_id,
             before: self.target_of(member_id),
             progress: &member.progress,
         });
         let threads: Vec<_> = threads.collect();
-        let copies = Copies {
+        let replicas = ReplicaConfig {
             standby: config.standby_replicas,
             warmup: config.warmup_replicas,
             lag: config.acceptable_recovery_lag,
         };
         let nothing = BTreeMap::new();
         let jobs = self.plan.as_ref().map_or(&nothing, |plan| &plan.jobs);
-        let assigned = assign(&threads, jobs, copies);
+        let assigned = assign(&threads, jobs, replicas);
         let members = self.members.keys().zip(&threads).zip(assigned);
         let others = members.filter(|((_, thread), now)| thread.before != now);
         others.map(|((member_id, _), now)| (member_id.clone(), now)).collect()
     }
 
-    /// What the log is to say of the group's epoch.
+    /// The StreamsGroupMetadata record with the current group epoch.
     pub(crate) fn epoch_record(&self, id: &str) -> LogRecord {
-        records::epoch(id, (self.epoch, self.topics_hash), self.ready_epoch, &self.copies)
+        records::epoch(
+            id,
+            (self.epoch, self.topics_hash),
+            self.ready_epoch,
+            &self.assignment_configs,
+        )
     }
 
-    /// What the log must say to bring it back.
+    /// The records that restore the group's current state.
     pub(crate) fn records(&self, id: &str) -> Vec<LogRecord> {
         let members = || self.members.iter();
         let metadata = members().map(|(member, m)| records::member(id, member, &m.metadata));
@@ -336,17 +374,19 @@ impl StreamsGroup {
             .collect()
     }
 
-    /// What ends its records.
+    /// The tombstones that delete the group's records, except its offsets.
     pub(crate) fn tombstones(&self, id: &str) -> Vec<LogRecord> {
-        let members = self.members.keys().flat_map(|member| records::ends_of_member(id, member));
+        let members = self.members.keys().flat_map(|member| records::member_tombstones(id, member));
         let own = [Key::AssignmentEpoch, Key::Topology, Key::Epoch];
-        members.chain(own.map(|key| records::end(id, &key))).collect()
+        members.chain(own.map(|key| records::tombstone(id, &key))).collect()
     }
 
-    /// When something is due next.
+    /// The earliest session or rebalance deadline of any member.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        let deadlines =
-            self.members.values().map(|m| m.expires_at.min(m.step_by.unwrap_or(u64::MAX)));
+        let deadlines = self
+            .members
+            .values()
+            .map(|m| m.expires_at.min(m.rebalance_deadline.unwrap_or(u64::MAX)));
         deadlines.min()
     }
 }

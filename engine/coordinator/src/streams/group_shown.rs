@@ -1,8 +1,8 @@
-//! StreamsGroupDescribe: a group as tools show it.
+//! The StreamsGroupDescribe handler.
 
 use super::group::StreamsGroup;
 use super::member::{Progress, StreamsMember};
-use super::tasks::{Role, told, told_target};
+use super::tasks::{Role, target_to_wire, to_wire};
 use crate::group::Kind;
 use crate::group_coordinator::GroupCoordinator;
 use model::ErrorCode;
@@ -13,23 +13,23 @@ use wire::messages::{
 };
 
 impl GroupCoordinator {
-    /// A streams group, its application and its members.
+    /// Describes a streams group, with its topology and members.
     #[must_use]
     pub fn describe_streams_group(&self, id: &str) -> DescribedStreamsGroup {
-        let mut shown = DescribedStreamsGroup { group_id: id.to_owned(), ..Default::default() };
+        let mut described = DescribedStreamsGroup { group_id: id.to_owned(), ..Default::default() };
         let Some(Kind::Streams(group)) = self.groups.get(id).map(|group| &group.kind) else {
-            shown.error_code = ErrorCode::GroupIdNotFound.code();
+            described.error_code = ErrorCode::GroupIdNotFound.code();
             let is_there = self.groups.contains_key(id);
             let why = if is_there { "is not a streams group" } else { "not found" };
-            shown.error_message = Some(format!("Group {id} {why}."));
-            return shown;
+            described.error_message = Some(format!("Group {id} {why}."));
+            return described;
         };
-        shown.group_state = group.state().to_owned();
-        shown.group_epoch = group.epoch;
-        shown.assignment_epoch = group.assignment_epoch;
-        shown.topology = group.topology().map(topology);
-        shown.members = group.members.iter().map(|(id, one)| member(group, id, one)).collect();
-        shown
+        described.group_state = group.state().to_owned();
+        described.group_epoch = group.epoch;
+        described.assignment_epoch = group.assignment_epoch;
+        described.topology = group.topology().map(topology);
+        described.members = group.members.iter().map(|(id, one)| member(group, id, one)).collect();
+        described
     }
 }
 
@@ -68,17 +68,17 @@ fn member(group: &StreamsGroup, member_id: &str, member: &StreamsMember) -> Desc
         client_tags: metadata.client_tags.iter().map(tag).collect(),
         task_offsets: offsets(reached),
         task_end_offsets: offsets(ends),
-        assignment: tasks(&|role| told(&current.assigned, role)),
-        target_assignment: tasks(&|role| told_target(group.target_of(member_id), role)),
+        assignment: tasks(&|role| to_wire(&current.assigned, role)),
+        target_assignment: tasks(&|role| target_to_wire(group.target_of(member_id), role)),
         is_classic: false,
     }
 }
 
-fn offsets(told: &BTreeMap<(String, i32), i64>) -> Vec<TaskOffset> {
+fn offsets(reported: &BTreeMap<(String, i32), i64>) -> Vec<TaskOffset> {
     let one = |((subtopology, partition), offset): (&(String, i32), &i64)| TaskOffset {
         subtopology_id: subtopology.clone(),
         partition: *partition,
         offset: *offset,
     };
-    told.iter().map(one).collect()
+    reported.iter().map(one).collect()
 }

@@ -1,18 +1,20 @@
-//! StreamsGroupHeartbeat: a thread of an application joins, says what it has, is led to its tasks, leaves (KIP-1071).
+//! The StreamsGroupHeartbeat handler: stream threads join, report their tasks, reconcile with the
+//! target assignment, and leave (KIP-1071).
 
 use super::config::StreamsGroupConfig;
 use super::flow::sources;
 use super::group::StreamsGroup;
 use super::member::{StreamsMember, StreamsMemberMetadata};
 use super::records;
-use super::tasks::{HeldTasks, Role, Tasks, read, told};
+use super::tasks::{HeldTasks, Role, Tasks, read, to_wire};
 use super::topology::{self, plan};
 use crate::LogRecord;
 use crate::consumer::admission::{
-    Comer, JOINS, Known, LEAVES, LEAVES_FOR_NOW, Who, admit, check_leaving,
+    Admission, JOIN_EPOCH, KnownMember, LEAVE_EPOCH, STATIC_LEAVE_EPOCH, Sender, admit,
+    check_leaving,
 };
 use crate::consumer::member::{CurrentAssignment, Goal};
-use crate::consumer::partitions::are;
+use crate::consumer::partitions::same_partitions;
 use crate::consumer::refused::{Refused, refuse};
 use crate::group::{Group, Kind};
 use crate::group_coordinator::GroupCoordinator;
@@ -25,93 +27,98 @@ use wire::messages::{
     StreamsGroupHeartbeatResponse, TopicNamePartitions, Topology, UserEndpoint,
 };
 
-/// What can be said of a request without its group.
-fn check(asked: &StreamsGroupHeartbeatRequest) -> Result<(), Refused> {
+/// Validates the parts of a request that do not depend on the group's state.
+fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), Refused> {
     let invalid = |why: &str| refuse(ErrorCode::InvalidRequest, why);
     let is_blank = |text: &Option<String>| text.as_ref().is_some_and(|text| text.trim().is_empty());
-    if asked.member_id.trim().is_empty() {
+    if request.member_id.trim().is_empty() {
         return invalid("the member id is empty; the client must generate one at startup");
     }
-    if asked.group_id.trim().is_empty() {
+    if request.group_id.trim().is_empty() {
         return invalid("the group id is empty");
     }
-    if is_blank(&asked.instance_id) || is_blank(&asked.rack_id) {
+    if is_blank(&request.instance_id) || is_blank(&request.rack_id) {
         return invalid("the instance id or the rack id is empty; omit it or set a value");
     }
-    if asked.member_epoch < LEAVES_FOR_NOW {
+    if request.member_epoch < STATIC_LEAVE_EPOCH {
         return invalid("the member epoch is below -2");
     }
-    if asked.member_epoch == LEAVES_FOR_NOW && asked.instance_id.is_none() {
+    if request.member_epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none() {
         return invalid("a temporary leave (epoch -2) requires the instance id of a static member");
     }
-    let by_role = [&asked.active_tasks, &asked.standby_tasks, &asked.warmup_tasks];
+    let by_role = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let named = by_role.iter().filter(|tasks| tasks.is_some()).count();
     if named % by_role.len() != 0 {
         return invalid("active, standby and warm-up tasks must be sent together");
     }
-    if asked.member_epoch != JOINS {
-        return match asked.topology {
+    if request.member_epoch != JOIN_EPOCH {
+        return match request.topology {
             Some(_) => invalid("only a joining member may send the topology"),
             None => Ok(()),
         };
     }
-    if asked.rebalance_timeout_ms.is_none() {
+    if request.rebalance_timeout_ms.is_none() {
         return invalid("a joining member must set its rebalance timeout");
     }
     if by_role.into_iter().flatten().any(|tasks| !tasks.is_empty()) {
         return invalid("a joining member must not own tasks");
     }
-    match &asked.topology {
+    match &request.topology {
         Some(topology) => topology::check(topology),
         None => invalid("a joining member must send the topology"),
     }
 }
 
-fn owned(asked: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
-    let by_role = [&asked.active_tasks, &asked.standby_tasks, &asked.warmup_tasks];
+fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<Tasks> {
+    let by_role = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     read(by_role.map(|tasks| tasks.as_deref()))
 }
 
 impl StreamsMemberMetadata {
-    /// With what the member says of itself now.
-    fn updated(&self, asked: &StreamsGroupHeartbeatRequest, client: &Client) -> Self {
-        let tags = asked.client_tags.as_ref();
+    /// This metadata, updated with the fields that the request sets.
+    fn updated(&self, request: &StreamsGroupHeartbeatRequest, client: &Client) -> Self {
+        let tags = request.client_tags.as_ref();
         let tags = tags.map(|tags| tags.iter().map(|t| (t.key.clone(), t.value.clone())).collect());
-        let epoch = asked.topology.as_ref().map(|topology| topology.epoch);
+        let epoch = request.topology.as_ref().map(|topology| topology.epoch);
         Self {
-            instance_id: asked.instance_id.clone().or_else(|| self.instance_id.clone()),
-            rack_id: asked.rack_id.clone().or_else(|| self.rack_id.clone()),
+            instance_id: request.instance_id.clone().or_else(|| self.instance_id.clone()),
+            rack_id: request.rack_id.clone().or_else(|| self.rack_id.clone()),
             client_id: client.id.clone(),
             client_host: client.host.clone(),
-            rebalance_timeout_ms: asked.rebalance_timeout_ms.unwrap_or(self.rebalance_timeout_ms),
+            rebalance_timeout_ms: request.rebalance_timeout_ms.unwrap_or(self.rebalance_timeout_ms),
             topology_epoch: epoch.unwrap_or(self.topology_epoch),
-            process_id: asked.process_id.as_ref().unwrap_or(&self.process_id).clone(),
-            user_endpoint: asked.user_endpoint.clone().or_else(|| self.user_endpoint.clone()),
+            process_id: request.process_id.as_ref().unwrap_or(&self.process_id).clone(),
+            user_endpoint: request.user_endpoint.clone().or_else(|| self.user_endpoint.clone()),
             client_tags: tags.unwrap_or_else(|| self.client_tags.clone()),
         }
     }
 }
 
 impl StreamsGroup {
-    /// Who this is, if it may come.
-    fn admit(&self, asked: &StreamsGroupHeartbeatRequest, size_max: usize) -> Result<Who, Refused> {
-        let (epoch, instance_id) = (asked.member_epoch, asked.instance_id.as_deref());
+    /// Validates the request's member id, instance id and member epoch.
+    fn admit(
+        &self,
+        request: &StreamsGroupHeartbeatRequest,
+        size_max: usize,
+    ) -> Result<Admission, Refused> {
+        let (epoch, instance_id) = (request.member_epoch, request.instance_id.as_deref());
         let holder = instance_id.and_then(|instance| self.static_members.get(instance));
-        let member_id = asked.member_id.clone();
-        let comer = Comer { group_id: &asked.group_id, member_id, epoch, instance_id };
+        let member_id = request.member_id.clone();
+        let sender = Sender { group_id: &request.group_id, member_id, epoch, instance_id };
         let known = |member_id: &str| {
             let current = &self.members.get(member_id)?.current;
-            let is_accepted = current.accepts(epoch, owned(asked).as_ref());
-            Some(Known { epoch: current.epoch, is_classic: false, is_accepted })
+            let is_accepted = current.accepts(epoch, owned(request).as_ref());
+            Some(KnownMember { epoch: current.epoch, is_classic: false, is_accepted })
         };
-        admit(comer, holder, &known, (self.members.len(), size_max))
+        admit(sender, holder, &known, (self.members.len(), size_max))
     }
 
-    /// Puts a member in the place of another; the same instance has its tasks.
+    /// Replaces a static member with its new member id. The new member inherits the metadata, the
+    /// target assignment and the assigned tasks, and starts at epoch 0.
     fn replace(&mut self, id: &str, old_id: &str, new_id: &str, records: &mut Vec<LogRecord>) {
         let target = self.target_of(old_id).clone();
-        let old = self.remove(old_id).expect("asked for by who has it");
-        records.extend(records::ends_of_member(id, old_id));
+        let old = self.remove(old_id).expect("the caller has checked that it exists");
+        records.extend(records::member_tombstones(id, old_id));
         let current = CurrentAssignment { assigned: old.current.assigned, ..Default::default() };
         records.push(records::member(id, new_id, &old.metadata));
         records.push(records::target(id, new_id, &target));
@@ -121,7 +128,8 @@ impl StreamsGroup {
         self.set_current(new_id, current);
     }
 
-    /// Takes in the application that a member brings. True if it is another one now.
+    /// Handles the topology of a joining member. A different topology replaces the group's only if
+    /// there are no other members. Returns true if the group's topology changed.
     fn take_topology(&mut self, member_id: &str, brought: &Topology) -> Result<bool, Refused> {
         let Some(known) = self.topology().filter(|known| *known != brought) else {
             let is_new = self.topology().is_none();
@@ -131,7 +139,7 @@ impl StreamsGroup {
             return Ok(is_new);
         };
         if self.members.keys().any(|other| other != member_id) {
-            // It is told that it is behind.
+            // The member may join, and its response carries the `StaleTopology` status.
             if brought.epoch < known.epoch {
                 return Ok(false);
             }
@@ -145,33 +153,35 @@ impl StreamsGroup {
 
     /// Adds a member or updates its metadata, together with its topology. Returns the member id,
     /// and the reason for a rebalance if there is one. A rejected heartbeat changes nothing.
-    fn take_in(
+    fn update_member(
         &mut self,
-        asked: &StreamsGroupHeartbeatRequest,
+        request: &StreamsGroupHeartbeatRequest,
         client: &Client,
         size_max: usize,
         records: &mut Vec<LogRecord>,
     ) -> Result<(String, Option<&'static str>), Refused> {
-        let id = asked.group_id.as_str();
-        let who = self.admit(asked, size_max)?;
-        let (Who::Member(known) | Who::New(known) | Who::Replaces { old: known, .. }) = &who;
+        let id = request.group_id.as_str();
+        let admission = self.admit(request, size_max)?;
+        let (Admission::Member(known)
+        | Admission::New(known)
+        | Admission::Replaces { old: known, .. }) = &admission;
         let before = self.members.get(known).map(|m| m.metadata.clone()).unwrap_or_default();
-        let metadata = before.updated(asked, client);
-        if metadata != before && !self.has_place_for(known, &metadata) {
+        let metadata = before.updated(request, client);
+        if metadata != before && !self.has_capacity_for(known, &metadata) {
             let why = "the metadata of the members exceeds the size limit of a group";
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
-        let changes_topology = match &asked.topology {
+        let changes_topology = match &request.topology {
             Some(topology) => self.take_topology(known, topology)?,
             None => false,
         };
         if changes_topology {
             records.extend(self.topology().map(|topology| records::topology(id, topology)));
         }
-        let is_new = matches!(who, Who::New(_));
-        let member_id = match who {
-            Who::Member(id) | Who::New(id) => id,
-            Who::Replaces { old, new } => {
+        let is_new = matches!(admission, Admission::New(_));
+        let member_id = match admission {
+            Admission::Member(id) | Admission::New(id) => id,
+            Admission::Replaces { old, new } => {
                 self.replace(id, &old, &new, records);
                 new
             }
@@ -187,9 +197,8 @@ impl StreamsGroup {
         Ok((member_id, is_new.then_some(reasons::JOINED).or(changed)))
     }
 
-    /// Looks at what the application needs, if that is not known. True if it can work now and could not before, or the
-    /// other way round.
-    fn look_at_topics(&mut self, topics: &dyn Topics) -> bool {
+    /// Recomputes the plan if it was invalidated. Returns true if `ready_epoch` changed.
+    fn refresh_plan(&mut self, topics: &dyn Topics) -> bool {
         let Some(topology) = self.topology().filter(|_| self.plan.is_none()) else {
             return false;
         };
@@ -200,8 +209,8 @@ impl StreamsGroup {
         is_other
     }
 
-    /// A change of members, application, topics or settings: the next heartbeat makes a new target assignment.
-    fn bump(
+    /// Increments the group epoch, so that a new target assignment is computed.
+    fn bump_epoch(
         &mut self,
         id: &str,
         cause: Cause<'_>,
@@ -214,8 +223,9 @@ impl StreamsGroup {
         RebalanceEvent::new("streams", id, self.epoch, cause)
     }
 
-    /// Makes the target assignment, if something changed since the last and nobody is waited for.
-    fn renew_target(
+    /// Computes and persists a new target assignment if the group epoch is ahead of the assignment
+    /// epoch and the initial rebalance delay is over.
+    fn update_target_assignment(
         &mut self,
         id: &str,
         config: &StreamsGroupConfig,
@@ -225,7 +235,7 @@ impl StreamsGroup {
         if self.epoch <= self.assignment_epoch || is_waiting {
             return;
         }
-        for (member_id, target) in self.other_targets(config) {
+        for (member_id, target) in self.changed_targets(config) {
             records.push(records::target(id, &member_id, &target));
             self.set_target(&member_id, target);
         }
@@ -233,32 +243,34 @@ impl StreamsGroup {
         records.push(records::assignment_epoch(id, self.epoch));
     }
 
-    /// Leads a member to its target, as far as it can go now. True if what it may use is something else then.
-    fn lead(
+    /// Moves the member toward its target assignment as far as is possible now, and persists the
+    /// result. Returns true if its assigned tasks changed.
+    fn reconcile(
         &mut self,
         now: Now,
         (id, member_id): (&str, &str),
-        came_with: i32,
+        request_epoch: i32,
         owned: Option<&Tasks>,
         records: &mut Vec<LogRecord>,
     ) -> bool {
         let goal = Goal {
-            // 0 is the epoch of who is not in yet.
+            // Never assign epoch 0, which means that the member is joining.
             epoch: self.assignment_epoch.max(1),
             target: self.target_of(member_id),
             is_free: &|work, index| self.is_free(member_id, work, index),
         };
         let current = &self.members[member_id].current;
-        let Some(next) = current.next(&goal, came_with, owned) else { return false };
-        let has = |held: &HeldTasks| Role::ALL.map(|role| told(held, role));
-        let is_other = has(&next.assigned) != has(&current.assigned);
+        let Some(next) = current.next(&goal, request_epoch, owned) else { return false };
+        let has = |held: &HeldTasks| Role::ALL.map(|role| to_wire(held, role));
+        let assignment_changed = has(&next.assigned) != has(&current.assigned);
         records.push(records::current(id, member_id, &next));
         self.set_current(member_id, next);
-        self.members.get_mut(member_id).expect("it is there").await_step(now);
-        is_other
+        self.members.get_mut(member_id).expect("the member exists").reset_rebalance_deadline(now);
+        assignment_changed
     }
 
-    /// Which state can be asked for where: of each process that says where, all partitions that its tasks read.
+    /// The interactive query metadata: for each user endpoint, the source partitions of its active
+    /// and standby tasks.
     fn endpoints(&self, topics: &dyn Topics) -> Vec<EndpointToPartitions> {
         let mut found: BTreeMap<(&str, u16), EndpointToPartitions> = BTreeMap::new();
         let subtopologies =
@@ -288,23 +300,23 @@ impl StreamsGroup {
 }
 
 impl GroupCoordinator {
-    /// A member of a streams group says that it is there, and what changed. Returns with the answer which topics are to be
-    /// made for the application.
+    /// Handles StreamsGroupHeartbeat. Returns the response and the internal topics that the caller
+    /// must create.
     pub fn streams_heartbeat(
         &mut self,
         now: Now,
-        asked: &StreamsGroupHeartbeatRequest,
+        request: &StreamsGroupHeartbeatRequest,
         client: &Client,
         topics: &dyn Topics,
     ) -> (StreamsGroupHeartbeatResponse, Vec<InternalTopic>) {
-        let answer = check(asked).and_then(|()| match asked.member_epoch {
-            LEAVES | LEAVES_FOR_NOW => {
-                Ok((self.leave_streams_group(now, asked, topics)?, Vec::new()))
+        let answer = check(request).and_then(|()| match request.member_epoch {
+            LEAVE_EPOCH | STATIC_LEAVE_EPOCH => {
+                Ok((self.leave_streams_group(now, request, topics)?, Vec::new()))
             }
-            _ => self.streams_beat(now, asked, client, topics),
+            _ => self.handle_streams_heartbeat(now, request, client, topics),
         });
         if !self.effects.records.is_empty() {
-            self.look_later(&asked.group_id);
+            self.schedule_check(&request.group_id);
         }
         answer.unwrap_or_else(|Refused(error, why)| {
             let response = StreamsGroupHeartbeatResponse {
@@ -317,9 +329,10 @@ impl GroupCoordinator {
         })
     }
 
-    /// Makes sure that this is a streams group: a new one, or one of another protocol that nobody is in. Its offsets stay.
+    /// Ensures that the group is a streams group, by creating it or by converting an empty classic
+    /// group. Committed offsets are kept.
     fn open_streams_group(&mut self, now: Now, id: &str) -> Result<(), Refused> {
-        if !self.has_place_for(id) {
+        if !self.has_capacity_for(id) {
             let why =
                 "this partition of __consumer_offsets has reached weir.groups.per.partition.max";
             return refuse(ErrorCode::GroupMaxSizeReached, why);
@@ -346,16 +359,16 @@ impl GroupCoordinator {
         }
     }
 
-    fn streams_beat(
+    fn handle_streams_heartbeat(
         &mut self,
         now: Now,
-        asked: &StreamsGroupHeartbeatRequest,
+        request: &StreamsGroupHeartbeatRequest,
         client: &Client,
         topics: &dyn Topics,
     ) -> Result<(StreamsGroupHeartbeatResponse, Vec<InternalTopic>), Refused> {
-        let id = asked.group_id.as_str();
+        let id = request.group_id.as_str();
         let config = self.config.streams.of_group(id, topics);
-        if asked.member_epoch == JOINS {
+        if request.member_epoch == JOIN_EPOCH {
             self.open_streams_group(now, id)?;
         }
         let (mut records, mut rebalances) = (Vec::new(), Vec::new());
@@ -363,81 +376,92 @@ impl GroupCoordinator {
         if group.members.is_empty() && config.initial_rebalance_delay_ms > 0 {
             group.waits_until = Some(now.ms + config.initial_rebalance_delay_ms);
         }
-        let (member_id, of_member) = group.take_in(asked, client, config.size_max, &mut records)?;
-        let of_topics = group.look_at_topics(topics).then_some((reasons::TOPICS_CHANGED, None));
-        let copies = BTreeMap::from([(
+        let (member_id, of_member) =
+            group.update_member(request, client, config.size_max, &mut records)?;
+        let of_topics = group.refresh_plan(topics).then_some((reasons::TOPICS_CHANGED, None));
+        let configs = BTreeMap::from([(
             "num.standby.replicas".to_owned(),
             config.standby_replicas.to_string(),
         )]);
-        let of_settings = (group.copies != copies).then_some((reasons::STANDBYS_CHANGED, None));
-        group.copies = copies;
+        let of_settings =
+            (group.assignment_configs != configs).then_some((reasons::STANDBYS_CHANGED, None));
+        group.assignment_configs = configs;
         let of_member = of_member.map(|reason| (reason, Some(member_id.as_str())));
         if let Some(cause) = of_member.or(of_topics).or(of_settings) {
-            rebalances.push(group.bump(id, cause, topics, &mut records));
+            rebalances.push(group.bump_epoch(id, cause, topics, &mut records));
         }
-        if asked.shutdown_application {
-            group.stopped_by.get_or_insert_with(|| member_id.clone());
+        if request.shutdown_application {
+            group.shutdown_requested_by.get_or_insert_with(|| member_id.clone());
         }
-        let member = group.members.get_mut(&member_id).expect("put in above");
+        let member = group.members.get_mut(&member_id).expect("inserted above");
         member.expires_at = now.ms + config.session_timeout_ms;
-        if member.tell(asked, config.acceptable_recovery_lag)
+        if member.update_progress(request, config.acceptable_recovery_lag)
             && group.epoch == group.assignment_epoch
-            && !group.other_targets(&config).is_empty()
+            && !group.changed_targets(&config).is_empty()
         {
-            // A copy is far enough to take over.
+            // A standby or warm-up task has caught up and can become active.
             let cause = (reasons::WARMED_UP, Some(member_id.as_str()));
-            rebalances.push(group.bump(id, cause, topics, &mut records));
+            rebalances.push(group.bump_epoch(id, cause, topics, &mut records));
         }
         let waits_ms = group.waits_until.map_or(0, |until| until.saturating_sub(now.ms));
-        group.renew_target(id, &config, waits_ms > 0, &mut records);
-        let has = owned(asked);
-        // Who joins again has nothing.
-        let has = has.or_else(|| (asked.member_epoch == JOINS).then(Tasks::new));
+        group.update_target_assignment(id, &config, waits_ms > 0, &mut records);
+        let has = owned(request);
+        // A joining member owns no tasks.
+        let has = has.or_else(|| (request.member_epoch == JOIN_EPOCH).then(Tasks::new));
         let names = (id, member_id.as_str());
-        let has_other = group.lead(now, names, asked.member_epoch, has.as_ref(), &mut records);
-        if has_other && group.members[&member_id].metadata.user_endpoint.is_some() {
+        let assignment_changed =
+            group.reconcile(now, names, request.member_epoch, has.as_ref(), &mut records);
+        if assignment_changed && group.members[&member_id].metadata.user_endpoint.is_some() {
             group.endpoint_epoch = group.endpoint_epoch.wrapping_add(1);
         }
-        let answer = group.answer(asked, &member_id, has_other, waits_ms, &config, topics);
+        let response = group.heartbeat_response(
+            request,
+            &member_id,
+            assignment_changed,
+            waits_ms,
+            &config,
+            topics,
+        );
         let to_create = group.plan.iter().flat_map(|plan| plan.to_create.clone()).collect();
         self.effects.records.extend(records);
         self.effects.rebalances.extend(rebalances);
-        Ok((answer, to_create))
+        Ok((response, to_create))
     }
 
     fn leave_streams_group(
         &mut self,
         now: Now,
-        asked: &StreamsGroupHeartbeatRequest,
+        request: &StreamsGroupHeartbeatRequest,
         topics: &dyn Topics,
     ) -> Result<StreamsGroupHeartbeatResponse, Refused> {
-        let (id, member_id) = (asked.group_id.as_str(), asked.member_id.as_str());
+        let (id, member_id) = (request.group_id.as_str(), request.member_id.as_str());
         let group = self.streams_group_mut(id)?;
-        let holder = asked.instance_id.as_ref().map(|instance| group.static_members.get(instance));
+        let holder =
+            request.instance_id.as_ref().map(|instance| group.static_members.get(instance));
         check_leaving(id, member_id, holder, group.members.contains_key(member_id))?;
-        if asked.shutdown_application {
-            group.stopped_by.get_or_insert_with(|| member_id.to_owned());
+        if request.shutdown_application {
+            group.shutdown_requested_by.get_or_insert_with(|| member_id.to_owned());
         }
-        if asked.member_epoch == LEAVES_FOR_NOW {
-            // It keeps what it has until its session ends.
+        if request.member_epoch == STATIC_LEAVE_EPOCH {
+            // The static member keeps its assigned tasks until its session expires.
             let assigned = group.members[member_id].current.assigned.clone();
             let current =
-                CurrentAssignment { epoch: LEAVES_FOR_NOW, assigned, ..Default::default() };
+                CurrentAssignment { epoch: STATIC_LEAVE_EPOCH, assigned, ..Default::default() };
             let record = records::current(id, member_id, &current);
             group.set_current(member_id, current);
-            group.members.get_mut(member_id).expect("looked at above").step_by = None;
+            group.members.get_mut(member_id).expect("checked above").rebalance_deadline = None;
             self.effects.records.push(record);
         } else {
             self.remove_streams_members(now, id, &[member_id.to_owned()], reasons::LEFT, topics);
         }
         Ok(StreamsGroupHeartbeatResponse {
             member_id: member_id.to_owned(),
-            member_epoch: asked.member_epoch,
+            member_epoch: request.member_epoch,
             ..Default::default()
         })
     }
 
-    /// Members are gone; the others share what they had with their next heartbeats.
+    /// Removes members and bumps the group epoch, so that later heartbeats reassign their tasks.
     fn remove_streams_members(
         &mut self,
         now: Now,
@@ -449,26 +473,26 @@ impl GroupCoordinator {
         let Ok(group) = self.streams_group_mut(id) else { return };
         let mut records = Vec::new();
         for member_id in gone {
-            let was_asked =
+            let had_endpoint =
                 group.remove(member_id).is_some_and(|m| m.metadata.user_endpoint.is_some());
-            group.endpoint_epoch = group.endpoint_epoch.wrapping_add(i32::from(was_asked));
-            records.extend(records::ends_of_member(id, member_id));
+            group.endpoint_epoch = group.endpoint_epoch.wrapping_add(i32::from(had_endpoint));
+            records.extend(records::member_tombstones(id, member_id));
         }
         if group.members.is_empty() {
             group.empty_since = now.unix_ms;
         }
         if let Some(first) = gone.first() {
-            let rebalance = group.bump(id, (reason, Some(first)), topics, &mut records);
+            let rebalance = group.bump_epoch(id, (reason, Some(first)), topics, &mut records);
             self.effects.rebalances.push(rebalance);
         }
         self.effects.records.extend(records);
     }
 
-    /// Members that were silent for too long, or do not do what they were asked, are out.
-    pub(crate) fn look_at_streams_group(&mut self, now: Now, id: &str, topics: &dyn Topics) {
+    /// Removes the members whose session timeout or rebalance timeout has expired.
+    pub(crate) fn check_streams_timeouts(&mut self, now: Now, id: &str, topics: &dyn Topics) {
         let Ok(group) = self.streams_group_mut(id) else { return };
         let late = group.members.iter().filter(|(_, member)| {
-            member.expires_at <= now.ms || member.step_by.is_some_and(|by| by <= now.ms)
+            member.expires_at <= now.ms || member.rebalance_deadline.is_some_and(|by| by <= now.ms)
         });
         let first = late.clone().next();
         let reason = reasons::timeout_reason(first.map_or(0, |(_, one)| one.expires_at), now.ms);
@@ -476,8 +500,9 @@ impl GroupCoordinator {
         self.remove_streams_members(now, id, &late, reason, topics);
     }
 
-    /// Topics came, went or grew: applications that need them are to be looked at again.
-    pub(crate) fn streams_groups_follow(&mut self, topics: &dyn Topics) {
+    /// Handles topic changes for streams groups. A group whose required topics changed gets its
+    /// plan invalidated and, if it has members, its epoch bumped.
+    pub(crate) fn update_streams_groups_for_topics(&mut self, topics: &dyn Topics) {
         for id in &self.topic_index.assigned {
             let Some(group) = self.groups.get_mut(id) else { continue };
             let Kind::Streams(group) = &mut group.kind else { continue };
@@ -486,15 +511,16 @@ impl GroupCoordinator {
             }
             group.plan = None;
             if !group.members.is_empty() {
-                group.look_at_topics(topics);
+                group.refresh_plan(topics);
                 let cause = (reasons::TOPICS_CHANGED, None);
-                let rebalance = group.bump(id, cause, topics, &mut self.effects.records);
+                let rebalance = group.bump_epoch(id, cause, topics, &mut self.effects.records);
                 self.effects.rebalances.push(rebalance);
             }
         }
     }
 
-    /// A classic member wants to join a streams group that nobody is in: it is classic from now on, and its offsets stay.
+    /// Converts an empty streams group to a classic group, so that a member of another protocol can
+    /// join. Committed offsets are kept.
     pub(crate) fn close_streams_group(&mut self, now: Now, id: &str) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if matches!(group.kind, Kind::Streams(_)) && group.is_empty() {
@@ -505,44 +531,50 @@ impl GroupCoordinator {
 }
 
 impl StreamsMember {
-    /// Takes in how far its copies are. True if one has come near enough to take over.
-    fn tell(&mut self, asked: &StreamsGroupHeartbeatRequest, lag: i64) -> bool {
-        if asked.task_offsets.is_none() && asked.task_end_offsets.is_none() {
+    /// Stores the changelog offsets in the request. Returns true if a standby or warm-up task has
+    /// just come within `lag` records of the end.
+    fn update_progress(&mut self, request: &StreamsGroupHeartbeatRequest, lag: i64) -> bool {
+        if request.task_offsets.is_none() && request.task_end_offsets.is_none() {
             return false;
         }
         let before = self.progress.clone();
-        self.progress.tell(asked.task_offsets.as_deref(), asked.task_end_offsets.as_deref());
+        self.progress.update(request.task_offsets.as_deref(), request.task_end_offsets.as_deref());
         let copies = self.current.assigned.iter().filter(|((role, _), _)| *role != Role::Active);
         let mut tasks = copies.flat_map(|((_, subtopology), held)| {
             held.keys().map(|partition| (subtopology.clone(), *partition))
         });
-        tasks.any(|task| self.progress.is_near(&task, lag) && !before.is_near(&task, lag))
+        tasks.any(|task| self.progress.is_caught_up(&task, lag) && !before.is_caught_up(&task, lag))
     }
 }
 
 impl StreamsGroup {
-    /// What a member hears; `has_other` says that it may use something else than before.
-    fn answer(
+    /// Builds the heartbeat response. `assignment_changed` says whether this heartbeat changed the
+    /// member's assigned tasks.
+    fn heartbeat_response(
         &self,
-        asked: &StreamsGroupHeartbeatRequest,
+        request: &StreamsGroupHeartbeatRequest,
         member_id: &str,
-        has_other: bool,
+        assignment_changed: bool,
         waits_ms: u64,
         config: &StreamsGroupConfig,
         topics: &dyn Topics,
     ) -> StreamsGroupHeartbeatResponse {
         let StreamsMember { metadata, current, .. } = &self.members[member_id];
-        // Who has something else did not hear what it was told: it may be to give up tasks in the epoch that it has.
-        let has_wrong = owned(asked).is_some_and(|owned| !are(&current.assigned, &owned));
-        let is_told = has_other || has_wrong || asked.member_epoch != current.epoch;
-        let tasks = |role| is_told.then(|| told(&current.assigned, role));
-        let wants_endpoints = asked.endpoint_information_epoch != self.endpoint_epoch;
+        // Resend the assignment if the member owns other tasks. It may have missed a revocation,
+        // which does not change its epoch.
+        let has_wrong =
+            owned(request).is_some_and(|owned| !same_partitions(&current.assigned, &owned));
+        let sends_assignment =
+            assignment_changed || has_wrong || request.member_epoch != current.epoch;
+        let tasks = |role| sends_assignment.then(|| to_wire(&current.assigned, role));
+        let wants_endpoints = request.endpoint_information_epoch != self.endpoint_epoch;
         let interval_ms = config.heartbeat_interval_ms;
         let lag = config.acceptable_recovery_lag;
         StreamsGroupHeartbeatResponse {
             member_id: member_id.to_owned(),
             member_epoch: current.epoch,
-            // Who is early comes again when the others are there.
+            // During the initial rebalance delay, make the member send its next heartbeat when the
+            // delay ends.
             heartbeat_interval_ms: match i32::try_from(waits_ms) {
                 Ok(waits_ms @ 1..) => interval_ms.min(waits_ms),
                 _ => interval_ms,

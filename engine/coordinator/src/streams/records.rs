@@ -1,7 +1,8 @@
-//! The records of streams groups in `__consumer_offsets`, in Kafka's format: keys 17 and 19 to 23.
+//! The records of streams groups in `__consumer_offsets`, in Kafka's format: key types 17 and 19 to
+//! 23.
 
 use super::member::StreamsMemberMetadata;
-use super::tasks::{HeldTasks, Role, Tasks, Work};
+use super::tasks::{HeldTasks, Role, TaskKey, Tasks};
 use crate::consumer::member::{CurrentAssignment, MemberState};
 use crate::log_record::LogRecord;
 use crate::typed_records::{
@@ -12,40 +13,40 @@ use wire::WireError;
 use wire::messages::{KeyValue, Topology, UserEndpoint};
 use wire::primitives::{Field, Reader, Version, put_count, put_no_tags, put_string};
 
-/// What a record is about.
+/// The key of a streams group record, without the group id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
-    /// The group and its epoch.
+    /// StreamsGroupMetadata: the group epoch.
     Epoch,
-    /// What a member says of itself.
+    /// StreamsGroupMemberMetadata: a member's identity and settings.
     Member(String),
-    /// The epoch of the target assignment.
+    /// StreamsGroupTargetAssignmentMetadata: the assignment epoch.
     AssignmentEpoch,
-    /// What a member is to have.
+    /// StreamsGroupTargetAssignmentMember: a member's target assignment.
     Target(String),
-    /// What a member has.
+    /// StreamsGroupCurrentMemberAssignment: a member's current assignment.
     Current(String),
-    /// The application.
+    /// StreamsGroupTopology: the group's topology.
     Topology,
 }
 
-/// What a record says of a group.
+/// The decoded value of a streams group record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Epoch {
         epoch: i32,
         topics_hash: i64,
         ready_epoch: Option<i32>,
-        copies: BTreeMap<String, String>,
+        assignment_configs: BTreeMap<String, String>,
     },
     Member(StreamsMemberMetadata),
     AssignmentEpoch(i32),
     Target(Tasks),
-    Current(CurrentAssignment<Work>),
+    Current(CurrentAssignment<TaskKey>),
     Topology(Topology),
 }
 
-/// A record of a streams group; no value ends what its key names.
+/// A decoded streams group record. A record without a value is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsGroupRecord {
     pub(crate) group: String,
@@ -60,7 +61,7 @@ const TARGET: i16 = 21;
 const CURRENT: i16 = 22;
 const TOPOLOGY: i16 = 23;
 
-/// All that the application's types have on the wire they have in the log.
+/// The topology and its related types have the same encoding in the log as in this wire version.
 const VERSION: Version = Version { number: 0, flexible: true };
 
 fn key_bytes(group: &str, key: &Key) -> Vec<u8> {
@@ -74,7 +75,8 @@ fn key_bytes(group: &str, key: &Key) -> Vec<u8> {
     }
 }
 
-/// Reads a record whose key has this number; `None` for those that are not of streams groups.
+/// Decodes a record whose key type is `number`. Returns `None` if the type does not belong to
+/// streams groups.
 pub(crate) fn read(
     number: i16,
     key: &[u8],
@@ -112,7 +114,7 @@ fn read_value(key: &Key, value: &[u8]) -> Result<Value, WireError> {
             };
             let copies = copies.into_iter().flatten().map(|one| (one.key, one.value)).collect();
             let ready_epoch = ready_epoch.filter(|epoch| *epoch >= 0);
-            Value::Epoch { epoch, topics_hash, ready_epoch, copies }
+            Value::Epoch { epoch, topics_hash, ready_epoch, assignment_configs: copies }
         }
         Key::Member(_) => Value::Member(read_member(&mut reader)?),
         Key::AssignmentEpoch => Value::AssignmentEpoch(reader.i32()?),
@@ -155,7 +157,7 @@ fn read_member(reader: &mut Reader<'_>) -> Result<StreamsMemberMetadata, WireErr
     })
 }
 
-fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment<Work>, WireError> {
+fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment<TaskKey>, WireError> {
     let (epoch, previous_epoch) = (reader.i32()?, reader.i32()?);
     let code = reader.i8()?;
     let mut held = || -> Result<HeldTasks, WireError> {
@@ -170,7 +172,7 @@ fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment<Work>, Wire
                 }
                 let mut tasks = BTreeMap::new();
                 for partition in partitions {
-                    // Said of active tasks alone, and by newer software.
+                    // Only newer versions write assignment epochs, and only for active tasks.
                     let since = since.as_mut().map(Reader::i32).transpose()?;
                     tasks.insert(partition, since.unwrap_or(epoch));
                 }
@@ -180,7 +182,8 @@ fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment<Work>, Wire
         Ok(held)
     };
     let (assigned, revoking) = (held()?, held()?);
-    // Older versions of this program counted from 0, as consumer groups do.
+    // Older Weir versions numbered the states from 0, as in consumer groups, so the code alone is
+    // ambiguous.
     let state = match code {
         _ if !revoking.is_empty() => MemberState::Unrevoked,
         0 | 1 => MemberState::Stable,
@@ -189,14 +192,14 @@ fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment<Work>, Wire
     Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking })
 }
 
-/// A tombstone.
-pub(crate) fn end(group: &str, key: &Key) -> LogRecord {
+/// The tombstone for a key.
+pub(crate) fn tombstone(group: &str, key: &Key) -> LogRecord {
     LogRecord { key: key_bytes(group, key), value: None }
 }
 
-/// The tombstones of a member: what it has goes first.
-pub(crate) fn ends_of_member(group: &str, member_id: &str) -> [LogRecord; 3] {
-    [Key::Current, Key::Target, Key::Member].map(|key| end(group, &key(member_id.to_owned())))
+/// The tombstones of a member in Kafka's order: current assignment, target assignment, metadata.
+pub(crate) fn member_tombstones(group: &str, member_id: &str) -> [LogRecord; 3] {
+    [Key::Current, Key::Target, Key::Member].map(|key| tombstone(group, &key(member_id.to_owned())))
 }
 
 fn key_values(values: &BTreeMap<String, String>) -> Vec<KeyValue> {
@@ -209,14 +212,14 @@ pub(crate) fn epoch(
     group: &str,
     (epoch, topics_hash): (i32, i64),
     ready_epoch: Option<i32>,
-    copies: &BTreeMap<String, String>,
+    assignment_configs: &BTreeMap<String, String>,
 ) -> LogRecord {
     record(key_bytes(group, &Key::Epoch), |out| {
         out.extend_from_slice(&epoch.to_be_bytes());
         out.extend_from_slice(&topics_hash.to_be_bytes());
         let ready = ready_epoch.map(i32::to_be_bytes);
         let mut set = Vec::new();
-        Some(key_values(copies)).write(&mut set, VERSION);
+        Some(key_values(assignment_configs)).write(&mut set, VERSION);
         let ready = ready.iter().map(|bytes| (0, &bytes[..]));
         put_tags(out, &ready.chain([(1, &set[..])]).collect::<Vec<_>>());
     })
@@ -266,12 +269,12 @@ pub(crate) fn target(group: &str, member_id: &str, target: &Tasks) -> LogRecord 
 pub(crate) fn current(
     group: &str,
     member_id: &str,
-    current: &CurrentAssignment<Work>,
+    current: &CurrentAssignment<TaskKey>,
 ) -> LogRecord {
     record(key_bytes(group, &Key::Current(member_id.to_owned())), |out| {
         out.extend_from_slice(&current.epoch.to_be_bytes());
         out.extend_from_slice(&current.previous_epoch.to_be_bytes());
-        // Kafka counts the states of these members from 1.
+        // Kafka numbers the states of streams group members from 1.
         out.push(current.state as u8 + 1);
         let parts = [&current.assigned, &current.revoking];
         for (held, role) in parts.into_iter().flat_map(|held| Role::ALL.map(|role| (held, role))) {
@@ -305,7 +308,7 @@ mod tests {
         digits.map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
     }
 
-    /// Each as Kafka 4.4 writes it.
+    /// One record of each type, with its decoded value and the bytes that Kafka 4.4 writes.
     fn all() -> Vec<(LogRecord, Value, &'static str)> {
         let work = |role, id: &str| (role, id.to_owned());
         let copies = BTreeMap::from([("num.standby.replicas".to_owned(), "1".to_owned())]);
@@ -348,7 +351,12 @@ mod tests {
         vec![
             (
                 of_group,
-                Value::Epoch { epoch: 8, topics_hash: -7, ready_epoch: Some(5), copies },
+                Value::Epoch {
+                    epoch: 8,
+                    topics_hash: -7,
+                    ready_epoch: Some(5),
+                    assignment_configs: copies,
+                },
                 "00000008 fffffffffffffff9 02 00 04 00000005 01 19 02 \
                  156e756d2e7374616e6462792e7265706c69636173 0231 00",
             ),
@@ -378,19 +386,19 @@ mod tests {
     }
 
     #[test]
-    fn records_are_what_kafka_writes_and_damage_never_panics() {
+    fn records_match_kafka_bytes_and_corrupt_values_never_panic() {
         for (record, expected, bytes) in all() {
             let number = i16::from_be_bytes([record.key[0], record.key[1]]);
             let value = record.value.unwrap();
             assert_eq!(value, [&[0, 0][..], &hex(bytes)].concat(), "{expected:?}");
             let found = read(number, &record.key, Some(&value)).unwrap().unwrap();
             assert_eq!((found.group.as_str(), found.value), ("g", Some(expected)));
-            assert_eq!(end("g", &found.key).key, record.key);
+            assert_eq!(tombstone("g", &found.key).key, record.key);
             for cut in 0..value.len() {
                 let _ = read(number, &record.key, Some(&value[..cut]));
-                let mut damaged = value.clone();
-                damaged[cut] ^= 0x81;
-                let _ = read(number, &record.key, Some(&damaged));
+                let mut corrupt = value.clone();
+                corrupt[cut] ^= 0x81;
+                let _ = read(number, &record.key, Some(&corrupt));
             }
         }
     }

@@ -1,8 +1,9 @@
-//! What a member is told besides its tasks: what keeps the group from its work.
+//! The status entries of a StreamsGroupHeartbeat response, which report why the group cannot make
+//! progress.
 
 use wire::messages::StreamsGroupStatus;
 
-/// Kafka's codes.
+/// Kafka's status codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     StaleTopology = 0,
@@ -14,8 +15,8 @@ pub(crate) enum Status {
 }
 
 impl Status {
-    /// As an answer has it.
-    pub(crate) fn told(self, status_detail: impl Into<String>) -> StreamsGroupStatus {
+    /// Builds the response entry for this status.
+    pub(crate) fn with_detail(self, status_detail: impl Into<String>) -> StreamsGroupStatus {
         StreamsGroupStatus { status_code: self as i8, status_detail: status_detail.into() }
     }
 }

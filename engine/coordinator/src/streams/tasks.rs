@@ -1,18 +1,19 @@
-//! Tasks: parts of an application, each on one partition of what it reads, and who works on them in which role.
+//! Streams tasks and their roles. A task is one subtopology applied to one partition number of its
+//! source topics.
 
 use crate::consumer::partitions::{Held, Partitions};
 use std::collections::BTreeMap;
 use wire::messages::TaskIds;
 
-/// What a member does with a task.
+/// The role in which a member runs a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
-    /// It processes records.
+    /// The member processes the task's records.
     #[default]
     Active,
-    /// It keeps a copy of the state.
+    /// The member maintains a replica of the task's state.
     Standby,
-    /// It makes a copy, to become active.
+    /// The member restores the task's state in order to take over the active task.
     Warmup,
 }
 
@@ -20,16 +21,17 @@ impl Role {
     pub(crate) const ALL: [Self; 3] = [Self::Active, Self::Standby, Self::Warmup];
 }
 
-/// A role, and the subtopology in whose tasks a member has it.
-pub(crate) type Work = (Role, String);
+/// A role and a subtopology id: the key of a set of task partitions.
+pub(crate) type TaskKey = (Role, String);
 
-/// What a member is to have.
-pub(crate) type Tasks = Partitions<Work>;
+/// A set of tasks by role and subtopology, such as a target assignment.
+pub(crate) type Tasks = Partitions<TaskKey>;
 
-/// What a member has, and since which epoch.
-pub(crate) type HeldTasks = Held<Work>;
+/// A member's tasks, each with the epoch in which it was assigned to the member.
+pub(crate) type HeldTasks = Held<TaskKey>;
 
-/// Tasks as a request names them, by role; `None` unless it names those of all.
+/// Converts a request's active, standby and warm-up task lists to a set. Returns `None` unless all
+/// three are present.
 pub(crate) fn read(by_role: [Option<&[TaskIds]>; 3]) -> Option<Tasks> {
     let mut read = Tasks::new();
     for (role, all) in Role::ALL.into_iter().zip(by_role) {
@@ -41,20 +43,21 @@ pub(crate) fn read(by_role: [Option<&[TaskIds]>; 3]) -> Option<Tasks> {
     Some(read)
 }
 
-/// Those of one role, as an answer names them.
-pub(crate) fn told(held: &HeldTasks, role: Role) -> Vec<TaskIds> {
-    let one = |((_, subtopology), held): (&Work, &BTreeMap<i32, i32>)| TaskIds {
+/// The member's tasks in one role, as a list for a response.
+pub(crate) fn to_wire(held: &HeldTasks, role: Role) -> Vec<TaskIds> {
+    let one = |((_, subtopology), held): (&TaskKey, &BTreeMap<i32, i32>)| TaskIds {
         subtopology_id: subtopology.clone(),
         partitions: held.keys().copied().collect(),
     };
     held.iter().filter(|((of, _), _)| *of == role).map(one).collect()
 }
 
-/// The same, of what a member is to have.
-pub(crate) fn told_target(target: &Tasks, role: Role) -> Vec<TaskIds> {
-    let one = |((_, subtopology), partitions): (&Work, &std::collections::BTreeSet<i32>)| TaskIds {
-        subtopology_id: subtopology.clone(),
-        partitions: partitions.iter().copied().collect(),
-    };
+/// The tasks of a target assignment in one role, as a list for a response.
+pub(crate) fn target_to_wire(target: &Tasks, role: Role) -> Vec<TaskIds> {
+    let one =
+        |((_, subtopology), partitions): (&TaskKey, &std::collections::BTreeSet<i32>)| TaskIds {
+            subtopology_id: subtopology.clone(),
+            partitions: partitions.iter().copied().collect(),
+        };
     target.iter().filter(|((of, _), _)| *of == role).map(one).collect()
 }

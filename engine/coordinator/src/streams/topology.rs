@@ -1,5 +1,5 @@
-//! What an application needs of topics, and how many tasks that makes: a pure function of the application and the topics
-//! that there are.
+//! Validates a streams topology and derives its tasks and internal topics, as a pure function of
+//! the topology and the existing topics.
 
 use super::flow::{self, sources};
 use super::status::Status;
@@ -9,44 +9,44 @@ use model::{ErrorCode, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 
-/// Tasks of an application at most.
+/// The maximum number of tasks in a topology.
 const TASKS_MAX: i64 = 50_000;
-/// Bytes that an application may take to describe: it is looked at in one go.
+/// The limit on the approximate size of a topology, which is processed without yielding.
 const TOPOLOGY_BYTES_MAX: usize = 512 * 1024;
 
-/// Tasks of a subtopology.
+/// The number of tasks in a subtopology, and whether they are stateful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Job {
+pub(crate) struct SubtopologyTasks {
     pub(crate) tasks: i32,
-    /// Whether they have a state, of which others can hold copies.
+    /// Whether the tasks have changelogs, and can therefore have standby and warm-up replicas.
     pub(crate) is_stateful: bool,
 }
 
-/// What was found.
+/// The result of resolving a topology against the existing topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// By subtopology; empty while something is wrong.
-    pub(crate) jobs: BTreeMap<String, Job>,
-    /// What is wrong, in Kafka's code and in words.
+    /// The tasks by subtopology id. The map is empty while `problem` is set.
+    pub(crate) jobs: BTreeMap<String, SubtopologyTasks>,
+    /// The Kafka status code and message that explain why tasks cannot be assigned.
     pub(crate) problem: Option<(i8, String)>,
-    /// Topics that are to be made, with their partitions.
+    /// The missing internal topics, with their partition counts.
     pub(crate) to_create: Vec<InternalTopic>,
 }
 
-/// Every topic that the application reads or keeps its state in.
+/// The names of all source, repartition and changelog topics of the topology.
 pub(crate) fn required(topology: &Topology) -> BTreeSet<String> {
     let subtopologies = &topology.subtopologies;
     let kept = subtopologies.iter().flat_map(changelogs).map(|topic| topic.name.as_str());
     subtopologies.iter().flat_map(sources).chain(kept).map(str::to_owned).collect()
 }
 
-/// Where a subtopology keeps its state; a topic that it reads anyway may serve for that, and is no topic of its own then.
+/// The changelog topics of a subtopology, except source topics that are reused as changelogs.
 fn changelogs(subtopology: &Subtopology) -> impl Iterator<Item = &InternalTopic> {
     let read: BTreeSet<&String> = subtopology.source_topics.iter().collect();
     subtopology.state_changelog_topics.iter().filter(move |topic| !read.contains(&topic.name))
 }
 
-/// What can be said of an application without looking at topics.
+/// Validates the parts of a topology that do not depend on the existing topics.
 pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
     let invalid = |why: String| refuse(ErrorCode::StreamsInvalidTopology, why);
     if topology.epoch < 0 {
@@ -116,21 +116,21 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
     Ok(())
 }
 
-/// What is known while partitions are counted.
+/// The state of the partition count derivation.
 struct Counting<'a> {
     topology: &'a Topology,
     topics: &'a dyn Topics,
-    /// Of topics that the application has for itself, whether they are there or not.
+    /// The partition counts chosen for repartition topics, whether or not they exist yet.
     decided: BTreeMap<&'a str, i32>,
 }
 
-type Wrong = (i8, String);
+type Problem = (i8, String);
 
-fn wrong<T>(status: Status, why: String) -> Result<T, Wrong> {
+fn wrong<T>(status: Status, why: String) -> Result<T, Problem> {
     Err((status as i8, why))
 }
 
-/// What the application needs now.
+/// Resolves the topology against the current topics.
 pub(crate) fn plan(topology: &Topology, topics: &dyn Topics) -> Plan {
     let mut counting = Counting { topology, topics, decided: BTreeMap::new() };
     match counting.run() {
@@ -146,7 +146,7 @@ pub(crate) fn plan(topology: &Topology, topics: &dyn Topics) -> Plan {
 }
 
 impl<'a> Counting<'a> {
-    fn run(&mut self) -> Result<(BTreeMap<String, Job>, Vec<InternalTopic>), Wrong> {
+    fn run(&mut self) -> Result<(BTreeMap<String, SubtopologyTasks>, Vec<InternalTopic>), Problem> {
         self.check_sources()?;
         self.count_repartitioned()?;
         self.align()?;
@@ -156,7 +156,10 @@ impl<'a> Counting<'a> {
             let tasks = tasks.unwrap_or(0);
             all += i64::from(tasks);
             let is_stateful = !subtopology.state_changelog_topics.is_empty();
-            jobs.insert(subtopology.subtopology_id.clone(), Job { tasks, is_stateful });
+            jobs.insert(
+                subtopology.subtopology_id.clone(),
+                SubtopologyTasks { tasks, is_stateful },
+            );
             internal.extend(changelogs(subtopology).map(|topic| (&topic.name, (topic, tasks))));
             for topic in &subtopology.repartition_source_topics {
                 let count = self.count(&topic.name).unwrap_or(0);
@@ -181,13 +184,13 @@ impl<'a> Counting<'a> {
         Ok((jobs, to_create))
     }
 
-    /// How many partitions a topic has, or is to have; `None`: not known yet.
+    /// The chosen or actual partition count of a topic, or `None` if it is not known yet.
     fn count(&self, topic: &str) -> Option<i32> {
         let decided = self.decided.get(topic).copied();
         decided.or_else(|| self.topics.find(topic).map(|(_, count)| count))
     }
 
-    fn check_sources(&self) -> Result<(), Wrong> {
+    fn check_sources(&self) -> Result<(), Problem> {
         let named = self.topology.subtopologies.iter().flat_map(|s| &s.source_topics);
         let missing: BTreeSet<&str> =
             named.filter(|name| self.topics.find(name).is_none()).map(String::as_str).collect();
@@ -203,9 +206,9 @@ impl<'a> Counting<'a> {
         self.topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics)
     }
 
-    /// A topic between two subtopologies has as many partitions as the largest that its writers read, unless the application
-    /// says how many.
-    fn count_repartitioned(&mut self) -> Result<(), Wrong> {
+    /// Chooses the partition count of each repartition topic. Unless the topology specifies it, it
+    /// is the largest count among the topics that its writers read.
+    fn count_repartitioned(&mut self) -> Result<(), Problem> {
         let said = self.repartitioned().filter(|topic| topic.partitions > 0);
         self.decided.extend(said.map(|topic| (topic.name.as_str(), topic.partitions)));
         let open = self.repartitioned().map(|topic| topic.name.as_str());
@@ -223,8 +226,9 @@ impl<'a> Counting<'a> {
         Ok(())
     }
 
-    /// Topics that are joined have equally many partitions: those from outside as they are, the application's own follow.
-    fn align(&mut self) -> Result<(), Wrong> {
+    /// Enforces co-partitioning. Source topics and repartition topics with a specified count must
+    /// already agree, and the other repartition topics adopt that count.
+    fn align(&mut self) -> Result<(), Problem> {
         let fixed: BTreeSet<&str> = self
             .repartitioned()
             .filter(|topic| topic.partitions > 0)
@@ -235,7 +239,8 @@ impl<'a> Counting<'a> {
                 let outside = group.source_topics.iter();
                 let outside = outside.filter_map(|at| subtopology.source_topics.get(*at as usize));
                 let outside = outside.map(String::as_str);
-                // Places were looked at when a member brought them; what the log holds may be anything.
+                // Indexes from requests have been validated, but those from the log may be out of
+                // range.
                 let own = group.repartition_source_topics.iter();
                 let own =
                     own.filter_map(|at| subtopology.repartition_source_topics.get(*at as usize));
@@ -245,9 +250,9 @@ impl<'a> Counting<'a> {
                     .filter_map(|topic| Some((topic, self.count(topic)?)))
                     .collect();
                 if set.iter().any(|(_, count)| *count != set[0].1) {
-                    let told: Vec<_> =
+                    let counts: Vec<_> =
                         set.iter().map(|(t, count)| format!("{t}: {count}")).collect();
-                    let why = format!("Topics not co-partitioned: {}", told.join(", "));
+                    let why = format!("Topics not co-partitioned: {}", counts.join(", "));
                     return wrong(Status::IncorrectlyPartitionedTopics, why);
                 }
                 let most = own.iter().filter_map(|topic| self.count(topic)).max();
@@ -272,7 +277,8 @@ mod tests {
         names.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    /// `a` (a changelog) writes `r`, which `b` joins with its own topic.
+    /// Subtopology `a` has a changelog and writes the repartition topic `r`. Subtopology `b` joins
+    /// `r` with its own source topics.
     fn two(b_reads: &[&str], partitions_of_r: i32) -> Topology {
         let a = Subtopology {
             subtopology_id: "a".to_owned(),
@@ -307,9 +313,10 @@ mod tests {
     }
 
     #[test]
-    fn internal_topics_are_as_large_as_what_they_come_from_or_are_joined_with() {
+    fn internal_topic_partition_counts_follow_sources_and_copartitioning() {
         let given = [("in", 3), ("more", 5)];
-        // As many as the largest source; as many as the topic it is joined with; as many as the application says.
+        // The count comes from the largest source, from the co-partitioned topic, or from the
+        // topology.
         for (reads, said, there, expected) in [
             (&[][..], 0, &[][..], 5),
             (&["x"][..], 0, &[("x", 2)][..], 2),
@@ -324,14 +331,14 @@ mod tests {
             let made = [&given[..], there, &[("a-log", 5), ("r", expected)]].concat();
             let ready = planned(&topology, &made);
             assert_eq!(ready.problem, None);
-            let job = |tasks, is_stateful| Job { tasks, is_stateful };
+            let job = |tasks, is_stateful| SubtopologyTasks { tasks, is_stateful };
             assert_eq!(ready.jobs["a"], job(5, true));
             assert_eq!(ready.jobs["b"], job(expected, false));
         }
     }
 
     #[test]
-    fn what_is_wrong_with_topics_is_told() {
+    fn missing_or_mispartitioned_topics_are_reported() {
         let given = &[("in", 3), ("more", 5), ("x", 2)];
         let wrong = |topology: &Topology, topics: &[(&str, i32)]| {
             let found = planned(topology, topics);
@@ -345,7 +352,7 @@ mod tests {
         let made = [&given[..], &[("r", 2), ("a-log", 4)]].concat();
         let (code, why) = wrong(&two(&["x"], 0), &made);
         assert_eq!((code, why.as_str()), (2, "topic a-log has 4 partitions; 5 expected"));
-        // Nobody writes it, so nothing tells how large it is.
+        // No subtopology writes `r`, so its partition count cannot be derived.
         let mut topology = two(&[], 0);
         topology.subtopologies.remove(0);
         assert_eq!(wrong(&topology, given).0, 2);
@@ -354,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_in_a_circle_are_counted_by_what_comes_from_outside() {
+    fn repartition_cycle_gets_partition_count_of_external_source() {
         let part = |id: &str, reads: &[&str], from: &str, to: &str| Subtopology {
             subtopology_id: id.to_owned(),
             source_topics: named(reads),
@@ -367,7 +374,7 @@ mod tests {
         assert_eq!(to_create(&found), [("r1", 3), ("r2", 3)]);
     }
 
-    /// Topics that count how often they are asked for.
+    /// A `Topics` implementation that counts lookups.
     struct Counted(std::cell::Cell<usize>);
 
     impl Topics for Counted {
@@ -386,8 +393,9 @@ mod tests {
     }
 
     #[test]
-    fn work_grows_with_the_topology_however_deep_it_is() {
-        // Each part reads what the next one writes: whoever goes through them in order finds one at a time.
+    fn deep_topology_needs_a_linear_number_of_topic_lookups() {
+        // Each subtopology reads the output of the next one, so a naive in-order scan would resolve
+        // only one topic per pass.
         let depth = 3_000;
         let part = |at: usize| Subtopology {
             subtopology_id: format!("{at:05}"),
@@ -410,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topology_that_makes_no_sense_is_refused() {
+    fn invalid_topology_is_rejected() {
         let refused = |change: &dyn Fn(&mut Topology)| {
             let mut topology = two(&["x"], 0);
             change(&mut topology);

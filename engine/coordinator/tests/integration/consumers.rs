@@ -1,7 +1,8 @@
-//! The consumer protocol through the room's door: members that behave as clients do.
+//! Tests of the consumer group protocol through the crate's public API, with members that behave
+//! like real clients.
 
 use coordinator::{
-    Answer, Client, ConsumerGroupConfig, CoordinatorConfig, GroupCoordinator, LogRecord,
+    Client, ConsumerGroupConfig, CoordinatorConfig, DelayedResponse, GroupCoordinator, LogRecord,
     MigrationPolicy, Now, ShareGroupConfig, StreamsGroupConfig, Ticket, read_record,
 };
 use model::{ErrorCode, TopicId};
@@ -11,13 +12,13 @@ use wire::messages::*;
 
 type Topics = BTreeMap<String, (TopicId, i32)>;
 
-struct Room {
+struct Harness {
     coordinator: GroupCoordinator,
     ms: u64,
     topics: Topics,
-    answers: BTreeMap<u64, Answer>,
+    responses: BTreeMap<u64, DelayedResponse>,
     tickets: u64,
-    /// The instance id of classic members, if they have one.
+    /// The instance id that classic members send, if any.
     classic_instance: Option<String>,
     log: Vec<LogRecord>,
 }
@@ -39,14 +40,15 @@ fn config(migration: MigrationPolicy) -> CoordinatorConfig {
 
 const BOTH_WAYS: MigrationPolicy = MigrationPolicy { upgrade: true, downgrade: true };
 
-/// A member as a client library has it.
+/// The client-side state of a member.
 #[derive(Clone, Debug, Default)]
 struct Member {
     id: String,
     instance_id: Option<String>,
     epoch: i32,
     owned: BTreeSet<i32>,
-    /// What it was told to have; it gives up the rest with its next heartbeat.
+    /// The last assignment received. The member revokes all other partitions with its next
+    /// heartbeat.
     assigned: BTreeSet<i32>,
 }
 
@@ -62,7 +64,7 @@ fn in_wire(owned: &BTreeSet<i32>) -> Vec<TopicIdPartitions> {
     vec![TopicIdPartitions { topic_id: topic_id(1), partitions }]
 }
 
-impl Room {
+impl Harness {
     fn with(consumer: ConsumerGroupConfig) -> Self {
         let coordinator =
             GroupCoordinator::new(CoordinatorConfig { consumer, ..config(BOTH_WAYS) }, 1);
@@ -73,7 +75,15 @@ impl Room {
         let topics = Topics::from([("t".to_owned(), (topic_id(1), 6))]);
         let coordinator = GroupCoordinator::new(config(migration), 1);
         let (answers, log) = (BTreeMap::new(), Vec::new());
-        Self { coordinator, ms: 1_000, topics, answers, tickets: 0, classic_instance: None, log }
+        Self {
+            coordinator,
+            ms: 1_000,
+            topics,
+            responses: answers,
+            tickets: 0,
+            classic_instance: None,
+            log,
+        }
     }
 
     fn now(&self) -> Now {
@@ -83,10 +93,11 @@ impl Room {
     fn take(&mut self) {
         let effects = self.coordinator.take_effects();
         self.log.extend(effects.records);
-        self.answers.extend(effects.answers.into_iter().map(|(ticket, answer)| (ticket.0, answer)));
+        self.responses
+            .extend(effects.responses.into_iter().map(|(ticket, answer)| (ticket.0, answer)));
     }
 
-    /// The coordinator starts again from its log.
+    /// Replaces the coordinator with one that loads the log.
     fn restart(&mut self) {
         self.coordinator = GroupCoordinator::new(config(BOTH_WAYS), 2);
         for record in &self.log {
@@ -108,34 +119,34 @@ impl Room {
         self.take();
     }
 
-    fn ask(&mut self, asked: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
+    fn send(&mut self, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
         let client = Client { id: "c".to_owned(), host: "/h".to_owned() };
         let now = self.now();
-        let answer = self.coordinator.consumer_heartbeat(now, 1, asked, &client, &self.topics);
+        let response = self.coordinator.consumer_heartbeat(now, 1, request, &client, &self.topics);
         self.take();
-        answer
+        response
     }
 
     fn join(&mut self, id: &str, instance: Option<&str>) -> Member {
-        let asked = joining(id, instance);
-        let answer = self.ask(&asked);
-        assert_eq!(answer.error_code, 0, "{answer:?}");
+        let asked = join_request(id, instance);
+        let response = self.send(&asked);
+        assert_eq!(response.error_code, 0, "{response:?}");
         let mut member = Member {
             id: id.to_owned(),
             instance_id: instance.map(str::to_owned),
             ..Default::default()
         };
-        member.hear(answer);
+        member.apply_response(response);
         member
     }
 
-    /// One heartbeat, as a client sends it.
-    fn beat(&mut self, member: &mut Member) {
-        // What it is not to have any more it has given up since.
+    /// Sends one heartbeat as a client would, and applies the response.
+    fn heartbeat(&mut self, member: &mut Member) {
+        // The member has reconciled with its last assignment since the previous heartbeat.
         member.owned = member.assigned.clone();
-        let answer = self.ask(&beating(member));
-        assert_eq!(answer.error_code, 0, "{member:?}: {answer:?}");
-        member.hear(answer);
+        let response = self.send(&heartbeat_request(member));
+        assert_eq!(response.error_code, 0, "{member:?}: {response:?}");
+        member.apply_response(response);
     }
 
     fn describe(&self) -> DescribedConsumerGroup {
@@ -167,15 +178,15 @@ impl Room {
     }
 
     fn classic_join(&mut self, id: &str) -> JoinGroupResponse {
-        let ticket = self.ask_classic_join(id);
-        match self.answers.remove(&ticket) {
-            Some(Answer::Join(joined)) => joined,
+        let ticket = self.send_classic_join(id);
+        match self.responses.remove(&ticket) {
+            Some(DelayedResponse::Join(joined)) => joined,
             other => panic!("{other:?}"),
         }
     }
 
-    /// The answer may come later.
-    fn ask_classic_join(&mut self, id: &str) -> u64 {
+    /// Sends JoinGroup and returns its ticket, because the response may be delayed.
+    fn send_classic_join(&mut self, id: &str) -> u64 {
         let protocol =
             JoinGroupProtocol { name: "range".to_owned(), metadata: subscription(&["t"]) };
         let request = JoinGroupRequest {
@@ -196,7 +207,7 @@ impl Room {
         ticket
     }
 
-    /// Asks for a classic member's partitions.
+    /// Sends SyncGroup for a classic member, and returns its assigned partitions.
     fn classic_sync(
         &mut self,
         joined: &JoinGroupResponse,
@@ -220,16 +231,16 @@ impl Room {
         let (now, ticket) = (self.now(), self.tickets);
         self.coordinator.sync(now, &request, &self.topics, Ticket(ticket));
         self.take();
-        match self.answers.remove(&ticket) {
-            Some(Answer::Sync(synced)) if synced.error_code == 0 => {
+        match self.responses.remove(&ticket) {
+            Some(DelayedResponse::Sync(synced)) if synced.error_code == 0 => {
                 Ok(partitions_of(&synced.assignment).unwrap().remove("t").unwrap_or_default())
             }
-            Some(Answer::Sync(synced)) => Err(ErrorCode::from_code(synced.error_code)),
+            Some(DelayedResponse::Sync(synced)) => Err(ErrorCode::from_code(synced.error_code)),
             other => panic!("{other:?}"),
         }
     }
 
-    fn classic_beat(&mut self, joined: &JoinGroupResponse) -> ErrorCode {
+    fn classic_heartbeat(&mut self, joined: &JoinGroupResponse) -> ErrorCode {
         let request = HeartbeatRequest {
             group_id: "g".to_owned(),
             generation_id: joined.generation_id,
@@ -237,13 +248,13 @@ impl Room {
             ..Default::default()
         };
         let now = self.now();
-        let answer = self.coordinator.heartbeat(now, &request);
+        let response = self.coordinator.heartbeat(now, &request);
         self.take();
-        answer
+        response
     }
 }
 
-fn joining(id: &str, instance: Option<&str>) -> ConsumerGroupHeartbeatRequest {
+fn join_request(id: &str, instance: Option<&str>) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: "g".to_owned(),
         member_id: id.to_owned(),
@@ -255,7 +266,7 @@ fn joining(id: &str, instance: Option<&str>) -> ConsumerGroupHeartbeatRequest {
     }
 }
 
-fn beating(member: &Member) -> ConsumerGroupHeartbeatRequest {
+fn heartbeat_request(member: &Member) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: "g".to_owned(),
         member_id: member.id.clone(),
@@ -267,9 +278,9 @@ fn beating(member: &Member) -> ConsumerGroupHeartbeatRequest {
 }
 
 impl Member {
-    fn hear(&mut self, answer: ConsumerGroupHeartbeatResponse) {
-        self.epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
+    fn apply_response(&mut self, response: ConsumerGroupHeartbeatResponse) {
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
             let all = assignment.topic_partitions.into_iter().flat_map(|topic| topic.partitions);
             self.assigned = all.collect();
         }
@@ -277,275 +288,293 @@ impl Member {
 }
 
 #[test]
-fn a_new_member_gets_its_part_once_others_have_given_it_up() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut one = room.join("one", None);
+fn new_member_gets_partitions_only_after_they_are_revoked() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut one = harness.join("one", None);
     assert_eq!((one.epoch, one.assigned.len()), (1, 6));
-    room.beat(&mut one);
-    let mut two = room.join("two", None);
-    assert_eq!((two.epoch, two.assigned.len()), (2, 0), "all is taken still");
-    assert_eq!(room.describe().group_state, "Reconciling");
-    // Told to give up three; it has them until it says that it has not. Who says nothing of it has what it had.
-    let silent = ConsumerGroupHeartbeatRequest { topic_partitions: None, ..beating(&one) };
-    one.hear(room.ask(&silent));
+    harness.heartbeat(&mut one);
+    let mut two = harness.join("two", None);
+    assert_eq!((two.epoch, two.assigned.len()), (2, 0), "all partitions are still owned");
+    assert_eq!(harness.describe().group_state, "Reconciling");
+    // The member must revoke three partitions, and owns them until it reports otherwise. Omitting
+    // the field means no change.
+    let silent =
+        ConsumerGroupHeartbeatRequest { topic_partitions: None, ..heartbeat_request(&one) };
+    one.apply_response(harness.send(&silent));
     assert_eq!((one.epoch, one.assigned.len()), (1, 3));
-    room.beat(&mut two);
+    harness.heartbeat(&mut two);
     assert_eq!(two.assigned.len(), 0);
-    room.beat(&mut one);
+    harness.heartbeat(&mut one);
     assert_eq!((one.epoch, one.assigned.len()), (2, 3));
-    room.beat(&mut two);
+    harness.heartbeat(&mut two);
     assert_eq!((two.epoch, two.assigned.len()), (2, 3));
     assert!(one.assigned.is_disjoint(&two.assigned));
-    room.beat(&mut two);
-    assert_eq!(room.describe().group_state, "Stable");
-    // A heartbeat that changes nothing writes nothing, also after a start.
-    let written = room.log.len();
-    room.beat(&mut one);
-    assert_eq!(room.log.len(), written);
-    room.restart();
-    room.beat(&mut one);
-    room.beat(&mut two);
-    assert_eq!(room.log.len(), written);
+    harness.heartbeat(&mut two);
+    assert_eq!(harness.describe().group_state, "Stable");
+    // A heartbeat that changes nothing writes no record, even after a restart.
+    let written = harness.log.len();
+    harness.heartbeat(&mut one);
+    assert_eq!(harness.log.len(), written);
+    harness.restart();
+    harness.heartbeat(&mut one);
+    harness.heartbeat(&mut two);
+    assert_eq!(harness.log.len(), written);
     assert_eq!((one.epoch, two.epoch), (2, 2));
-    // Who leaves gives all it has.
-    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..beating(&two) });
-    room.beat(&mut one);
+    // A member that leaves releases all its partitions.
+    harness.send(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..heartbeat_request(&two) });
+    harness.heartbeat(&mut one);
     assert_eq!((one.epoch, one.assigned.len()), (3, 6));
 }
 
 #[test]
-fn who_is_silent_or_does_not_give_up_is_out() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut one = room.join("one", None);
-    let mut two = room.join("two", None);
-    room.beat(&mut one);
-    // It beats, but keeps what it is to give up.
+fn member_is_removed_after_rebalance_or_session_timeout() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut one = harness.join("one", None);
+    let mut two = harness.join("two", None);
+    harness.heartbeat(&mut one);
+    // The member sends heartbeats, but never revokes its partitions.
     for _ in 0..7 {
-        room.wait(5_000);
+        harness.wait(5_000);
         let keeps: BTreeSet<i32> = (0..6).collect();
-        let answer = room.ask(&beating(&Member { owned: keeps, ..one.clone() }));
-        room.beat(&mut two);
-        if answer.error_code != 0 {
-            assert_eq!(answer.error_code, ErrorCode::UnknownMemberId.code());
+        let response = harness.send(&heartbeat_request(&Member { owned: keeps, ..one.clone() }));
+        harness.heartbeat(&mut two);
+        if response.error_code != 0 {
+            assert_eq!(response.error_code, ErrorCode::UnknownMemberId.code());
             assert_eq!(two.assigned.len(), 6);
-            room.wait(46_000);
-            assert_eq!(room.describe().group_state, "Empty");
+            harness.wait(46_000);
+            assert_eq!(harness.describe().group_state, "Empty");
             return;
         }
     }
-    panic!("it kept what it was to give up, for ever");
+    panic!("the member that never revoked was not removed");
 }
 
 #[test]
-fn a_lost_answer_is_given_again_and_other_epochs_are_fenced() {
-    let mut room = Room::new(BOTH_WAYS);
-    let one = room.join("one", None);
-    let mut two = room.join("two", None);
-    // The answer to its heartbeat is lost: it comes with the epoch before, and hears all of it.
-    let lost = room.ask(&beating(&Member { owned: BTreeSet::from([0, 1, 2]), ..one.clone() }));
+fn previous_epoch_is_accepted_after_lost_response_and_others_are_fenced() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let one = harness.join("one", None);
+    let mut two = harness.join("two", None);
+    // The response is lost. The member retries with its previous epoch and gets the full
+    // assignment.
+    let lost = harness
+        .send(&heartbeat_request(&Member { owned: BTreeSet::from([0, 1, 2]), ..one.clone() }));
     assert_eq!(lost.member_epoch, 2);
-    let again = room.ask(&beating(&Member { owned: BTreeSet::from([0, 1, 2]), ..one.clone() }));
+    let again = harness
+        .send(&heartbeat_request(&Member { owned: BTreeSet::from([0, 1, 2]), ..one.clone() }));
     assert_eq!((again.member_epoch, again.error_code), (2, 0));
     assert!(again.assignment.is_some());
-    // With partitions that are not its own it is not believed.
+    // The previous epoch is fenced if the member claims partitions that are not assigned to it.
     let all = Member { owned: (0..6).collect(), ..one.clone() };
-    assert_eq!(room.ask(&beating(&all)).error_code, ErrorCode::FencedMemberEpoch.code());
+    assert_eq!(
+        harness.send(&heartbeat_request(&all)).error_code,
+        ErrorCode::FencedMemberEpoch.code()
+    );
     for epoch in [7, 0] {
-        let other = ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..beating(&one) };
-        let error = ErrorCode::from_code(room.ask(&other).error_code);
+        let other =
+            ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..heartbeat_request(&one) };
+        let error = ErrorCode::from_code(harness.send(&other).error_code);
         assert!([ErrorCode::FencedMemberEpoch, ErrorCode::InvalidRequest].contains(&error));
     }
-    room.beat(&mut two);
+    harness.heartbeat(&mut two);
     assert_eq!(two.assigned.len(), 3);
 }
 
-/// Clients that are fenced, or were away for long, join again under the id that they have.
+/// If a response that revokes partitions is lost, the next response repeats the assignment,
+/// although the epoch is unchanged.
 #[test]
-fn who_did_not_hear_what_to_give_up_is_told_again() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut a = room.join("a", None);
-    room.beat(&mut a);
-    room.join("b", None);
-    // It says what it has, and no more than that.
-    let lost = room.ask(&beating(&a));
-    let again = room.ask(&beating(&a));
+fn revocation_is_resent_after_a_lost_response() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut a = harness.join("a", None);
+    harness.heartbeat(&mut a);
+    harness.join("b", None);
+    // The heartbeats report only the owned partitions, so they are not full requests.
+    let lost = harness.send(&heartbeat_request(&a));
+    let again = harness.send(&heartbeat_request(&a));
     assert_eq!((lost.member_epoch, again.member_epoch), (a.epoch, a.epoch));
     assert!(again.assignment.is_some() && again.assignment == lost.assignment, "{again:?}");
 }
 
 #[test]
-fn a_known_member_that_joins_again_has_all_its_partitions() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut first = room.join("a", None);
-    let mut second = room.join("b", None);
+fn member_that_rejoins_with_its_id_gets_its_partitions_back() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut first = harness.join("a", None);
+    let mut second = harness.join("b", None);
     for _ in 0..4 {
-        room.beat(&mut first);
-        room.beat(&mut second);
+        harness.heartbeat(&mut first);
+        harness.heartbeat(&mut second);
     }
     assert!(first.epoch >= 2 && first.owned.len() == 3, "{first:?}");
-    let fenced = ConsumerGroupHeartbeatRequest { member_epoch: 99, ..beating(&first) };
-    assert_eq!(room.ask(&fenced).error_code, ErrorCode::FencedMemberEpoch.code());
-    let again = room.join("a", None);
+    let fenced = ConsumerGroupHeartbeatRequest { member_epoch: 99, ..heartbeat_request(&first) };
+    assert_eq!(harness.send(&fenced).error_code, ErrorCode::FencedMemberEpoch.code());
+    let again = harness.join("a", None);
     assert_eq!((again.epoch, &again.assigned), (first.epoch, &first.owned));
-    let silent = ConsumerGroupHeartbeatRequest { topic_partitions: None, ..joining("a", None) };
-    let told = room.ask(&silent);
-    assert_eq!((told.error_code, told.assignment.is_some()), (0, true), "it has nothing");
-    room.beat(&mut second);
-    assert_eq!(second.owned.len(), 3, "the other goes on as before");
+    let silent =
+        ConsumerGroupHeartbeatRequest { topic_partitions: None, ..join_request("a", None) };
+    let told = harness.send(&silent);
+    assert_eq!(
+        (told.error_code, told.assignment.is_some()),
+        (0, true),
+        "a joining member owns nothing"
+    );
+    harness.heartbeat(&mut second);
+    assert_eq!(second.owned.len(), 3, "the other member keeps its partitions");
 }
 
 #[test]
-fn a_static_member_comes_back_to_its_partitions() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut one = room.join("one", Some("i"));
-    let mut two = room.join("two", None);
+fn static_member_gets_its_partitions_back_on_rejoin() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut one = harness.join("one", Some("i"));
+    let mut two = harness.join("two", None);
     for _ in 0..2 {
-        room.beat(&mut one);
-        room.beat(&mut two);
+        harness.heartbeat(&mut one);
+        harness.heartbeat(&mut two);
     }
-    let refused = room.ask(&joining("other", Some("i")));
+    let refused = harness.send(&join_request("other", Some("i")));
     assert_eq!(refused.error_code, ErrorCode::UnreleasedInstanceId.code());
-    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -2, ..beating(&one) });
-    room.beat(&mut two);
+    harness.send(&ConsumerGroupHeartbeatRequest { member_epoch: -2, ..heartbeat_request(&one) });
+    harness.heartbeat(&mut two);
     assert_eq!(two.assigned.len(), 3, "nothing moves meanwhile");
-    let back = room.join("other", Some("i"));
+    let back = harness.join("other", Some("i"));
     assert_eq!((back.epoch, &back.assigned), (2, &one.assigned));
-    let fenced = room.ask(&beating(&one));
+    let fenced = harness.send(&heartbeat_request(&one));
     assert_eq!(fenced.error_code, ErrorCode::FencedInstanceId.code());
-    // If it does not come back its partitions are shared in the end.
-    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -2, ..beating(&back) });
+    // If the static member does not return, its partitions are reassigned when its session expires.
+    harness.send(&ConsumerGroupHeartbeatRequest { member_epoch: -2, ..heartbeat_request(&back) });
     for _ in 0..10 {
-        room.wait(5_000);
-        room.beat(&mut two);
+        harness.wait(5_000);
+        harness.heartbeat(&mut two);
     }
     assert_eq!(two.assigned.len(), 6);
 }
 
 #[test]
-fn topics_are_followed_by_name_and_by_pattern() {
-    let mut room = Room::new(BOTH_WAYS);
+fn pattern_subscription_tracks_created_and_expanded_topics() {
+    let mut harness = Harness::new(BOTH_WAYS);
     let by_pattern = ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: None,
         subscribed_topic_regex: Some("t|u.*".to_owned()),
-        ..joining("one", None)
+        ..join_request("one", None)
     };
-    let answer = room.ask(&by_pattern);
-    let of = |answer: ConsumerGroupHeartbeatResponse| -> Vec<(TopicId, usize)> {
-        let topics = answer.assignment.unwrap().topic_partitions;
+    let response = harness.send(&by_pattern);
+    let of = |response: ConsumerGroupHeartbeatResponse| -> Vec<(TopicId, usize)> {
+        let topics = response.assignment.unwrap().topic_partitions;
         topics.iter().map(|topic| (topic.topic_id, topic.partitions.len())).collect()
     };
-    let mut one = Member { id: "one".to_owned(), epoch: answer.member_epoch, ..Default::default() };
-    assert_eq!(of(answer), [(topic_id(1), 6)]);
+    let mut one =
+        Member { id: "one".to_owned(), epoch: response.member_epoch, ..Default::default() };
+    assert_eq!(of(response), [(topic_id(1), 6)]);
     one.owned = (0..6).collect();
-    room.topics.insert("other".to_owned(), (topic_id(3), 1));
-    let written = room.log.len();
-    room.coordinator.on_topics(&room.topics.clone());
-    room.take();
-    assert_eq!(room.log.len(), written, "nobody wants it");
-    room.topics.insert("u1".to_owned(), (topic_id(2), 2));
-    room.topics.insert("t".to_owned(), (topic_id(1), 7));
-    room.coordinator.on_topics(&room.topics.clone());
-    let answer = room.ask(&beating(&one));
-    one.epoch = answer.member_epoch;
-    assert_eq!(of(answer), [(topic_id(1), 7), (topic_id(2), 2)]);
+    harness.topics.insert("other".to_owned(), (topic_id(3), 1));
+    let written = harness.log.len();
+    harness.coordinator.on_topics(&harness.topics.clone());
+    harness.take();
+    assert_eq!(harness.log.len(), written, "no member subscribes to the new topic");
+    harness.topics.insert("u1".to_owned(), (topic_id(2), 2));
+    harness.topics.insert("t".to_owned(), (topic_id(1), 7));
+    harness.coordinator.on_topics(&harness.topics.clone());
+    let response = harness.send(&heartbeat_request(&one));
+    one.epoch = response.member_epoch;
+    assert_eq!(of(response), [(topic_id(1), 7), (topic_id(2), 2)]);
     let bad = ConsumerGroupHeartbeatRequest {
         subscribed_topic_regex: Some("(".to_owned()),
-        ..beating(&one)
+        ..heartbeat_request(&one)
     };
-    let refused = room.ask(&bad);
+    let refused = harness.send(&bad);
     assert_eq!(refused.error_code, ErrorCode::InvalidRegularExpression.code());
 }
 
 #[test]
-fn the_log_says_what_a_pattern_matches_while_somebody_has_it() {
-    let mut room = Room::new(BOTH_WAYS);
-    let asked = ConsumerGroupHeartbeatRequest {
+fn resolved_pattern_is_persisted_while_a_member_uses_it() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let request = ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: None,
         subscribed_topic_regex: Some("t.*".to_owned()),
-        ..joining("one", None)
+        ..join_request("one", None)
     };
-    room.ask(&asked);
+    harness.send(&request);
     let is_it = |record: &&LogRecord| record.key == b"\0\x10\0\x01g\0\x03t.*";
-    let last = |room: &Room| room.log.iter().rfind(is_it).unwrap().value.clone();
-    assert_eq!(last(&room), Some([&b"\0\0\x02\x02t"[..], &[0; 17]].concat()));
-    room.restart();
-    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..asked });
-    assert_eq!(last(&room), None);
+    let last = |harness: &Harness| harness.log.iter().rfind(is_it).unwrap().value.clone();
+    assert_eq!(last(&harness), Some([&b"\0\0\x02\x02t"[..], &[0; 17]].concat()));
+    harness.restart();
+    harness.send(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..request });
+    assert_eq!(last(&harness), None);
 }
 
 #[test]
-fn offsets_are_committed_by_whoever_has_the_partition() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut one = room.join("one", None);
-    assert_eq!(room.commit("one", 1, 5), ErrorCode::None);
-    let mut two = room.join("two", None);
-    room.beat(&mut one);
-    room.beat(&mut one);
-    room.beat(&mut two);
+fn commit_with_older_epoch_requires_continuous_ownership() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut one = harness.join("one", None);
+    assert_eq!(harness.commit("one", 1, 5), ErrorCode::None);
+    let mut two = harness.join("two", None);
+    harness.heartbeat(&mut one);
+    harness.heartbeat(&mut one);
+    harness.heartbeat(&mut two);
     assert_eq!((one.epoch, two.epoch), (2, 2));
     let (kept, given) = (*one.assigned.first().unwrap(), *two.assigned.first().unwrap());
-    // A commit that was under way when the epoch changed: it has had this partition since.
-    assert_eq!(room.commit("one", 1, kept), ErrorCode::None);
-    assert_eq!(room.commit("one", 1, given), ErrorCode::StaleMemberEpoch);
-    assert_eq!(room.commit("two", 2, given), ErrorCode::None);
-    assert_eq!(room.commit("two", 3, given), ErrorCode::StaleMemberEpoch);
-    assert_eq!(room.commit("", -1, given), ErrorCode::UnknownMemberId);
-    assert_eq!(room.coordinator.check_fetch("g", Some("two"), 2), Ok(()));
+    // A commit that was in flight during the epoch change succeeds if the member has kept the
+    // partition.
+    assert_eq!(harness.commit("one", 1, kept), ErrorCode::None);
+    assert_eq!(harness.commit("one", 1, given), ErrorCode::StaleMemberEpoch);
+    assert_eq!(harness.commit("two", 2, given), ErrorCode::None);
+    assert_eq!(harness.commit("two", 3, given), ErrorCode::StaleMemberEpoch);
+    assert_eq!(harness.commit("", -1, given), ErrorCode::UnknownMemberId);
+    assert_eq!(harness.coordinator.check_fetch("g", Some("two"), 2), Ok(()));
     let stale = Err(ErrorCode::StaleMemberEpoch);
-    assert_eq!(room.coordinator.check_fetch("g", Some("two"), 1), stale);
-    assert_eq!(room.coordinator.check_fetch("g", None, -1), Ok(()));
+    assert_eq!(harness.coordinator.check_fetch("g", Some("two"), 1), stale);
+    assert_eq!(harness.coordinator.check_fetch("g", None, -1), Ok(()));
 }
 
 #[test]
-fn a_group_goes_to_the_consumer_protocol_and_back_while_its_members_read() {
-    let mut room = Room::new(BOTH_WAYS);
-    let id = room.classic_join("").member_id;
-    let old = room.classic_join(&id);
-    assert_eq!(room.classic_sync(&old, &[(&id, &[0, 1, 2, 3, 4, 5])]).unwrap().len(), 6);
-    assert_eq!(room.commit(&id, old.generation_id, 0), ErrorCode::None);
-    let mut new = room.join("new", None);
-    assert_eq!(new.assigned.len(), 0, "the old member has all still");
-    room.restart();
-    assert_eq!(room.classic_beat(&old), ErrorCode::RebalanceInProgress);
-    let old = room.classic_join(&id);
-    assert_eq!(room.classic_sync(&old, &[]).unwrap().len(), 3);
-    assert_eq!(room.classic_beat(&old), ErrorCode::None);
-    room.beat(&mut new);
+fn group_upgrades_and_downgrades_online() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let id = harness.classic_join("").member_id;
+    let old = harness.classic_join(&id);
+    assert_eq!(harness.classic_sync(&old, &[(&id, &[0, 1, 2, 3, 4, 5])]).unwrap().len(), 6);
+    assert_eq!(harness.commit(&id, old.generation_id, 0), ErrorCode::None);
+    let mut new = harness.join("new", None);
+    assert_eq!(new.assigned.len(), 0, "the classic member still owns all partitions");
+    harness.restart();
+    assert_eq!(harness.classic_heartbeat(&old), ErrorCode::RebalanceInProgress);
+    let old = harness.classic_join(&id);
+    assert_eq!(harness.classic_sync(&old, &[]).unwrap().len(), 3);
+    assert_eq!(harness.classic_heartbeat(&old), ErrorCode::None);
+    harness.heartbeat(&mut new);
     assert_eq!(new.assigned.len(), 3);
-    let shown = room.describe();
+    let shown = harness.describe();
     let types: Vec<i8> = shown.members.iter().map(|member| member.member_type).collect();
     assert_eq!((shown.group_state.as_str(), types.len()), ("Stable", 2));
     assert!(types.contains(&0) && types.contains(&1));
-    // The last one of the new protocol leaves: the other is asked to join as ever.
-    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..beating(&new) });
-    assert_eq!(room.describe().error_code, ErrorCode::GroupIdNotFound.code());
-    assert_eq!(room.classic_beat(&old), ErrorCode::RebalanceInProgress);
-    let old = room.classic_join(&id);
+    // The last consumer-protocol member leaves, so the group is downgraded and the other member
+    // must rejoin.
+    harness.send(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..heartbeat_request(&new) });
+    assert_eq!(harness.describe().error_code, ErrorCode::GroupIdNotFound.code());
+    assert_eq!(harness.classic_heartbeat(&old), ErrorCode::RebalanceInProgress);
+    let old = harness.classic_join(&id);
     assert_eq!(old.leader, id);
-    assert_eq!(room.classic_sync(&old, &[(&id, &[0, 1])]).unwrap(), [0, 1]);
+    assert_eq!(harness.classic_sync(&old, &[(&id, &[0, 1])]).unwrap(), [0, 1]);
     let topics = [OffsetFetchTopic {
         name: "t".to_owned(),
         topic_id: TopicId::ZERO,
         partition_indexes: vec![0],
     }];
-    let kept = room.coordinator.fetch("g", Some(&topics), false);
-    assert_eq!(kept[0].partitions[0].committed_offset, Some(5), "offsets outlive all of it");
-    room.restart();
-    assert_eq!(room.classic_beat(&old), ErrorCode::None);
+    let kept = harness.coordinator.fetch("g", Some(&topics), false);
+    assert_eq!(kept[0].partitions[0].committed_offset, Some(5), "offsets survive migration");
+    harness.restart();
+    assert_eq!(harness.classic_heartbeat(&old), ErrorCode::None);
 }
 
 #[test]
-fn who_waits_in_the_classic_protocol_is_sent_to_join_again() {
-    let mut room = Room::new(BOTH_WAYS);
-    let id = room.classic_join("").member_id;
-    let old = room.classic_join(&id);
-    room.classic_sync(&old, &[(&id, &[0, 1, 2, 3, 4, 5])]).unwrap();
-    let other = room.classic_join("").member_id;
-    let ticket = room.ask_classic_join(&other);
-    assert!(!room.answers.contains_key(&ticket), "it waits for the first to come again");
-    room.join("new", None);
-    match room.answers.remove(&ticket) {
-        Some(Answer::Join(sent)) => {
+fn upgrade_makes_waiting_classic_members_rejoin() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let id = harness.classic_join("").member_id;
+    let old = harness.classic_join(&id);
+    harness.classic_sync(&old, &[(&id, &[0, 1, 2, 3, 4, 5])]).unwrap();
+    let other = harness.classic_join("").member_id;
+    let ticket = harness.send_classic_join(&other);
+    assert!(!harness.responses.contains_key(&ticket), "it waits for the first member to rejoin");
+    harness.join("new", None);
+    match harness.responses.remove(&ticket) {
+        Some(DelayedResponse::Join(sent)) => {
             assert_eq!(sent.error_code, ErrorCode::RebalanceInProgress.code());
         }
         other => panic!("{other:?}"),
@@ -553,57 +582,58 @@ fn who_waits_in_the_classic_protocol_is_sent_to_join_again() {
 }
 
 #[test]
-fn only_a_join_takes_an_empty_group_back_and_its_offsets_are_kept_as_long() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut one = room.join("one", None);
-    assert_eq!(room.commit("one", 1, 0), ErrorCode::None);
+fn empty_group_is_downgraded_only_by_join_and_keeps_offset_retention() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut one = harness.join("one", None);
+    assert_eq!(harness.commit("one", 1, 0), ErrorCode::None);
     for _ in 0..10 {
-        room.wait(5_000);
-        room.beat(&mut one);
+        harness.wait(5_000);
+        harness.heartbeat(&mut one);
     }
-    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..beating(&one) });
-    let written = room.log.len();
+    harness.send(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..heartbeat_request(&one) });
+    let written = harness.log.len();
     let stray = JoinGroupResponse { member_id: "old".to_owned(), ..Default::default() };
-    assert_eq!(room.classic_beat(&stray), ErrorCode::UnknownMemberId);
-    assert_eq!(room.classic_sync(&stray, &[]), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(room.log.len(), written, "who is no member changes nothing");
-    // It asks for an id and never comes: the offset is older than they are kept, the group not so long empty.
-    room.classic_join("");
-    room.wait(20_000);
-    room.restart();
-    let now = room.now();
-    room.coordinator.expire_offsets(now);
-    let kept = room.coordinator.fetch("g", None, false);
+    assert_eq!(harness.classic_heartbeat(&stray), ErrorCode::UnknownMemberId);
+    assert_eq!(harness.classic_sync(&stray, &[]), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(harness.log.len(), written, "a non-member's request writes nothing");
+    // A classic member gets an id but never joins. The commit is older than the retention, but the
+    // group has been empty for less than that.
+    harness.classic_join("");
+    harness.wait(20_000);
+    harness.restart();
+    let now = harness.now();
+    harness.coordinator.expire_offsets(now);
+    let kept = harness.coordinator.fetch("g", None, false);
     assert_eq!(kept[0].partitions[0].committed_offset, Some(5));
 }
 
 #[test]
-fn what_a_leader_assigned_is_not_the_target_of_a_group_that_comes_over() {
-    let mut room = Room::new(BOTH_WAYS);
-    room.classic_instance = Some("i".to_owned());
-    let old = room.classic_join("");
-    room.classic_sync(&old, &[(&old.member_id, &[0, 1, 2])]).unwrap();
-    // The same instance, wanting the same topics, with the new protocol.
-    let new = room.join("new", Some("i"));
+fn upgrade_computes_a_new_target_assignment() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    harness.classic_instance = Some("i".to_owned());
+    let old = harness.classic_join("");
+    harness.classic_sync(&old, &[(&old.member_id, &[0, 1, 2])]).unwrap();
+    // The same instance rejoins with the same subscription, using the consumer protocol.
+    let new = harness.join("new", Some("i"));
     assert_eq!(new.assigned, (0..6).collect());
 }
 
 #[test]
-fn a_group_stays_where_its_policy_keeps_it() {
-    let mut room = Room::new(MigrationPolicy { upgrade: false, downgrade: false });
-    let id = room.classic_join("").member_id;
-    let old = room.classic_join(&id);
-    room.classic_sync(&old, &[(&id, &[0])]).unwrap();
-    let refused = room.ask(&joining("new", None));
+fn disabled_migration_policy_rejects_the_upgrade() {
+    let mut harness = Harness::new(MigrationPolicy { upgrade: false, downgrade: false });
+    let id = harness.classic_join("").member_id;
+    let old = harness.classic_join(&id);
+    harness.classic_sync(&old, &[(&id, &[0])]).unwrap();
+    let refused = harness.send(&join_request("new", None));
     assert_eq!(refused.error_code, ErrorCode::GroupIdNotFound.code());
     assert!(refused.error_message.unwrap().contains("group.consumer.migration.policy"));
-    assert_eq!(room.classic_beat(&old), ErrorCode::None);
+    assert_eq!(harness.classic_heartbeat(&old), ErrorCode::None);
 }
 
 #[test]
-fn requests_that_cannot_be_are_refused_and_change_nothing() {
-    let mut room = Room::new(BOTH_WAYS);
-    let join = joining("one", None);
+fn invalid_heartbeats_are_rejected_and_change_nothing() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let join = join_request("one", None);
     let bad = [
         ConsumerGroupHeartbeatRequest { member_id: String::new(), ..join.clone() },
         ConsumerGroupHeartbeatRequest { group_id: String::new(), ..join.clone() },
@@ -614,67 +644,68 @@ fn requests_that_cannot_be_are_refused_and_change_nothing() {
         ConsumerGroupHeartbeatRequest { subscribed_topic_names: None, ..join.clone() },
     ];
     for request in bad {
-        let refused = room.ask(&request);
+        let refused = harness.send(&request);
         assert_eq!(refused.error_code, ErrorCode::InvalidRequest.code(), "{request:?}");
         assert!(refused.error_message.is_some_and(|why| !why.is_empty()));
     }
     let other =
         ConsumerGroupHeartbeatRequest { server_assignor: Some("best".to_owned()), ..join.clone() };
-    assert_eq!(room.ask(&other).error_code, ErrorCode::UnsupportedAssignor.code());
+    assert_eq!(harness.send(&other).error_code, ErrorCode::UnsupportedAssignor.code());
     for epoch in [1, -1] {
         let unknown = ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..join.clone() };
-        assert_eq!(room.ask(&unknown).error_code, ErrorCode::GroupIdNotFound.code());
+        assert_eq!(harness.send(&unknown).error_code, ErrorCode::GroupIdNotFound.code());
     }
-    assert!(room.log.is_empty());
+    assert!(harness.log.is_empty());
     for number in 0..4 {
-        room.join(&format!("m{number}"), None);
+        harness.join(&format!("m{number}"), None);
     }
-    let refused = room.ask(&join);
+    let refused = harness.send(&join);
     assert_eq!(refused.error_code, ErrorCode::GroupMaxSizeReached.code());
     let unknown = ConsumerGroupHeartbeatRequest { member_epoch: 4, ..join };
-    assert_eq!(room.ask(&unknown).error_code, ErrorCode::UnknownMemberId.code());
+    assert_eq!(harness.send(&unknown).error_code, ErrorCode::UnknownMemberId.code());
 }
 
 #[test]
-fn what_members_say_is_bounded() {
-    let mut room = Room::new(BOTH_WAYS);
+fn member_metadata_and_pattern_cache_are_bounded() {
+    let mut harness = Harness::new(BOTH_WAYS);
     let mut say = |id: &str| {
         let names = (0..110_000).map(|topic| format!("{id}{topic:06}"));
-        let asked = ConsumerGroupHeartbeatRequest {
+        let request = ConsumerGroupHeartbeatRequest {
             subscribed_topic_names: Some(names.collect()),
-            ..joining(id, None)
+            ..join_request(id, None)
         };
-        ErrorCode::from_code(room.ask(&asked).error_code)
+        ErrorCode::from_code(harness.send(&request).error_code)
     };
     assert_eq!([say("a"), say("b"), say("c")], [ErrorCode::None; 3]);
     assert_eq!(say("d"), ErrorCode::GroupMaxSizeReached);
-    let mut room = Room::new(BOTH_WAYS);
-    // One regular expression after the other: what nobody uses any more makes room.
-    let mut one = room.join("one", None);
+    let mut harness = Harness::new(BOTH_WAYS);
+    // The member keeps changing its pattern. Unused patterns are evicted, so the cache limit never
+    // rejects it.
+    let mut one = harness.join("one", None);
     for number in 0..3_000 {
-        let asked = ConsumerGroupHeartbeatRequest {
+        let request = ConsumerGroupHeartbeatRequest {
             subscribed_topic_regex: Some(format!("t{number}")),
-            ..beating(&one)
+            ..heartbeat_request(&one)
         };
-        let answer = room.ask(&asked);
-        assert_eq!(answer.error_code, 0, "{answer:?}");
+        let response = harness.send(&request);
+        assert_eq!(response.error_code, 0, "{response:?}");
         one.owned.clear();
-        one.hear(answer);
+        one.apply_response(response);
     }
 }
 
 #[test]
-fn a_group_that_ends_leaves_nothing_in_the_log() {
-    let mut room = Room::new(BOTH_WAYS);
-    let mut one = room.join("one", Some("i"));
-    room.beat(&mut one);
-    room.commit("one", 1, 0);
-    assert_eq!(room.coordinator.delete_group("g"), ErrorCode::NonEmptyGroup);
-    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..beating(&one) });
-    assert_eq!(room.coordinator.delete_group("g"), ErrorCode::None);
-    room.take();
+fn deleted_group_has_a_tombstone_for_every_key() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    let mut one = harness.join("one", Some("i"));
+    harness.heartbeat(&mut one);
+    harness.commit("one", 1, 0);
+    assert_eq!(harness.coordinator.delete_group("g"), ErrorCode::NonEmptyGroup);
+    harness.send(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..heartbeat_request(&one) });
+    assert_eq!(harness.coordinator.delete_group("g"), ErrorCode::None);
+    harness.take();
     let mut kept = BTreeMap::new();
-    for record in room.log.drain(..) {
+    for record in harness.log.drain(..) {
         kept.insert(record.key, record.value);
     }
     assert!(kept.values().all(Option::is_none), "{kept:?}");
@@ -682,23 +713,23 @@ fn a_group_that_ends_leaves_nothing_in_the_log() {
 
 #[test]
 fn five_hundred_members_share_five_thousand_partitions() {
-    let mut room = Room::with(ConsumerGroupConfig::default());
-    room.topics.insert("t".to_owned(), (topic_id(1), 5_000));
+    let mut harness = Harness::with(ConsumerGroupConfig::default());
+    harness.topics.insert("t".to_owned(), (topic_id(1), 5_000));
     let mut members: Vec<Member> =
-        (0..500).map(|number| room.join(&format!("m{number}"), None)).collect();
-    // What was taken is given up, then what is free is taken.
+        (0..500).map(|number| harness.join(&format!("m{number}"), None)).collect();
+    // The members first revoke partitions, and then receive the released ones.
     for _ in 0..3 {
-        members.iter_mut().for_each(|member| room.beat(member));
+        members.iter_mut().for_each(|member| harness.heartbeat(member));
     }
     assert!(members.iter().all(|member| member.assigned.len() == 10));
-    let written = room.log.len();
-    members.iter_mut().for_each(|member| room.beat(member));
-    assert_eq!(room.log.len(), written, "a heartbeat that changes nothing writes nothing");
-    // One more takes its part of ten others; the rest keep all they have.
+    let written = harness.log.len();
+    members.iter_mut().for_each(|member| harness.heartbeat(member));
+    assert_eq!(harness.log.len(), written, "a heartbeat that changes nothing writes nothing");
+    // A new member takes partitions from at most ten members, and the rest keep their assignments.
     let before: Vec<_> = members.iter().map(|member| member.assigned.clone()).collect();
-    members.push(room.join("one more", None));
+    members.push(harness.join("one more", None));
     for _ in 0..3 {
-        members.iter_mut().for_each(|member| room.beat(member));
+        members.iter_mut().for_each(|member| harness.heartbeat(member));
     }
     let changed = before.iter().zip(&members).filter(|(before, now)| **before != now.assigned);
     assert!(changed.count() <= 10);
@@ -706,46 +737,46 @@ fn five_hundred_members_share_five_thousand_partitions() {
 }
 
 #[test]
-fn ten_thousand_members_come_with_few_assignments_and_all_get_their_part() {
-    let mut room = Room::with(ConsumerGroupConfig::default());
-    room.topics.insert("t".to_owned(), (topic_id(1), 1));
+fn ten_thousand_joins_cause_few_assignments_and_all_get_partitions() {
+    let mut harness = Harness::with(ConsumerGroupConfig::default());
+    harness.topics.insert("t".to_owned(), (topic_id(1), 1));
     let join = |number| {
-        room.ms += 1;
-        room.join(&format!("m{number}"), None)
+        harness.ms += 1;
+        harness.join(&format!("m{number}"), None)
     };
     let mut members: Vec<Member> = (0..10_000).map(join).collect();
     let epochs: BTreeSet<i32> = members[2_000..].iter().map(|member| member.epoch).collect();
     assert!(epochs.len() < 30, "{} assignments", epochs.len());
-    room.topics.insert("t".to_owned(), (topic_id(1), 20_000));
-    room.coordinator.on_topics(&room.topics);
+    harness.topics.insert("t".to_owned(), (topic_id(1), 20_000));
+    harness.coordinator.on_topics(&harness.topics);
     for _ in 0..3 {
-        room.wait(5_000);
-        members.iter_mut().for_each(|member| room.beat(member));
+        harness.wait(5_000);
+        members.iter_mut().for_each(|member| harness.heartbeat(member));
     }
     assert!(members.iter().all(|member| member.assigned.len() == 2));
-    room.wait(45_000);
-    assert!(room.describe().members.is_empty(), "each has its deadline");
+    harness.wait(45_000);
+    assert!(harness.describe().members.is_empty(), "every session expires");
 }
 
 #[test]
-fn who_changes_its_instance_id_leaves_none_behind() {
-    let mut room = Room::new(BOTH_WAYS);
-    assert_eq!(room.ask(&joining("a", Some("i"))).error_code, 0);
-    assert_eq!(room.ask(&joining("a", Some("j"))).error_code, 0);
+fn changing_the_instance_id_releases_the_old_one() {
+    let mut harness = Harness::new(BOTH_WAYS);
+    assert_eq!(harness.send(&join_request("a", Some("i"))).error_code, 0);
+    assert_eq!(harness.send(&join_request("a", Some("j"))).error_code, 0);
     let leaves = ConsumerGroupHeartbeatRequest {
         group_id: "g".to_owned(),
         member_id: "a".to_owned(),
         member_epoch: -1,
         ..Default::default()
     };
-    assert_eq!(room.ask(&leaves).error_code, 0);
-    assert_eq!(room.ask(&joining("b", Some("i"))).error_code, 0);
+    assert_eq!(harness.send(&leaves).error_code, 0);
+    assert_eq!(harness.send(&join_request("b", Some("i"))).error_code, 0);
 }
 
-/// The topics, to somebody who may not know of all.
-struct InSight<'a>(&'a Topics, &'a dyn Fn(&str) -> bool);
+/// The topics as seen by a client that is authorized for only some of them.
+struct AuthorizedTopics<'a>(&'a Topics, &'a dyn Fn(&str) -> bool);
 
-impl coordinator::Topics for InSight<'_> {
+impl coordinator::Topics for AuthorizedTopics<'_> {
     fn find(&self, name: &str) -> Option<(TopicId, i32)> {
         self.0.find(name)
     }
@@ -758,51 +789,53 @@ impl coordinator::Topics for InSight<'_> {
         self.0.names()
     }
 
-    fn sight(&self) -> Option<&dyn Fn(&str) -> bool> {
+    fn describe_authorizer(&self) -> Option<&dyn Fn(&str) -> bool> {
         Some(self.1)
     }
 }
 
 #[test]
-fn a_pattern_gives_each_member_only_what_it_may_see() {
-    let mut room = Room::new(BOTH_WAYS);
+fn pattern_assigns_each_member_only_authorized_topics() {
+    let mut harness = Harness::new(BOTH_WAYS);
     let mut members = ["one", "two"].map(|id| ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: None,
         subscribed_topic_regex: Some(".*".to_owned()),
-        ..joining(id, None)
+        ..join_request(id, None)
     });
-    // The group's epoch, and how many partitions of the secret each has.
-    let mut settle = |room: &mut Room, may: [bool; 2]| {
+    // Returns the first member's epoch, and the number of partitions of `secret` that each member
+    // has.
+    let mut settle = |harness: &mut Harness, may: [bool; 2]| {
         let mut has = [0; 2];
         for at in [0, 1].repeat(6) {
             let sees = |name: &str| name != "secret" || may[at];
-            let (now, topics, asked) = (room.now(), InSight(&room.topics, &sees), &mut members[at]);
-            let told =
-                room.coordinator.consumer_heartbeat(now, 1, asked, &Client::default(), &topics);
-            let owned = told.assignment.unwrap().topic_partitions;
+            let (now, topics, asked) =
+                (harness.now(), AuthorizedTopics(&harness.topics, &sees), &mut members[at]);
+            let response =
+                harness.coordinator.consumer_heartbeat(now, 1, asked, &Client::default(), &topics);
+            let owned = response.assignment.unwrap().topic_partitions;
             has[at] = owned
                 .iter()
                 .filter(|one| one.topic_id == topic_id(2))
                 .map(|one| one.partitions.len())
                 .sum();
             assert!(may[at] || has[at] == 0);
-            (asked.member_epoch, asked.topic_partitions) = (told.member_epoch, Some(owned));
-            room.take();
+            (asked.member_epoch, asked.topic_partitions) = (response.member_epoch, Some(owned));
+            harness.take();
         }
         (members[0].member_epoch, has)
     };
-    let (epoch, _) = settle(&mut room, [false, false]);
-    room.topics.insert("secret".to_owned(), (topic_id(2), 2));
-    room.coordinator.on_topics(&room.topics.clone());
-    assert_eq!(settle(&mut room, [false, false]), (epoch + 1, [0, 0]));
-    room.restart();
-    assert_eq!(settle(&mut room, [false, false]), (epoch + 1, [0, 0]));
-    room.wait(10_000);
-    assert_eq!(settle(&mut room, [false, true]).1, [0, 2]);
-    room.wait(10_000);
-    assert_eq!(settle(&mut room, [false, false]).1, [0, 0]);
-    room.restart();
-    let settled = settle(&mut room, [true, false]);
-    room.wait(10_000);
-    assert_eq!(settle(&mut room, [true, false]), (settled.0, [2, 0]));
+    let (epoch, _) = settle(&mut harness, [false, false]);
+    harness.topics.insert("secret".to_owned(), (topic_id(2), 2));
+    harness.coordinator.on_topics(&harness.topics.clone());
+    assert_eq!(settle(&mut harness, [false, false]), (epoch + 1, [0, 0]));
+    harness.restart();
+    assert_eq!(settle(&mut harness, [false, false]), (epoch + 1, [0, 0]));
+    harness.wait(10_000);
+    assert_eq!(settle(&mut harness, [false, true]).1, [0, 2]);
+    harness.wait(10_000);
+    assert_eq!(settle(&mut harness, [false, false]).1, [0, 0]);
+    harness.restart();
+    let settled = settle(&mut harness, [true, false]);
+    harness.wait(10_000);
+    assert_eq!(settle(&mut harness, [true, false]), (settled.0, [2, 0]));
 }

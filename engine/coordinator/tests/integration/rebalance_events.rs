@@ -1,8 +1,8 @@
 //! Each group type reports the start of a rebalance once, with its reason.
 
 use coordinator::{
-    Answer, Client, ConsumerGroupConfig, CoordinatorConfig, GroupCoordinator, Now, RebalanceEvent,
-    ShareGroupConfig, StreamsGroupConfig, Ticket,
+    Client, ConsumerGroupConfig, CoordinatorConfig, DelayedResponse, GroupCoordinator, Now,
+    RebalanceEvent, ShareGroupConfig, StreamsGroupConfig, Ticket,
 };
 use model::TopicId;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ fn a_classic_rebalance_is_reported_once_with_the_reason_of_the_client() {
         groups.take_effects()
     };
     let first = join(&mut groups, 1);
-    let Answer::Join(joined) = &first.answers[0].1 else { panic!("{first:?}") };
+    let DelayedResponse::Join(joined) = &first.responses[0].1 else { panic!("{first:?}") };
     let event = &first.rebalances[0];
     assert_eq!((event.reason, event.epoch), ("a member joined", joined.generation_id));
 

@@ -1,9 +1,10 @@
-//! What the coordinators do, as transcripts: `tests/transcripts`. Written anew with `WEIR_TRANSCRIPTS=write`.
+//! Transcript tests of the coordinators, which run the scripts in `tests/transcripts`. Set
+//! `WEIR_TRANSCRIPTS=write` to regenerate the expected output.
 
 use coordinator::{
-    Answer, Client, ClientVersion, ConsumerGroupConfig, CoordinatorConfig, GroupCoordinator,
-    LogRecord, Now, ShareGroupConfig, StoredRecord, StreamsGroupConfig, Ticket, TransactionConfig,
-    TransactionCoordinator, read_record,
+    Client, ClientVersion, ConsumerGroupConfig, CoordinatorConfig, DelayedResponse,
+    GroupCoordinator, LogRecord, Now, ShareGroupConfig, StoredRecord, StreamsGroupConfig, Ticket,
+    TransactionConfig, TransactionCoordinator, read_record,
 };
 use model::{ErrorCode, Producer, ProducerId, TopicId};
 use std::collections::BTreeMap;
@@ -25,11 +26,12 @@ fn name_of(code: i16) -> String {
     ErrorCode::from_code(code).name()
 }
 
-/// Groups, whoever waits for an answer, and the names by which members are known here.
+/// A group coordinator, with the labels of its requests and the short names of its members in the
+/// transcript.
 struct Groups {
     coordinator: GroupCoordinator,
     ms: u64,
-    asked: BTreeMap<Ticket, String>,
+    requests: BTreeMap<Ticket, String>,
     members: BTreeMap<String, String>,
 }
 
@@ -48,20 +50,20 @@ impl Groups {
             consumer: ConsumerGroupConfig::default(),
         };
         let coordinator = GroupCoordinator::new(config, 1);
-        Self { coordinator, ms: 0, asked: BTreeMap::new(), members: BTreeMap::new() }
+        Self { coordinator, ms: 0, requests: BTreeMap::new(), members: BTreeMap::new() }
     }
 
     fn now(&self) -> Now {
         Now { ms: self.ms, unix_ms: 1_000_000 + self.ms as i64 }
     }
 
-    /// The id of a member that is known here by this name.
+    /// The member id for a short name in the transcript.
     fn id_of(&self, name: &str) -> String {
         let known = self.members.iter().find(|(_, known)| *known == name);
         known.map_or_else(|| name.to_owned(), |(id, _)| id.clone())
     }
 
-    /// The name of a member here: as it is met first, by its prefix and a number.
+    /// The short name of a member id: its prefix and a number, in order of first appearance.
     fn name_of(&mut self, id: &str) -> String {
         if id.is_empty() || self.members.values().any(|name| name == id) {
             return id.to_owned();
@@ -102,7 +104,7 @@ impl Groups {
                     id: command.option("client").unwrap_or("c").into(),
                     host: "/h".into(),
                 };
-                let ticket = self.ask(command, "join");
+                let ticket = self.new_ticket(command, "join");
                 let version = command.number("version", 9);
                 self.coordinator.join(self.now(), version, &request, &client, &topics(), ticket);
             }
@@ -122,7 +124,7 @@ impl Groups {
                         .collect(),
                     ..Default::default()
                 };
-                let ticket = self.ask(command, "sync");
+                let ticket = self.new_ticket(command, "sync");
                 self.coordinator.sync(self.now(), &request, &topics(), ticket);
             }
             "heartbeat" => {
@@ -174,7 +176,9 @@ impl Groups {
             "fetch" => {
                 let topics = self.coordinator.fetch(command.word(0), None, false);
                 for found in topics.iter().flat_map(|topic| &topic.partitions) {
-                    let offset = found.committed_offset.expect("all that are asked for are known");
+                    let offset = found
+                        .committed_offset
+                        .expect("a fetch of all topics returns only committed offsets");
                     let _ = writeln!(out, "t-{} at {offset}", found.partition_index);
                 }
             }
@@ -200,37 +204,38 @@ impl Groups {
                 while let Some(at) = self.coordinator.next_deadline().filter(|at| *at <= until) {
                     self.ms = self.ms.max(at);
                     self.coordinator.on_time(self.now(), &topics());
-                    let told = self.told();
+                    let told = self.format_effects();
                     if !told.is_empty() {
                         let _ = write!(out, "at {} ms:\n{told}", self.ms);
                     }
                 }
                 self.ms = until;
             }
-            other => panic!("there is no command {other}"),
+            other => panic!("unknown command {other}"),
         }
-        out + &self.told()
+        out + &self.format_effects()
     }
 
-    /// A request whose answer may come later, by the name that the command gives it.
-    fn ask(&mut self, command: &Command, what: &str) -> Ticket {
-        let ticket = Ticket(self.asked.len() as u64);
+    /// Allocates the ticket for a request whose response may be delayed, and labels it from the
+    /// command.
+    fn new_ticket(&mut self, command: &Command, what: &str) -> Ticket {
+        let ticket = Ticket(self.requests.len() as u64);
         let who = command.option("as").or(command.option("member")).unwrap_or("?");
-        self.asked.insert(ticket, format!("{what} of {who}"));
+        self.requests.insert(ticket, format!("{what} of {who}"));
         ticket
     }
 
-    /// What the last step brought about.
-    fn told(&mut self) -> String {
+    /// Formats the records and responses produced since the last call.
+    fn format_effects(&mut self) -> String {
         let effects = self.coordinator.take_effects();
         let mut out = String::new();
         for record in effects.records {
-            let _ = writeln!(out, "record: {}", self.shown(&record));
+            let _ = writeln!(out, "record: {}", self.format_record(&record));
         }
-        for (ticket, answer) in effects.answers {
-            let who = self.asked[&ticket].clone();
+        for (ticket, answer) in effects.responses {
+            let who = self.requests[&ticket].clone();
             let text = match answer {
-                Answer::Join(join) if join.error_code == 0 => {
+                DelayedResponse::Join(join) if join.error_code == 0 => {
                     let (member, leader) =
                         (self.name_of(&join.member_id), self.name_of(&join.leader));
                     let members: Vec<String> =
@@ -241,21 +246,21 @@ impl Groups {
                         join.generation_id
                     )
                 }
-                Answer::Join(join) => {
+                DelayedResponse::Join(join) => {
                     let member = self.name_of(&join.member_id);
                     format!("{} {member}", name_of(join.error_code)).trim_end().to_owned()
                 }
-                Answer::Sync(sync) if sync.error_code == 0 => {
+                DelayedResponse::Sync(sync) if sync.error_code == 0 => {
                     format!("assigned {:?}", String::from_utf8_lossy(&sync.assignment))
                 }
-                Answer::Sync(sync) => name_of(sync.error_code),
+                DelayedResponse::Sync(sync) => name_of(sync.error_code),
             };
             let _ = writeln!(out, "{who}: {text}");
         }
         out
     }
 
-    fn shown(&mut self, record: &LogRecord) -> String {
+    fn format_record(&mut self, record: &LogRecord) -> String {
         match read_record(&record.key, record.value.as_deref()).expect("written just now") {
             StoredRecord::Offset { group, topic, partition, value } => {
                 let value = value.map_or("gone".to_owned(), |value| value.offset.to_string());
@@ -282,12 +287,12 @@ fn groups() {
     check(&directory("groups"), Groups::begin, Groups::run);
 }
 
-/// Transactional ids, and the producer ids that are given out.
+/// A transaction coordinator, with the allocator of producer ids and the pending markers.
 struct Transactions {
     coordinator: TransactionCoordinator,
     ms: u64,
     next_id: i64,
-    endings: Vec<coordinator::Ending>,
+    pending_markers: Vec<coordinator::PendingMarkers>,
 }
 
 impl Transactions {
@@ -295,7 +300,7 @@ impl Transactions {
         let config =
             TransactionConfig { timeout_ms_max: 60_000, id_expiration_ms: 100_000, ids_max: 2 };
         let coordinator = TransactionCoordinator::new(config, 7);
-        Self { coordinator, ms: 0, next_id: 100, endings: Vec::new() }
+        Self { coordinator, ms: 0, next_id: 100, pending_markers: Vec::new() }
     }
 
     fn now(&self) -> Now {
@@ -313,7 +318,7 @@ impl Transactions {
             id: ProducerId(command.number("producer", -1)),
             epoch: command.number("epoch", -1),
         };
-        let version = if command.says("v2") { ClientVersion::V2 } else { ClientVersion::V1 };
+        let version = if command.has_word("v2") { ClientVersion::V2 } else { ClientVersion::V1 };
         let shown = |result: Result<Producer, ErrorCode>| match result {
             Ok(producer) => format!("producer {}, epoch {}\n", producer.id, producer.epoch),
             Err(error) => format!("{}\n", error.name()),
@@ -333,12 +338,12 @@ impl Transactions {
                 format!("{}\n", added.err().unwrap_or(ErrorCode::None).name())
             }
             "end" => {
-                let (commit, fresh) = (command.says("commit"), self.fresh());
+                let (commit, fresh) = (command.has_word("commit"), self.fresh());
                 shown(self.coordinator.end(now, &id, producer, commit, version, fresh))
             }
-            // All partitions have their markers.
+            // Simulates that all pending markers have been written.
             "told" => {
-                for ending in std::mem::take(&mut self.endings) {
+                for ending in std::mem::take(&mut self.pending_markers) {
                     self.coordinator.complete(now, &ending);
                 }
                 String::new()
@@ -366,19 +371,19 @@ impl Transactions {
                     state.2
                 )
             }
-            other => panic!("there is no command {other}"),
+            other => panic!("unknown command {other}"),
         };
-        out + &self.told()
+        out + &self.format_effects()
     }
 
-    fn told(&mut self) -> String {
+    fn format_effects(&mut self) -> String {
         let effects = self.coordinator.take_effects();
         let mut out = String::new();
         if !effects.records.is_empty() {
             let gone = effects.records.iter().filter(|record| record.value.is_none()).count();
             let _ = writeln!(out, "{} records, {gone} of them end an id", effects.records.len());
         }
-        for ending in &effects.endings {
+        for ending in &effects.pending_markers {
             let what = if ending.marker.commit { "commit" } else { "abort" };
             let producer = ending.marker.producer;
             let _ = writeln!(
@@ -387,7 +392,7 @@ impl Transactions {
                 ending.transactional_id, producer.id, producer.epoch, ending.partitions
             );
         }
-        self.endings.extend(effects.endings);
+        self.pending_markers.extend(effects.pending_markers);
         out
     }
 }

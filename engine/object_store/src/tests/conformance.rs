@@ -139,7 +139,7 @@ fn start_with_tls() -> (u16, String) {
         while let Ok(socket) = listener.accept().await {
             let session = ServerConnection::new(Arc::clone(&config)).unwrap();
             let pool = http::incoming::receive_pool();
-            if let Ok(stream) = Stream::within_tls(Rc::new(socket), session.into(), pool).await {
+            if let Ok(stream) = Stream::with_tls(Rc::new(socket), session.into(), pool).await {
                 spawn(store.clone().serve_stream(stream));
             }
         }

@@ -1,4 +1,5 @@
-//! What a leader makes of its followers, and a follower of its leader's answers, as transcripts: `tests/transcripts`.
+//! Transcript tests of the leader's ISR tracking and the follower's handling of fetch responses.
+//! The transcripts are in `tests/transcripts`.
 
 use model::record_batch::stored_prefix;
 use model::{
@@ -6,7 +7,8 @@ use model::{
     TopicPartition,
 };
 use partition::{
-    Decision, Follower, InSyncReplicas, Jump, Manner, Mend, Placement, Position, Take,
+    BatchAction, Correction, Decision, FetchMode, Follower, InSyncReplicas, Placement, Position,
+    SkipAhead,
 };
 use std::path::{Path, PathBuf};
 use transcript::{Command, check};
@@ -17,21 +19,21 @@ fn directory(of: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts").join(of)
 }
 
-/// A follower of one partition, and its log.
-struct Copied {
+/// A follower of one partition, with a model of its log.
+struct FollowerFixture {
     follower: Follower,
-    /// Each epoch, and its first offset.
+    /// Each leader epoch with its start offset.
     epochs: Vec<(LeaderEpoch, Offset)>,
     at: Position,
-    asked: Position,
+    requested: Position,
     now_ms: u64,
 }
 
-impl Copied {
-    fn new(manner: Manner) -> Self {
+impl FollowerFixture {
+    fn new(mode: FetchMode) -> Self {
         let (start, end) = (Offset::ZERO, Offset::ZERO);
         let at = Position { id: ID, leader_epoch: None, start, end, latest_epoch: None };
-        Self { follower: Follower::new(manner), epochs: Vec::new(), at, asked: at, now_ms: 0 }
+        Self { follower: Follower::new(mode), epochs: Vec::new(), at, requested: at, now_ms: 0 }
     }
 
     fn end_at(&mut self, end: Offset) {
@@ -39,16 +41,16 @@ impl Copied {
         (self.at.end, self.at.latest_epoch) = (end, self.epochs.last().map(|(epoch, _)| *epoch));
     }
 
-    fn mend(&mut self, mend: Mend, command: &Command) -> String {
-        let fails = command.says("fails");
-        self.follower.on_mended(ID, mend, fails, self.now_ms);
+    fn mend(&mut self, mend: Correction, command: &Command) -> String {
+        let fails = command.has_word("fails");
+        self.follower.on_corrected(ID, mend, fails, self.now_ms);
         match mend {
-            Mend::Cut(to) if !fails => self.end_at(to),
-            Mend::BeginAnew => {
+            Correction::Cut(to) if !fails => self.end_at(to),
+            Correction::BeginAnew => {
                 self.at.start = Offset::ZERO;
                 self.end_at(Offset::ZERO);
             }
-            Mend::Cut(_) | Mend::Keep(_) | Mend::Rest => {}
+            Correction::Cut(_) | Correction::Keep(_) | Correction::Rest => {}
         }
         format!("{mend:?}")
     }
@@ -56,7 +58,7 @@ impl Copied {
     fn take(&mut self, command: &Command) -> String {
         let (base, epoch) = (command.number("base", 0), LeaderEpoch(command.number("epoch", 0)));
         let (mut builder, offsets) = (BatchBuilder::default(), command.number("offsets", 1));
-        let mut bytes = match command.says("gap") {
+        let mut bytes = match command.has_word("gap") {
             true => builder.gap(offsets).to_vec(),
             false => {
                 builder.begin(0);
@@ -67,29 +69,29 @@ impl Copied {
         let prefix =
             stored_prefix(RecordBatch::split_first(&bytes).unwrap().0, Offset(base), epoch);
         bytes[..prefix.len()].copy_from_slice(&prefix);
-        *bytes.last_mut().unwrap() ^= u8::from(command.says("damaged"));
+        *bytes.last_mut().unwrap() ^= u8::from(command.has_word("damaged"));
         let (batch, _) = RecordBatch::split_first(&bytes).unwrap();
         let committed = Offset(command.number("committed", 0));
         self.follower.on_records(ID);
         let take = self.follower.on_batch(self.at, batch, committed);
         match take {
-            Take::After(mend) => return self.mend(mend, command),
-            Take::Append | Take::Fill(_) => {
+            BatchAction::After(mend) => return self.mend(mend, command),
+            BatchAction::Append | BatchAction::Fill(_) => {
                 self.epochs.push((epoch, self.at.end));
                 self.end_at(batch.last_offset().plus(1));
             }
-            Take::Known | Take::Damaged | Take::Later => {}
+            BatchAction::Known | BatchAction::Damaged | BatchAction::Later => {}
         }
-        self.follower.on_copied(self.at, committed);
+        self.follower.on_response_appended(self.at, committed);
         format!("{take:?}")
     }
 
     fn out_of_range(&mut self, command: &Command) -> String {
         let [start, end] = ["start", "end"].map(|name| Some(Offset(command.number(name, 0))));
         match self.follower.on_source_start(self.at, start) {
-            Some(Jump::BeginAnew) => self.mend(Mend::BeginAnew, command),
+            Some(SkipAhead::BeginAnew) => self.mend(Correction::BeginAnew, command),
             Some(jump) => {
-                self.follower.jump_to(ID, start.unwrap());
+                self.follower.skip_to(ID, start.unwrap());
                 format!("{jump:?}")
             }
             None => self.mend(self.follower.on_source_end(self.at, end), command),
@@ -119,20 +121,24 @@ impl Copied {
             "ask" => {
                 self.now_ms += command.number("after_ms", 0);
                 self.follower.on_time(self.now_ms);
-                self.asked = at;
+                self.requested = at;
                 match self.follower.syncs_first(ID) {
-                    _ if self.follower.rests(ID) => "nothing".to_owned(),
-                    true => format!("from {}, once that is synced", self.follower.from(at)),
-                    false => format!("from {}", self.follower.from(at)),
+                    _ if self.follower.is_backing_off(ID) => "nothing".to_owned(),
+                    true => format!("from {}, once that is synced", self.follower.fetch_offset(at)),
+                    false => format!("from {}", self.follower.fetch_offset(at)),
                 }
             }
             "answer" => {
-                let counts = self.follower.is_answer_for(self.asked, at, !command.says("deposed"));
+                let counts = self.follower.is_response_current(
+                    self.requested,
+                    at,
+                    !command.has_word("deposed"),
+                );
                 (if counts { "counts" } else { "is dropped" }).to_owned()
             }
             "compare" => {
                 self.at.leader_epoch = Some(LeaderEpoch(command.number("leader", 0)));
-                let asked = self.follower.epoch_to_compare(self.at);
+                let asked = self.follower.epoch_to_validate(self.at);
                 asked.map_or("needless".to_owned(), |epoch| format!("epoch {}", epoch.0))
             }
             "epoch-ends" => match self.follower.on_epoch_end(at, (Some(epoch), end), end_of) {
@@ -149,20 +155,21 @@ impl Copied {
 }
 
 #[test]
-fn replicas_follow() {
-    check(&directory("replica"), || Copied::new(Manner::Replica), Copied::run);
+fn replica_follower_matches_transcripts() {
+    check(&directory("replica"), || FollowerFixture::new(FetchMode::Replica), FollowerFixture::run);
 }
 
 #[test]
-fn copies_of_another_cluster_follow() {
-    check(&directory("copy"), || Copied::new(Manner::Client), Copied::run);
+fn shadow_follower_matches_transcripts() {
+    check(&directory("copy"), || FollowerFixture::new(FetchMode::Client), FollowerFixture::run);
 }
 
 const LAG_MS: u64 = 1000;
 const ALL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
-/// Broker 1 leads three replicas, of which two are needed; its log ended at 100 when it began.
-struct Led {
+/// Broker 1 as the leader of three replicas with `min.insync.replicas=2`. Its epoch starts at
+/// offset 100.
+struct LeaderFixture {
     replicas: InSyncReplicas,
     end: Offset,
     high_watermark: Offset,
@@ -174,7 +181,7 @@ fn placement(partition_epoch: i32, in_sync: &[BrokerId]) -> Placement<'_> {
     Placement { partition_epoch, replicas: &ALL, in_sync, in_sync_min: 2, is_recovering: false }
 }
 
-impl Led {
+impl LeaderFixture {
     fn new() -> Self {
         let (end, placed) = (Offset(100), placement(0, &ALL));
         let replicas = InSyncReplicas::new((ALL[0], 1), &placed, |_| Some(1), end, 0);
@@ -190,8 +197,9 @@ impl Led {
             "fetch" => {
                 self.fetches += 1;
                 let has = Offset::ZERO..Offset(command.number("from", 0));
-                let who = (ids[0], command.number("epoch", 1));
-                let counted = self.replicas.on_fetch(who, self.fetches, has, self.end, self.now_ms);
+                let follower = (ids[0], command.number("epoch", 1));
+                let counted =
+                    self.replicas.on_fetch(follower, self.fetches, has, self.end, self.now_ms);
                 if let Err(why) = counted {
                     return format!("{why:?}");
                 }
@@ -206,7 +214,7 @@ impl Led {
             "unanswered" => self.replicas.on_decision(state, Decision::Unknown),
             other => panic!("there is no command {other}"),
         }
-        let all_have = self.replicas.all_have(self.now_ms, LAG_MS).min(self.end);
+        let all_have = self.replicas.replicated_offset(self.now_ms, LAG_MS).min(self.end);
         self.high_watermark = self.high_watermark.max(all_have);
         let proposal = self.replicas.propose(self.high_watermark, self.end, self.now_ms, LAG_MS);
         let proposed = proposal.map_or(String::new(), |proposal| {
@@ -218,6 +226,6 @@ impl Led {
 }
 
 #[test]
-fn leaders_count_their_followers() {
-    check(&directory("in_sync"), Led::new, Led::run);
+fn isr_tracking_matches_transcripts() {
+    check(&directory("in_sync"), LeaderFixture::new, LeaderFixture::run);
 }

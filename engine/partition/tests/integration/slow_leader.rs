@@ -1,10 +1,11 @@
-//! To whom a leader gives way whose disk syncs nothing.
+//! Tests when a leader resigns because its disk completes no fsync.
 
 use model::{BrokerId, LeaderEpoch, Offset};
-use partition::{InSyncReplicas, LOOKS_UNTIL_SLOW, Leader, Level, Placement};
+use partition::{CHECKS_UNTIL_SLOW, InSyncReplicas, Leader, Level, Placement};
 
-/// The look at which it does, if a record comes with each and its followers lack so many.
-fn gives_way_at(lacking: i64) -> Option<i64> {
+/// Returns the check at which the leader resigns, if one record arrives per check and the followers
+/// lag by `lacking` records.
+fn resigns_at(lacking: i64) -> Option<i64> {
     let all = [1, 2, 3].map(BrokerId);
     let placement = Placement {
         partition_epoch: 1,
@@ -22,13 +23,13 @@ fn gives_way_at(lacking: i64) -> Option<i64> {
             let has = Offset::ZERO..Offset((look - lacking).max(0));
             replicas.on_fetch((*follower, 7), *look as u64, has, own.written(), 0).unwrap();
         }
-        replicas.look_at_own_disk(&own);
-        replicas.gives_way(&own)
+        replicas.check_local_disk(&own);
+        replicas.should_resign(&own)
     })
 }
 
 #[test]
-fn only_followers_that_are_quick_are_given_the_lead() {
-    assert_eq!(gives_way_at(0), Some(i64::from(LOOKS_UNTIL_SLOW) + 1));
-    assert_eq!(gives_way_at(2), None);
+fn slow_leader_resigns_only_if_its_followers_keep_up() {
+    assert_eq!(resigns_at(0), Some(i64::from(CHECKS_UNTIL_SLOW) + 1));
+    assert_eq!(resigns_at(2), None);
 }

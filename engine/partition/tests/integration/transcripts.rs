@@ -1,4 +1,5 @@
-//! What a partition decides, as transcripts: `tests/transcripts`. Written anew with `WEIR_TRANSCRIPTS=write`.
+//! Transcript tests of a partition's offsets and producer state. The transcripts are in
+//! `tests/transcripts`, and `WEIR_TRANSCRIPTS=write` regenerates them.
 
 use model::{
     BatchBuilder, Compression, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch,
@@ -15,7 +16,7 @@ fn lead(leader: &mut Leader, command: &Command) -> String {
     let offset = |name| Offset(command.number(name, 0));
     let said = match command.verb.as_str() {
         "append" => {
-            let level = if command.says("durable") { Level::Durable } else { Level::Written };
+            let level = if command.has_word("durable") { Level::Durable } else { Level::Written };
             leader.on_appended(command.number("records", 1), level);
             String::new()
         }
@@ -45,19 +46,19 @@ fn lead(leader: &mut Leader, command: &Command) -> String {
 }
 
 #[test]
-fn leaders() {
+fn leader_offsets_match_transcripts() {
     let begin = || Leader::new(LeaderEpoch(3), Offset(10), Offset(20));
     check(&directory("leader"), begin, lead);
 }
 
-/// What is known of producers, and where the log ends.
-struct Known {
+/// A producer state and the end offset of its simulated log.
+struct ProducerFixture {
     producers: Producers,
     end: i64,
     ms: i64,
 }
 
-impl Known {
+impl ProducerFixture {
     fn run(&mut self, command: &Command) -> String {
         let producer = Producer {
             id: ProducerId(command.number("producer", 1)),
@@ -68,17 +69,17 @@ impl Known {
             "send" => {
                 let mut builder = BatchBuilder::default();
                 builder.begin(self.ms);
-                let is_transactional = command.says("transactional");
+                let is_transactional = command.has_word("transactional");
                 builder.set_producer(producer, command.number("sequence", 0), is_transactional);
                 for _ in 0..command.number("records", 1) {
                     builder.push(self.ms, None, Some(b"v"), &[]);
                 }
                 let bytes = builder.finish(Compression::None).to_vec();
                 let (batch, _) = RecordBatch::split_first(&bytes).expect("built just now");
-                let proof = command
-                    .says("proven")
-                    .then(|| self.producers.begin_proof(producer.id, self.ms));
-                match self.producers.admit(batch, proof) {
+                let guard = command
+                    .has_word("proven")
+                    .then(|| self.producers.begin_verification(producer.id, self.ms));
+                match self.producers.admit(batch, guard) {
                     Ok(Admission::New) => {
                         let base = self.end;
                         self.producers.on_batch(batch, Offset(base), self.ms);
@@ -92,7 +93,7 @@ impl Known {
             "marker" => {
                 let marker = Marker {
                     producer,
-                    commit: command.says("commit"),
+                    commit: command.has_word("commit"),
                     coordinator_epoch: command.number("coordinator", 0),
                 };
                 if let Err(error) = self.producers.check_marker(&marker) {
@@ -129,7 +130,7 @@ impl Known {
 }
 
 #[test]
-fn producers() {
-    let begin = || Known { producers: Producers::default(), end: 0, ms: 0 };
-    check(&directory("producers"), begin, Known::run);
+fn producer_state_matches_transcripts() {
+    let begin = || ProducerFixture { producers: Producers::default(), end: 0, ms: 0 };
+    check(&directory("producers"), begin, ProducerFixture::run);
 }

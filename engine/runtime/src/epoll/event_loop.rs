@@ -175,9 +175,10 @@ fn device_of(slot: &Slot) -> u64 {
     };
     match (&slot.descriptor, &slot.op) {
         (Some(descriptor), _) => *descriptor.device.get_or_init(|| {
-            // SAFETY: plain C structure; all zeroes is valid.
+            // SAFETY: `stat` is a plain C structure, for which all zeroes is a valid value.
             let mut stat: libc::stat = unsafe { std::mem::zeroed() };
-            // SAFETY: the descriptor is open and `stat` is a valid place for the result.
+            // SAFETY: the slot keeps the descriptor open, and `stat` is valid for the call to
+            // write.
             unsafe { libc::fstat(descriptor.raw(), &raw mut stat) };
             stat.st_dev
         }),

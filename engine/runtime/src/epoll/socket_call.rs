@@ -57,9 +57,10 @@ pub(super) fn attempt(slot: &mut Slot) -> Attempt {
 }
 
 fn poll(fd: RawFd, events: libc::c_short) -> i32 {
-    let mut asked = libc::pollfd { fd, events, revents: 0 };
-    // SAFETY: one valid entry; the call does not wait.
-    match retrying(|| unsafe { libc::poll(&raw mut asked, 1, 0) } as isize) {
+    let mut entry = libc::pollfd { fd, events, revents: 0 };
+    // SAFETY: the pointer refers to one valid `pollfd`, and the count is 1. With a timeout of 0 the
+    // call does not block.
+    match retrying(|| unsafe { libc::poll(&raw mut entry, 1, 0) } as isize) {
         0 => -libc::EAGAIN,
         result => result,
     }

@@ -24,7 +24,7 @@ impl WakeEvent {
     /// The event is registered edge-triggered, so each write is reported and nothing has to read
     /// the 64-bit counter.
     pub(crate) fn signal(&self) {
-        // SAFETY: the descriptor is open.
+        // SAFETY: `self` owns the descriptor, so it is open.
         unsafe { libc::eventfd_write(self.raw(), 1) };
     }
 }

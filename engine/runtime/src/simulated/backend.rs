@@ -1,13 +1,14 @@
-//! The twin of the ring: operations on the simulated disk, each done after a drawn latency.
+//! The simulated I/O back end. Each operation on the simulated disk completes after a random
+//! latency.
 
 use super::disk::{
-    BLOCK_BYTES, Disk, DiskState, Entry, Node, RECENT_WRITES, Verb, below, blocks_of, changes_in,
+    BLOCK_BYTES, Disk, DiskState, Entry, Inode, RECENT_WRITES, Verb, below, blocks_of, changes_in,
     remove_all, rename_all,
 };
 use super::network::{Done, MachineId, Network};
 use super::shared::{MachineClock, Place};
 use crate::generator::Random;
-use crate::lasting::LastingMemory;
+use crate::lasting::TailMemory;
 use crate::nanos::Nanos;
 use crate::op::{Op, Slot, SlotState, Slots, advance_writer};
 use crate::open_options::OpenOptions;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 const EPOCH_UNIX_MS: i64 = 1_700_000_000_000;
-/// How a simulated machine behaves.
+/// The configuration of a single simulated machine.
 pub struct Simulation {
     disk: Disk,
     random: Random,
@@ -32,20 +33,20 @@ pub struct Simulation {
 }
 
 impl Simulation {
-    /// A machine with this disk, its chances drawn from `seed`.
+    /// A machine with this disk, whose random choices derive from `seed`.
     #[must_use]
     pub fn new(disk: Disk, seed: u64) -> Self {
         Self { disk, random: Random::new(seed), stop_at_step: None, unix_offset_ms: 0 }
     }
 
-    /// A machine whose wall clock is off by so much, and jumps.
+    /// Makes the wall clock jump between the correct time and an error of `offset_ms`.
     #[must_use]
     pub fn with_wrong_clock(mut self, offset_ms: i64) -> Self {
         self.unix_offset_ms = offset_ms;
         self
     }
 
-    /// Stops the machine at the `step`-th I/O step; `block_on` then returns `Stopped`.
+    /// Stops the machine after `step` I/O steps. `block_on` then returns `Stopped`.
     #[must_use]
     pub fn stopping_at(mut self, step: u64) -> Self {
         self.stop_at_step = Some(step);
@@ -61,32 +62,33 @@ impl Simulation {
     }
 }
 
-/// The simulation stopped the machine (power cut) before the future finished.
+/// The error of `block_on` when a simulated power cut comes before the future completes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Stopped;
 
-/// The twin of the ring.
+/// The I/O back end of one simulated thread.
 pub(crate) struct SimulatedBackend {
     disk: Disk,
     random: Random,
     stop_at_step: Option<u64>,
     unix_offset_ms: i64,
     steps: u64,
-    /// The machine has stopped: nothing that it does counts.
+    /// Set when the machine is killed or loses power. Later operations have no effect.
     halted: bool,
     /// The world's clock.
     now: Rc<Cell<Nanos>>,
     clock: Rc<MachineClock>,
-    /// In a world, which has a network.
+    /// The thread's location, if it is part of a `World`. Only such threads have a network.
     place: Option<Place>,
-    /// (when, tie-break, slot, result).
+    /// The pending completions: time, sequence number to break ties, slot and result.
     events: BinaryHeap<Reverse<(Nanos, u64, u32, i32)>>,
     sequence: u64,
-    /// Per slot: what a sync in flight will make durable.
+    /// For each slot with an fsync in flight: the inode, the writes and the length that become
+    /// durable.
     syncs: BTreeMap<u32, (usize, BTreeSet<u64>, u64)>,
-    /// Per slot: which write of which node completes.
+    /// For each slot with a write in flight: the inode and the write's number.
     writes: BTreeMap<u32, (usize, u64)>,
-    /// Per slot: what was received.
+    /// For each slot with a pending receive completion: the received bytes.
     received: BTreeMap<u32, Vec<u8>>,
 }
 
@@ -110,7 +112,7 @@ impl SimulatedBackend {
         }
     }
 
-    /// A thread of a machine in a world.
+    /// Creates the back end for a thread of a machine in a `World`.
     pub(crate) fn in_world(disk: Disk, seed: u64, place: Place) -> Self {
         let mut backend = Self::new(disk, Random::new(seed), Rc::clone(&place.shared.now));
         backend.clock = Rc::clone(&place.clock);
@@ -118,13 +120,13 @@ impl SimulatedBackend {
         backend
     }
 
-    /// Memory that is there until the power goes.
-    pub(crate) fn keep_memory(&self, memory: &Arc<LastingMemory>) {
+    /// Registers shared memory, which survives until the next power cut.
+    pub(crate) fn keep_memory(&self, memory: &Arc<TailMemory>) {
         let memories = &mut self.disk.state.borrow_mut().memories;
         memories.insert(memory.path().to_owned(), Arc::clone(memory));
     }
 
-    pub(crate) fn memories(&self) -> Vec<Arc<LastingMemory>> {
+    pub(crate) fn memories(&self) -> Vec<Arc<TailMemory>> {
         self.disk.state.borrow().memories.values().cloned().collect()
     }
 
@@ -132,24 +134,25 @@ impl SimulatedBackend {
         self.place.as_ref()
     }
 
-    /// From now on nothing that it does counts.
+    /// Stops the machine, so that later operations have no effect.
     pub(crate) fn halt(&mut self) {
         self.halted = true;
     }
 
-    /// What the machine's monotonic clock shows.
+    /// The time on the machine's monotonic clock.
     pub(crate) fn now(&self) -> Nanos {
         self.clock.local(self.now.get())
     }
 
     pub(crate) fn unix_ms(&self) -> i64 {
         let ms = (self.now().0 / 1_000_000) as i64;
-        // A wrong clock is set right, and wrong again, each second.
+        // A wrong clock alternates between the wrong and the correct time every second.
         let offset = if (ms / 1000) % 2 == 0 { self.unix_offset_ms } else { 0 };
         EPOCH_UNIX_MS + ms + offset + self.clock.offset_ms.get()
     }
 
-    /// Asks the network; `None` without one, or once the machine has stopped.
+    /// Calls `f` with the network. Returns `None` if there is no network or the machine has
+    /// stopped.
     fn with_network<T>(&mut self, f: impl FnOnce(&mut Network, MachineId) -> T) -> Option<T> {
         if self.halted {
             return None;
@@ -195,7 +198,7 @@ impl SimulatedBackend {
         self.with_network(|network, _| network.close(fd));
     }
 
-    /// Ends what waits for bytes from the network.
+    /// Cancels a pending receive. Other operations are not affected.
     pub(crate) fn cancel(&mut self, index: u32, op: &Op) {
         let core = self.place.as_ref().map_or(0, |place| place.core);
         if let Op::Receive { fd, .. } = op {
@@ -203,7 +206,7 @@ impl SimulatedBackend {
         }
     }
 
-    /// Something of the network is done: this thread learns of it a moment later.
+    /// Schedules the completion of a network operation after a short random delay.
     pub(crate) fn deliver(&mut self, done: Done) {
         let at = Nanos(self.now.get().0 + 500 + self.random.below(10_000));
         self.sequence += 1;
@@ -213,7 +216,7 @@ impl SimulatedBackend {
         }
     }
 
-    /// Operations of sockets go to the network; false for all others.
+    /// Submits a socket operation to the network. Returns false for other operations.
     fn push_to_network(&mut self, index: u32, op: &mut Op) -> bool {
         let Some(core) = self.place.as_ref().map(|place| place.core) else { return false };
         let waiter = (core, index);
@@ -231,7 +234,7 @@ impl SimulatedBackend {
             Op::Readable { fd } => self.with_network(|network, _| network.readable(waiter, *fd)),
             _ => return false,
         };
-        // A machine that has stopped never hears of it.
+        // On a stopped machine the operation never completes.
         let _: Option<()> = pushed;
         true
     }
@@ -244,7 +247,8 @@ impl SimulatedBackend {
         self.halted || self.stop_at_step.is_some_and(|at| self.steps > at)
     }
 
-    /// Counts an I/O step; false once the machine has stopped and nothing may change any more.
+    /// Counts an I/O step. Returns false once the machine has stopped, after which nothing may
+    /// change.
     fn count_step(&mut self) -> bool {
         self.steps += 1;
         !self.stopped()
@@ -259,7 +263,7 @@ impl SimulatedBackend {
         let disk = self.disk.clone();
         let state = &mut *disk.state.borrow_mut();
         let result = match alive {
-            true => self.act(index, &mut slot.op, state),
+            true => self.start_disk_op(index, &mut slot.op, state),
             false => 0,
         };
         self.sequence += 1;
@@ -267,8 +271,8 @@ impl SimulatedBackend {
         self.events.push(Reverse((at, self.sequence, index, result)));
     }
 
-    /// Does an operation on the disk, as far as it is done before it completes; its result.
-    fn act(&mut self, index: u32, op: &mut Op, state: &mut DiskState) -> i32 {
+    /// Applies the effects that a disk operation has before it completes, and returns its result.
+    fn start_disk_op(&mut self, index: u32, op: &mut Op, state: &mut DiskState) -> i32 {
         let (verb, fd) = match op {
             Op::Read { fd, .. } => (Verb::Read, *fd),
             Op::Write { fd, .. } => (Verb::Write, *fd),
@@ -291,7 +295,7 @@ impl SimulatedBackend {
         if let Some(fault) = state.fault(verb, &path) {
             let errno = fault.raw_os_error().unwrap_or(libc::EIO);
             if verb == Verb::Sync && matches!(errno, libc::EIO | libc::ENOSPC) {
-                // As real kernels do: the pages count as clean now, a later sync skips them.
+                // As in real kernels, the pages are now marked clean, so a later fsync skips them.
                 state.nodes[node].completed.clear();
             }
             return -errno;
@@ -309,7 +313,7 @@ impl SimulatedBackend {
                 if state.buffered.contains(&fd) {
                     state.nodes[node].load(*position..*position + bytes.len() as u64);
                 }
-                // The completion counts the bytes: only the memory is filled here.
+                // Only the memory is filled here. The completion advances the writer.
                 let (start, _) = into.spare(len);
                 copy_to(&bytes, start);
                 bytes.len() as i32
@@ -334,22 +338,22 @@ impl SimulatedBackend {
                 state.nodes[node].len = state.nodes[node].len.max(end);
                 0
             }
-            _ => unreachable!("only these have a file"),
+            _ => unreachable!("other operations returned above"),
         }
     }
 
     fn read(&mut self, state: &mut DiskState, node: usize, position: u64, len: usize) -> Vec<u8> {
         let mut bytes = state.nodes[node].read(position, len);
         if state.lying_reads > 0 && self.random.one_in(state.lying_reads) {
-            let told = if self.random.one_in(2) {
+            let wrong = if self.random.one_in(2) {
                 state.nodes[node].read_stale(position, len)
             } else {
                 let elsewhere = self.random.below(64) * 4096;
                 state.nodes[node].read(elsewhere, len)
             };
-            let shared = told.len().min(bytes.len());
-            state.lies += u64::from(bytes[..shared] != told[..shared]);
-            bytes[..shared].copy_from_slice(&told[..shared]);
+            let shared = wrong.len().min(bytes.len());
+            state.lies += u64::from(bytes[..shared] != wrong[..shared]);
+            bytes[..shared].copy_from_slice(&wrong[..shared]);
         }
         state.record("read", &[node as u64, position, bytes.len() as u64], &[]);
         bytes
@@ -370,7 +374,7 @@ impl SimulatedBackend {
         }
         let number = state.next_write;
         state.next_write += 1;
-        // Sometimes only the front is taken, at a block boundary.
+        // Sometimes the write is short and ends after a whole number of blocks.
         let mut taken = bytes.len();
         if taken > 8192 && self.random.one_in(20) {
             taken = (self.random.below(taken as u64 / 4096 - 1) as usize + 1) * 4096;
@@ -384,7 +388,7 @@ impl SimulatedBackend {
         state.record("write", &numbers, &bytes[..taken.min(256)]);
         state.in_flight.insert((node, number));
         if dsync {
-            // It promises its own range, not what was allocated behind.
+            // A dsync write makes only its own range durable, not the space preallocated after it.
             let len = position + taken as u64;
             self.syncs.insert(index, (node, BTreeSet::from([number]), len));
         }
@@ -392,7 +396,7 @@ impl SimulatedBackend {
         taken as i32
     }
 
-    /// Lets time pass to the next event and completes it.
+    /// Advances time to the next completion or timer, and processes the completion.
     pub(crate) fn step(
         &mut self,
         wait: bool,
@@ -418,17 +422,17 @@ impl SimulatedBackend {
         Ok(())
     }
 
-    /// When the next operation is done, by the world's clock.
+    /// The time of the next completion, on the world's clock.
     pub(crate) fn next_event(&self) -> Option<Nanos> {
         self.events.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// When a timer of this machine fires, by the world's clock.
+    /// Converts a time on this machine's monotonic clock to the world's clock.
     pub(crate) fn world_time(&self, local: Nanos) -> Nanos {
         self.clock.world(local)
     }
 
-    /// Completes everything that is due.
+    /// Completes all operations that are due.
     pub(crate) fn complete_due(&mut self, slots: &mut Slots, wake: &mut Vec<Waker>) {
         while self.next_event().is_some_and(|at| at <= self.now.get()) {
             self.complete_next(slots, wake);
@@ -437,7 +441,7 @@ impl SimulatedBackend {
 
     fn complete_next(&mut self, slots: &mut Slots, wake: &mut Vec<Waker>) {
         let Some(Reverse((_, _, index, mut result))) = self.events.pop() else {
-            unreachable!("asked for because there is one");
+            unreachable!("the caller checked that an event is pending");
         };
         let mut state = self.disk.state.borrow_mut();
         if let Some((node, number)) = self.writes.remove(&index) {
@@ -445,7 +449,8 @@ impl SimulatedBackend {
             state.nodes[node].completed.insert(number);
         }
         if let Some((node, completed, len)) = self.syncs.remove(&index) {
-            // A dsync write promises its own range only; a file sync the whole length.
+            // A dsync write makes the length durable only up to its own end; an fsync covers the
+            // whole length.
             let len = if matches!(slots.get(index).op, Op::Write { .. }) {
                 state.nodes[node].durable_len.max(len)
             } else {
@@ -482,11 +487,12 @@ impl SimulatedBackend {
             Some(Entry::Directory) => return Err(io::Error::from_raw_os_error(libc::EISDIR)),
             None if options.create => {
                 let parent = path.parent().unwrap_or(Path::new("/"));
-                // Past its stop the program runs to its next wait; nothing it does counts.
+                // After the machine stops, the program still runs until its next wait, but changes
+                // nothing.
                 if alive && state.names.get(parent) != Some(&Entry::Directory) {
                     return Err(not_found());
                 }
-                state.nodes.push(Node::default());
+                state.nodes.push(Inode::default());
                 let node = state.nodes.len() - 1;
                 if alive {
                     state.names.insert(path.to_owned(), Entry::File(node));
@@ -575,12 +581,13 @@ impl SimulatedBackend {
         Ok(())
     }
 
-    /// Also once the machine has stopped: the program runs to its next wait, and an empty directory would be damage to it.
+    /// Lists a directory, even after the machine has stopped. The program runs until its next wait
+    /// and would treat an empty directory as corruption.
     pub(crate) fn list(&mut self, path: &Path) -> io::Result<Vec<String>> {
         let stopped = self.stopped();
         let mut state = self.disk.state.borrow_mut();
         if state.names.get(path) != Some(&Entry::Directory) {
-            // One that was made past the stop was not.
+            // A directory that the program created after the stop does not exist.
             return if stopped { Ok(Vec::new()) } else { Err(not_found()) };
         }
         if let Some(fault) = state.fault(Verb::List, path) {
@@ -661,7 +668,7 @@ impl SimulatedBackend {
         Ok(())
     }
 
-    /// `None` once the machine has stopped.
+    /// Simulates syncfs(2). Returns `None` once the machine has stopped.
     pub(crate) fn sync_everything(&mut self, path: &Path) -> Option<io::Result<()>> {
         if !self.count_step() {
             return None;
@@ -686,7 +693,7 @@ impl SimulatedBackend {
         Some(Ok(()))
     }
 
-    /// `None` once the machine has stopped.
+    /// Simulates an fsync of a directory. Returns `None` once the machine has stopped.
     pub(crate) fn sync_dir(&mut self, path: &Path) -> Option<io::Result<()>> {
         if !self.count_step() {
             return None;
@@ -703,11 +710,12 @@ impl SimulatedBackend {
         for (name, entry) in changes_in(path, durable_names, names) {
             match entry {
                 Some(entry) => drop(durable_names.insert(name, entry)),
-                // A directory that went takes along what is in it: the next one of its name is another one.
+                // A removed directory loses its contents too, so a later directory with the same
+                // name starts empty.
                 None => drop(remove_all(durable_names, &name)),
             }
         }
-        // The directory itself lasts once its name in its parent was made durable.
+        // The directory itself is durable only after an fsync of its parent.
         Some(Ok(()))
     }
 }
@@ -716,14 +724,15 @@ fn no_network() -> io::Error {
     io::Error::from_raw_os_error(libc::ENOSYS)
 }
 
-/// With its number, as a kernel gives it.
+/// An error with the errno ENOENT, as the kernel would return it.
 fn not_found() -> io::Error {
     io::Error::from_raw_os_error(libc::ENOENT)
 }
 
 #[allow(unsafe_code)]
 fn copy_to(bytes: &[u8], start: *mut u8) {
-    // SAFETY: `start` has room for as many bytes as the read asked for, and only the slot's writer,
-    // which the twin holds, writes there.
+    // SAFETY: `start` is the spare space of the slot's writer, and has room for the requested
+    // length, which `bytes` does not exceed. `bytes` is a separate allocation. Only that writer
+    // writes there, and the simulated back end holds it exclusively.
     unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), start, bytes.len()) };
 }

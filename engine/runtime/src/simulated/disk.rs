@@ -1,12 +1,13 @@
-//! The disk of a simulated machine: what it holds, what of it is durable, and what a power cut leaves.
+//! The disk of a simulated machine: its contents, their durable part, and the effects of a power
+//! cut.
 //!
-//! The disk is as bad as the interfaces allow: until a sync, every 512-byte sector may come back
-//! from a power cut in any of the versions written since (dropped, kept, torn, reordered), a
-//! file's length in its old or new state, and each name in a directory bound to its old or new
-//! file. A completed `dsync` write is durable itself and says nothing about earlier writes.
+//! The disk is as adversarial as the system call interfaces allow. After a power cut, each unsynced
+//! 512-byte sector may hold any version written since the last fsync, so writes can be lost, kept,
+//! torn or reordered. A file may have its old or new length, and each directory entry may refer to
+//! its old or new file. A completed `dsync` write is durable, but earlier writes may not be.
 
 use crate::generator::Random;
-use crate::lasting::LastingMemory;
+use crate::lasting::TailMemory;
 use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,11 +18,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub(super) const SECTOR_BYTES: usize = 512;
-/// So many of the newest writes are remembered.
+/// The number of recent writes that the disk remembers.
 pub(super) const RECENT_WRITES: usize = 12;
 const ZEROES: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
 
-/// `None`: zeroes, which most are. Journals are zeroed ahead, and small writes padded.
+/// The contents of a sector. `None` means all zeroes, which is common because journals are zeroed
+/// in advance and small writes are padded.
 #[derive(Clone, Default)]
 pub(super) struct Sector(Option<Rc<[u8]>>);
 
@@ -35,7 +37,7 @@ impl Sector {
     }
 }
 
-/// The sectors of a file; behind them are zeroes.
+/// The sectors of a file. Sectors past the end read as zeroes.
 #[derive(Clone, Default)]
 struct Sectors(Vec<Sector>);
 
@@ -54,7 +56,7 @@ impl Sectors {
     }
 }
 
-/// What a program does to a file or a name, as faults name it.
+/// The kind of file system operation that a `Fault` applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Verb {
@@ -73,7 +75,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// All of them.
+    /// All kinds of operation.
     pub const ALL: [Self; 12] = [
         Self::Open,
         Self::Stat,
@@ -90,22 +92,22 @@ impl Verb {
     ];
 }
 
-/// An operation that fails.
+/// A rule that makes matching operations fail.
 #[derive(Clone, Debug)]
 pub struct Fault {
-    /// Which operation.
+    /// The kind of operation that fails.
     pub verb: Verb,
-    /// On paths that hold this.
+    /// The fault applies to paths that contain this text.
     pub path: String,
-    /// Not the first so many.
+    /// The number of matching operations that succeed first.
     pub after: u64,
-    /// But then so many.
+    /// The number of matching operations that then fail.
     pub times: u64,
-    /// With this number.
+    /// The error that they return.
     pub errno: i32,
 }
 
-/// A disk that outlives the runtimes that use it, as a real one outlives a power cut.
+/// A simulated disk. It outlives the runtimes that use it, as a real disk outlives a power cut.
 #[derive(Clone, Default)]
 pub struct Disk {
     pub(super) state: Rc<RefCell<DiskState>>,
@@ -113,43 +115,44 @@ pub struct Disk {
 
 #[derive(Default)]
 pub(super) struct DiskState {
-    pub(super) nodes: Vec<Node>,
-    /// What a running program sees.
+    pub(super) nodes: Vec<Inode>,
+    /// The directory entries that a running program sees.
     pub(super) names: BTreeMap<PathBuf, Entry>,
-    /// What is certain to survive a power cut.
+    /// The directory entries that are certain to survive a power cut.
     pub(super) durable_names: BTreeMap<PathBuf, Entry>,
-    /// Directories that got another name beside their old one, in order. `durable_names` has the new ones, and a power
-    /// cut may take them back: each with all that is in it, for it is one entry that changes.
+    /// Unsynced renames of directories within their parent, in order. `durable_names` has the new
+    /// names, but a power cut may undo each rename. The contents move with the directory, because
+    /// only one entry changes.
     pub(super) renamed: Vec<(PathBuf, PathBuf)>,
     pub(super) open: Vec<(usize, Rc<Path>)>,
     /// The descriptors whose reads fill the page cache.
     pub(super) buffered: BTreeSet<i32>,
-    /// One look at the page cache in so many evicts a page; 0: none.
+    /// One in this many page cache checks evicts a page; 0 disables evictions.
     pub(super) evictions: u64,
     pub(super) spliced_bytes: u64,
     pub(super) next_write: u64,
-    /// Writes under way: node and number.
+    /// The writes in flight, as inode and write number.
     pub(super) in_flight: BTreeSet<(usize, u64)>,
     pub(super) capacity_bytes: Option<u64>,
     pub(super) failing: Option<i32>,
-    /// Operations take so many times as long, and one time more.
+    /// Disk latencies are multiplied by one more than this number.
     pub(super) slowness: u64,
     pub(super) faults: Vec<Fault>,
-    /// Faults that were met.
-    pub(super) faults_met: u64,
-    /// One read in so many gives wrong bytes; 0: none.
+    /// The number of operations that a fault has failed.
+    pub(super) faults_triggered: u64,
+    /// One in this many reads returns wrong bytes; 0 disables this.
     pub(super) lying_reads: u64,
     pub(super) lies: u64,
-    /// The newest writes: node, position, length.
+    /// The most recent writes, as inode, position and length.
     pub(super) recent: VecDeque<(usize, u64, u64)>,
-    /// Over every operation so far.
+    /// A hash of the operations so far.
     pub(super) trace: u64,
-    /// Memory of the machine that outlives its processes, by path.
-    pub(super) memories: BTreeMap<PathBuf, Arc<LastingMemory>>,
+    /// The machine's shared-memory files, by path.
+    pub(super) memories: BTreeMap<PathBuf, Arc<TailMemory>>,
 }
 
 impl DiskState {
-    /// Whole blocks of all files that have a name, and one for each directory.
+    /// The space in use: whole blocks for every linked file, and one block for each directory.
     pub(super) fn used_bytes(&self) -> u64 {
         let bytes = |entry: &Entry| match entry {
             Entry::File(node) => blocks_of(self.nodes[*node].len),
@@ -158,13 +161,13 @@ impl DiskState {
         self.names.values().map(bytes).sum()
     }
 
-    /// Whether so many bytes more do not fit.
+    /// Whether `bytes` more bytes would exceed the capacity.
     pub(super) fn is_full_for(&self, bytes: u64) -> bool {
         let is_over = |max| self.used_bytes() + bytes > max;
         bytes > 0 && self.capacity_bytes.is_some_and(is_over)
     }
 
-    /// Why an operation fails, if it does.
+    /// Returns the injected error for this operation, if a fault matches.
     pub(super) fn fault(&mut self, verb: Verb, path: &Path) -> Option<io::Error> {
         if self.faults.is_empty() {
             return None;
@@ -179,7 +182,7 @@ impl DiskState {
                 continue;
             }
             fault.times -= 1;
-            self.faults_met += 1;
+            self.faults_triggered += 1;
             return Some(io::Error::from_raw_os_error(fault.errno));
         }
         None
@@ -207,11 +210,12 @@ pub(super) enum Entry {
 }
 
 #[derive(Default, Clone)]
-pub(super) struct Node {
+pub(super) struct Inode {
     durable: Sectors,
-    /// Versions of a sector since it was last durable, oldest first, each with its write's number.
+    /// The versions of each sector since it was last durable, oldest first, each with its write
+    /// number.
     pub(super) pending: BTreeMap<u64, Vec<(u64, Sector)>>,
-    /// Numbers of the writes that have completed and are not yet durable.
+    /// The numbers of the writes that have completed but are not durable yet.
     pub(super) completed: BTreeSet<u64>,
     pub(super) durable_len: u64,
     pub(super) len: u64,
@@ -223,7 +227,7 @@ fn pages_of(bytes: &Range<u64>) -> Range<u64> {
     bytes.start / BLOCK_BYTES..bytes.end.div_ceil(BLOCK_BYTES)
 }
 
-impl Node {
+impl Inode {
     pub(super) fn load(&mut self, bytes: Range<u64>) {
         self.resident.extend(pages_of(&bytes));
     }
@@ -241,8 +245,9 @@ impl Node {
         latest.map_or_else(|| self.durable.get(index), |(_, sector)| sector.bytes())
     }
 
-    /// Whether anything but zeroes may be there, now or after a power cut. Zeroes over zeroes need not be remembered.
-    fn holds(&self, index: u64) -> bool {
+    /// Whether the sector may be nonzero, now or after a power cut. If not, a write of zeroes need
+    /// not be recorded.
+    fn may_be_nonzero(&self, index: u64) -> bool {
         let durable = self.durable.0.get(index as usize);
         durable.is_some_and(|sector| sector.0.is_some()) || self.pending.contains_key(&index)
     }
@@ -265,7 +270,7 @@ impl Node {
             if durable {
                 self.pending.remove(&index);
                 self.durable.insert(index, sector);
-            } else if sector.0.is_some() || self.holds(index) {
+            } else if sector.0.is_some() || self.may_be_nonzero(index) {
                 self.pending.entry(index).or_default().push((number, sector));
             }
         }
@@ -275,7 +280,7 @@ impl Node {
         }
     }
 
-    /// Makes the writes in `completed` durable, and the length as it was then.
+    /// Makes the writes in `completed` durable, and `len`, the length when the fsync started.
     pub(super) fn sync(&mut self, completed: &BTreeSet<u64>, len: u64) {
         for (index, versions) in &mut self.pending {
             if let Some(last) = versions.iter().rposition(|(n, _)| completed.contains(n)) {
@@ -284,7 +289,7 @@ impl Node {
             }
         }
         if self.pending.values().all(Vec::is_empty) {
-            // Much cheaper than to take out each.
+            // This is much cheaper than removing each entry.
             self.pending.clear();
         }
         self.pending.retain(|_, versions| !versions.is_empty());
@@ -296,7 +301,7 @@ impl Node {
         self.read_as(position, len, |index| self.sector(index))
     }
 
-    /// What was last made durable there: a read that missed the newest writes.
+    /// Reads the durable contents, ignoring newer writes.
     pub(super) fn read_stale(&self, position: u64, len: usize) -> Vec<u8> {
         self.read_as(position, len, |index| self.durable.get(index))
     }
@@ -317,7 +322,8 @@ impl Node {
     pub(super) fn set_len(&mut self, number: u64, len: u64) {
         if len < self.len {
             self.evict(len..self.len);
-            // Most of what is cut off was allocated ahead, and never written.
+            // Most of the truncated range was preallocated and never written, so it needs no
+            // zeroing.
             let written = self.pending.last_key_value().map_or(0, |(index, _)| index + 1);
             let end = written.max(self.durable.0.len() as u64) * SECTOR_BYTES as u64;
             let zeroes = vec![0; (end.clamp(len, self.len) - len) as usize];
@@ -328,7 +334,8 @@ impl Node {
     }
 
     pub(super) fn power_cut(&mut self, random: &mut Random) {
-        // Often all or nothing, which is what real disks mostly do; else each sector for itself.
+        // Often all unsynced writes are lost or all are kept, as is usual on real disks. Otherwise
+        // each sector is decided separately.
         let style = random.below(4);
         for (index, versions) in std::mem::take(&mut self.pending) {
             let choice = match style {
@@ -351,7 +358,8 @@ impl Node {
     }
 }
 
-/// A path and all below it: they are sorted behind it, and before the next name beside it that there could be.
+/// The entries for `path` and its descendants, which sort between `path` and its smallest possible
+/// next sibling.
 pub(super) fn below<'n>(
     names: &'n BTreeMap<PathBuf, Entry>,
     path: &'n Path,
@@ -364,7 +372,7 @@ pub(super) fn below<'n>(
     names.range((Bound::Included(path.to_owned()), next.map_or(Bound::Unbounded, Bound::Excluded)))
 }
 
-/// The names in a directory that are not the same in both, each with what it is in `new`.
+/// The entries of `directory` that differ between `old` and `new`, each with its value in `new`.
 pub(super) fn changes_in(
     directory: &Path,
     old: &BTreeMap<PathBuf, Entry>,
@@ -375,14 +383,14 @@ pub(super) fn changes_in(
     loop {
         let order = match (old.peek(), new.peek()) {
             (None, None) => break,
-            // To compare paths takes long, and most are equal.
+            // Ordering paths is slow, and most are equal.
             (Some((was, _)), Some((is, _))) if was.as_os_str() == is.as_os_str() => Ordering::Equal,
             (Some((was, _)), Some((is, _))) => was.cmp(is),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
         };
         let (was, is) = (old.next_if(|_| order.is_le()), new.next_if(|_| order.is_ge()));
-        let (name, _) = is.or(was).expect("one of them has it");
+        let (name, _) = is.or(was).expect("at least one map has the entry");
         let [was, is] = [was, is].map(|one| one.map(|(_, entry)| *entry));
         if was != is && name.parent() == Some(directory) {
             changes.push((name.clone(), is));
@@ -391,7 +399,7 @@ pub(super) fn changes_in(
     changes
 }
 
-/// Takes a path away, and all below it.
+/// Removes and returns the entries for `path` and its descendants.
 pub(super) fn remove_all(
     names: &mut BTreeMap<PathBuf, Entry>,
     path: &Path,
@@ -400,16 +408,16 @@ pub(super) fn remove_all(
     all.iter().filter_map(|name| names.remove_entry(name)).collect()
 }
 
-/// Gives a path another name, and all below it.
+/// Renames a path and its descendants.
 pub(super) fn rename_all(names: &mut BTreeMap<PathBuf, Entry>, from: &Path, to: &Path) {
     for (path, entry) in remove_all(names, from) {
-        let below = path.strip_prefix(from).expect("below it");
+        let below = path.strip_prefix(from).expect("the path is a descendant");
         names.insert(to.components().chain(below.components()).collect(), entry);
     }
 }
 
 impl Disk {
-    /// Cuts the power: what was not synced is lost, kept or torn as the seed decides.
+    /// Simulates a power cut. The seed decides whether unsynced data is lost, kept or torn.
     pub fn power_cut(&self, seed: u64) {
         let mut random = Random::new(seed);
         let mut state = self.state.borrow_mut();
@@ -424,7 +432,7 @@ impl Disk {
                 None => state.durable_names.remove(&path),
             };
         }
-        // A name whose directory did not survive is gone with it.
+        // An entry is lost if its directory did not survive.
         let survivors = state.durable_names.clone();
         state.durable_names.retain(|path, _| {
             let mut ancestors = path.ancestors().skip(1).filter(|a| a.parent().is_some());
@@ -444,19 +452,19 @@ impl Disk {
         state.memories.clear();
     }
 
-    /// Kills the program but not the machine: everything written is there.
+    /// Simulates a process crash while the machine keeps running, so all written data remains.
     pub fn kill(&self) {
         let mut state = self.state.borrow_mut();
         state.open.clear();
         state.in_flight.clear();
         for node in &mut state.nodes {
-            // The kernel finishes what was in flight: a later sync covers it.
+            // The kernel finishes the writes in flight, so a later fsync covers them.
             let numbers = node.pending.values().flatten().map(|(number, _)| *number);
             node.completed.extend(numbers);
         }
     }
 
-    /// As `kill`, but of writes that were under way only a part may have been done, from its front, or nothing.
+    /// Like `kill`, but each write in flight keeps only a random prefix, which may be empty.
     pub fn kill_torn(&self, seed: u64) {
         let mut random = Random::new(seed);
         let mut state = self.state.borrow_mut();
@@ -476,25 +484,25 @@ impl Disk {
         self.kill();
     }
 
-    /// Whether so many bytes more do not fit.
+    /// Whether `bytes` more bytes would exceed the capacity.
     #[must_use]
     pub fn is_full_for(&self, bytes: u64) -> bool {
         self.state.borrow().is_full_for(bytes)
     }
 
-    /// Makes an operation fail, beside those that do already.
+    /// Adds a fault to the existing ones.
     pub fn add_fault(&self, fault: Fault) {
         self.state.borrow_mut().faults.push(fault);
     }
 
-    /// Nothing fails any more. Returns how many faults were met so far.
+    /// Removes all faults. Returns the number of operations that faults have failed so far.
     pub fn clear_faults(&self) -> u64 {
         let mut state = self.state.borrow_mut();
         state.faults.clear();
-        state.faults_met
+        state.faults_triggered
     }
 
-    /// Everything under a path: names and bytes. For `restore`.
+    /// Saves the state of the file at `path`, or its absence, for `restore`.
     #[must_use]
     pub fn copy_of(&self, path: &Path) -> SavedFile {
         let state = self.state.borrow();
@@ -504,7 +512,7 @@ impl Disk {
         SavedFile(Some(state.nodes[node].clone()))
     }
 
-    /// Puts a file back as it was when it was copied, durably; or removes it, if there was none.
+    /// Durably restores a saved file, or removes the file if it did not exist when it was saved.
     pub fn restore(&self, path: &Path, saved: &SavedFile) {
         let mut state = self.state.borrow_mut();
         match &saved.0 {
@@ -526,15 +534,16 @@ impl Disk {
         }
     }
 
-    /// Loses everything under a path, durably: the disk was replaced, or somebody was careless.
+    /// Durably deletes everything under `path`, as a disk replacement or an operator's mistake
+    /// would.
     pub fn lose(&self, path: &Path) {
         let mut state = self.state.borrow_mut();
         remove_all(&mut state.names, path);
         remove_all(&mut state.durable_names, path);
     }
 
-    /// Cuts a file, now and durably.
-    pub fn cut(&self, path: &Path, len: u64) {
+    /// Truncates a file immediately and durably.
+    pub fn truncate(&self, path: &Path, len: u64) {
         let mut state = self.state.borrow_mut();
         let Some(Entry::File(node)) = state.names.get(path).copied() else { return };
         let node = &mut state.nodes[node];
@@ -544,7 +553,7 @@ impl Disk {
         node.sync(&completed, len);
     }
 
-    /// Gives a file another length, now and durably, and leaves its last block as it is: what a power cut may do.
+    /// Durably sets a file's length without changing its last block, as a power cut may do.
     pub fn lose_length(&self, path: &Path, len: u64) {
         let mut state = self.state.borrow_mut();
         let Some(Entry::File(node)) = state.names.get(path).copied() else { return };
@@ -552,7 +561,7 @@ impl Disk {
         (node.len, node.durable_len) = (len, len);
     }
 
-    /// Overwrites bytes of a file, now and durably.
+    /// Overwrites bytes of a file immediately and durably.
     pub fn scribble(&self, path: &Path, position: u64, bytes: &[u8]) {
         let mut state = self.state.borrow_mut();
         let Some(Entry::File(node)) = state.names.get(path).copied() else { return };
@@ -560,30 +569,31 @@ impl Disk {
         state.nodes[node].write(u64::MAX, position, &bytes[..len as usize], true);
     }
 
-    /// Limits the bytes that files may take, in whole blocks; `None` lifts the limit.
+    /// Limits the space that files may use, counted in whole blocks. `None` removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state.borrow_mut().capacity_bytes = bytes;
     }
 
-    /// Makes every later write, sync and allocation fail with this errno; `None` heals the disk.
+    /// Makes every later write, fsync and allocation fail with this errno. `None` ends the
+    /// failures.
     pub fn set_failing(&self, errno: Option<i32>) {
         self.state.borrow_mut().failing = errno;
     }
 
-    /// Has every operation take up to so many times longer than it would; 0: as it would.
+    /// Multiplies the latency of every operation by `times + 1`.
     pub fn set_slowness(&self, times: u64) {
         self.state.borrow_mut().slowness = times;
     }
 
-    /// From now on one read in `one_in` comes from another place or from before the last writes; 0
-    /// stops it. Returns how many reads have lied so far.
+    /// Makes one in `one_in` reads return misdirected or stale data; 0 disables this. Returns the
+    /// number of reads that have returned wrong bytes so far.
     pub fn set_lying_reads(&self, one_in: u64) -> u64 {
         let mut state = self.state.borrow_mut();
         state.lying_reads = one_in;
         state.lies
     }
 
-    /// From now on one look at the page cache in `one_in` evicts a page first; 0 stops it.
+    /// Makes one in `one_in` page cache checks evict a page first; 0 disables this.
     pub fn set_evictions(&self, one_in: u64) {
         self.state.borrow_mut().evictions = one_in;
     }
@@ -594,13 +604,13 @@ impl Disk {
         self.state.borrow().spliced_bytes
     }
 
-    /// A number over every operation so far: equal for equal histories.
+    /// A hash of the operations so far, which is equal for equal histories.
     #[must_use]
     pub fn trace(&self) -> u64 {
         self.state.borrow().trace
     }
 
-    /// Where the newest writes went: file, position, length.
+    /// The file, position and length of the most recent writes.
     #[must_use]
     pub fn recent_writes(&self) -> Vec<(PathBuf, u64, u64)> {
         let state = self.state.borrow();
@@ -623,7 +633,7 @@ impl Disk {
         state.names.iter().filter_map(file).collect()
     }
 
-    /// Flips one bit of a file, now and durably: rot.
+    /// Corrupts a file by flipping one bit, immediately and durably.
     pub fn flip_bit(&self, path: &Path, position: u64, bit: u8) {
         let byte = self.byte_at(path, position).expect("a byte of a file") ^ (1 << bit);
         let mut state = self.state.borrow_mut();
@@ -631,7 +641,7 @@ impl Disk {
         state.nodes[node].write(u64::MAX, position, &[byte], true);
     }
 
-    /// The byte that a program would read there; `None` outside of any file.
+    /// The byte that a program would read at `position`, or `None` if the file has no such byte.
     #[must_use]
     pub fn byte_at(&self, path: &Path, position: u64) -> Option<u8> {
         let state = self.state.borrow();
@@ -640,14 +650,14 @@ impl Disk {
     }
 }
 
-/// A file as it was; by default there was none.
+/// The saved state of a file. The default value means that the file did not exist.
 #[derive(Clone, Default)]
-pub struct SavedFile(Option<Node>);
+pub struct SavedFile(Option<Inode>);
 
 impl SavedFile {
-    /// Whether a program would read the same.
+    /// Whether a program would read the same contents from both files.
     #[must_use]
-    pub fn holds_as(&self, other: &Self) -> bool {
+    pub fn has_same_contents(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (None, None) => true,
             (Some(one), Some(two)) => {

@@ -14,4 +14,4 @@ pub use backend::{Simulation, Stopped};
 pub use disk::{Disk, Fault, SavedFile, Verb};
 pub use network::Link;
 pub(crate) use network::{CoreId, MachineId};
-pub(crate) use shared::{Birth, Body, MachineClock, Place, Shared};
+pub(crate) use shared::{Body, MachineClock, Place, Shared, ThreadSpawn};

@@ -1,9 +1,11 @@
-//! The network between simulated machines: listeners, connections, links with delay, loss and a rate.
+//! The network between simulated machines: listeners, connections, and links with delay, loss and
+//! limited bandwidth.
 //!
-//! Of each connection bytes arrive whole and in order, as TCP has it, after a delay that is drawn, in pieces whose
-//! sizes are drawn. A link that is cut loses everything in that direction: what it carries is sent again until it
-//! comes through or `GIVE_UP` has passed. A process that ends closes its connections; a machine that loses power
-//! forgets them without a word, and answers what still comes for them with a reset once it is back.
+//! As in TCP, the bytes of a connection arrive complete and in order, with random delays and
+//! segment sizes. A partitioned link drops all packets in one direction, and they are retransmitted
+//! until they arrive or `CONNECTION_TIMEOUT` passes. When a process exits, its connections are
+//! closed. A machine that loses power forgets its connections silently, and after a restart
+//! responds to their packets with a reset.
 
 use crate::generator::Random;
 use crate::nanos::Nanos;
@@ -12,31 +14,31 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// The number of a machine.
+/// The index of a machine.
 pub(crate) type MachineId = usize;
-/// The number of a thread in a world; never given again.
+/// The ID of a simulated thread. IDs are never reused.
 pub(crate) type CoreId = u64;
 type Fd = i32;
 
-/// Above the numbers of files.
+/// Socket descriptors start here, above those of files.
 const FIRST_FD: Fd = 1 << 24;
 const FIRST_PORT: u16 = 32_768;
 const BACKLOG: usize = 1024;
-/// What was sent and is not acknowledged is sent again after this, and then twice as late each time.
+/// The initial retransmission timeout, which doubles with each attempt up to `RESEND_MAX`.
 const RESEND: Duration = Duration::from_millis(200);
 const RESEND_MAX: Duration = Duration::from_secs(2);
-/// A first packet that nobody answers is sent again after this, and then twice as late each time.
-const CONNECT_AGAIN: Duration = Duration::from_secs(1);
-/// After so long without an answer a connection is given up.
-const GIVE_UP: Duration = Duration::from_secs(120);
+/// The initial retransmission timeout of a SYN, which doubles with each attempt.
+const SYN_RESEND: Duration = Duration::from_secs(1);
+/// A connection fails with ETIMEDOUT after this time without a response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 const SEGMENT_BYTES: u64 = 64 * 1024;
 
-/// How one direction between two machines behaves.
+/// The delay and bandwidth of one direction between two machines.
 #[derive(Clone, Copy, Debug)]
 pub struct Link {
-    /// The shortest and the longest way.
+    /// The minimum and maximum one-way delay.
     pub delay: (Duration, Duration),
-    /// What it carries in a millisecond.
+    /// The bandwidth.
     pub bytes_per_ms: u64,
 }
 
@@ -49,24 +51,24 @@ impl Default for Link {
     }
 }
 
-/// One direction of one pair of machines.
+/// The state of one direction between two machines.
 #[derive(Default)]
 struct Direction {
     link: Link,
-    is_cut: bool,
-    /// When what was given to it last has left the sender.
+    is_partitioned: bool,
+    /// The time at which the last queued packet has left the sender.
     free_at: Nanos,
 }
 
-/// Who waits for an operation: a thread, and the operation's slot there.
+/// The thread and the slot of a pending operation.
 type Waiter = (CoreId, u32);
 
-/// An operation that is done.
+/// A completed socket operation.
 pub(crate) struct Done {
     pub(crate) core: CoreId,
     pub(crate) slot: u32,
     pub(crate) result: i32,
-    /// What was received.
+    /// The received bytes.
     pub(crate) bytes: Vec<u8>,
 }
 
@@ -78,7 +80,7 @@ struct End {
 enum Kind {
     Listener(Listening),
     Stream(Box<Stream>),
-    /// The process closed it, or its machine lost power.
+    /// The process closed the socket, or its machine lost power.
     Gone,
 }
 
@@ -90,8 +92,8 @@ struct Listening {
     is_shut: bool,
 }
 
-/// What a direction of a connection carries.
-enum Parcel {
+/// A TCP segment.
+enum Segment {
     Data(Vec<u8>),
     Fin,
 }
@@ -105,21 +107,22 @@ struct Sending {
 struct Stream {
     local: SocketAddr,
     remote: SocketAddr,
-    /// The other end, once there is one.
+    /// The peer's socket, once the connection is established.
     peer: Option<Fd>,
     connecting: Option<Waiter>,
-    /// Sends that are not taken yet.
+    /// The send operations whose bytes are not all in the send buffer yet.
     sending: VecDeque<Sending>,
-    /// Taken and not on its way.
+    /// The send buffer: bytes that were accepted but not transmitted.
     unsent: VecDeque<u8>,
     unsent_max: usize,
-    /// On its way, in order.
-    parcels: VecDeque<(Nanos, Parcel)>,
-    /// Of what is on its way: not acknowledged.
+    /// The segments in transit, in order, with their arrival times.
+    segments: VecDeque<(Nanos, Segment)>,
+    /// The number of transmitted bytes that are not acknowledged.
     unacknowledged: usize,
-    /// Since when the front of `parcels` fails to come through, and how long until it is sent again.
+    /// Set while the first segment is being lost: the time of the first loss, and the next
+    /// retransmission timeout.
     stuck: Option<(Nanos, Duration)>,
-    /// It will look again whether there is room.
+    /// Whether a window probe is scheduled.
     probes: bool,
     wants_fin: bool,
     fin_sent: bool,
@@ -130,25 +133,26 @@ struct Stream {
     readers: Vec<Waiter>,
     broken: Option<i32>,
     is_shut: bool,
-    /// The process has closed it; what is unsent still goes out.
+    /// The process has closed the socket. Buffered bytes are still transmitted.
     is_closed: bool,
 }
 
 #[derive(Debug)]
 enum Event {
-    /// A first packet is at its target, since then under way.
+    /// A SYN reaches its target. `since` is the time of the first attempt.
     Syn { from: Fd, since: Nanos, again: Duration },
-    /// The answer to it.
+    /// The response to a SYN. `from` is `None` if the connection was refused.
     SynAck { to: Fd, from: Option<Fd> },
-    /// The front of what this end has sent is at the other end.
+    /// The first segment in transit from this socket reaches the peer.
     Arrives { from: Fd },
-    /// The other end has so many bytes, since then.
+    /// An acknowledgement of `bytes` bytes, which the peer received at `since`.
     Acknowledged { to: Fd, from: Fd, bytes: usize, since: Nanos },
-    /// The other end has room again.
+    /// A window update: the peer's receive buffer has room again.
     Room { to: Fd, from: Fd },
-    /// An end that the other has no room for looks again: what would tell it may have been lost.
+    /// A sender probes a full receive window, because the window update may have been lost.
     Probe { from: Fd },
-    /// The other end is no more; `answers` what will be sent again until it is answered.
+    /// A reset from the peer's machine. If `answers` is set, it responds to a segment that would be
+    /// retransmitted, so a lost reset is repeated.
     Reset { to: Fd, from: MachineId, answers: bool },
 }
 
@@ -156,7 +160,7 @@ enum Event {
 pub(crate) struct Network {
     random: Random,
     now: Nanos,
-    /// Of each machine.
+    /// The IP address of each machine.
     addresses: Vec<IpAddr>,
     is_up: Vec<bool>,
     ends: Vec<End>,
@@ -165,10 +169,10 @@ pub(crate) struct Network {
     waiting: BTreeMap<u64, Event>,
     sequence: u64,
     next_port: u16,
-    /// For the threads that wait.
+    /// The completions that have not been delivered to their threads yet.
     pub(crate) done: Vec<Done>,
     trace: u64,
-    /// What was lost, refused and reset so far.
+    /// The number of lost packets and refused connections so far.
     pub(crate) lost: u64,
 }
 
@@ -176,7 +180,8 @@ fn error(number: i32) -> std::io::Error {
     std::io::Error::from_raw_os_error(number)
 }
 
-/// In at most two copies: to collect a drain goes byte by byte.
+/// Removes the first `bytes` bytes with at most two copies. Collecting a drain would copy byte by
+/// byte.
 fn take_front(queue: &mut VecDeque<u8>, bytes: usize) -> Vec<u8> {
     let (first, second) = queue.as_slices();
     let of_first = bytes.min(first.len());
@@ -210,7 +215,7 @@ impl Network {
         self.addresses.len() - 1
     }
 
-    /// A number over everything that happened.
+    /// A hash of all network events so far.
     pub(crate) fn trace(&self) -> u64 {
         self.trace
     }
@@ -229,19 +234,21 @@ impl Network {
         self.direction(from, to).link = link;
     }
 
-    /// Loses everything from one machine to the other, or carries it again.
-    pub(crate) fn set_cut(&mut self, from: MachineId, to: MachineId, is_cut: bool) {
-        self.direction(from, to).is_cut = is_cut;
+    /// Starts or heals a one-way network partition.
+    pub(crate) fn set_partitioned(&mut self, from: MachineId, to: MachineId, is_partitioned: bool) {
+        self.direction(from, to).is_partitioned = is_partitioned;
     }
 
-    /// Whether nothing comes through: the link is cut, or one of them is down.
+    /// Whether a packet is lost because the link is partitioned or either machine is down. Counts
+    /// the loss.
     fn is_lost(&mut self, from: MachineId, to: MachineId) -> bool {
-        let is_lost = self.direction(from, to).is_cut || !self.is_up[to] || !self.is_up[from];
+        let is_lost =
+            self.direction(from, to).is_partitioned || !self.is_up[to] || !self.is_up[from];
         self.lost += u64::from(is_lost);
         is_lost
     }
 
-    /// When so many bytes that leave now are there.
+    /// Queues `bytes` bytes on the link now, and returns their arrival time.
     fn arrival(&mut self, from: MachineId, to: MachineId, bytes: usize) -> Nanos {
         let now = self.now;
         let direction = self.directions.entry((from, to)).or_default();
@@ -363,7 +370,7 @@ impl Network {
     }
 
     fn new_stream(&mut self, machine: MachineId, local: SocketAddr, remote: SocketAddr) -> Fd {
-        // From a few KiB to what a kernel gives: clients meet both.
+        // Buffer sizes range from 4 KiB to 512 KiB, because clients encounter both extremes.
         let mut bytes = || 4096usize << self.random.below(8);
         let (unsent_max, received_max) = (bytes(), bytes());
         let stream = Stream {
@@ -374,7 +381,7 @@ impl Network {
             sending: VecDeque::new(),
             unsent: VecDeque::new(),
             unsent_max,
-            parcels: VecDeque::new(),
+            segments: VecDeque::new(),
             unacknowledged: 0,
             stuck: None,
             probes: false,
@@ -392,7 +399,7 @@ impl Network {
         self.add(machine, Kind::Stream(Box::new(stream)))
     }
 
-    /// A socket that is to connect to there.
+    /// Creates a socket that will connect to `remote`.
     pub(crate) fn socket(&mut self, machine: MachineId, remote: SocketAddr) -> Fd {
         let ip = if remote.ip().is_loopback() { remote.ip() } else { self.addresses[machine] };
         let local = SocketAddr::new(ip, self.free_port());
@@ -411,7 +418,7 @@ impl Network {
             return self.complete(waiter, -libc::EHOSTUNREACH, Vec::new());
         };
         let at = self.arrival(from, to, 0);
-        self.schedule(at, Event::Syn { from: fd, since: now, again: CONNECT_AGAIN });
+        self.schedule(at, Event::Syn { from: fd, since: now, again: SYN_RESEND });
     }
 
     fn machine_at(&self, from: MachineId, ip: IpAddr) -> Option<MachineId> {
@@ -454,7 +461,7 @@ impl Network {
             Kind::Stream(stream) => {
                 assert!(stream.receives.is_none(), "a socket has one receive at a time");
                 stream.receives = Some((waiter, len_max));
-                self.tell_receiver(fd);
+                self.complete_receives(fd);
             }
             _ => self.complete(waiter, -libc::EBADF, Vec::new()),
         }
@@ -464,13 +471,13 @@ impl Network {
         match self.kind(fd) {
             Kind::Stream(stream) => {
                 stream.readers.push(waiter);
-                self.tell_receiver(fd);
+                self.complete_receives(fd);
             }
             _ => self.complete(waiter, -libc::EBADF, Vec::new()),
         }
     }
 
-    /// Ends what waits for bytes, if it does still.
+    /// Cancels a receive if it is still pending.
     pub(crate) fn cancel(&mut self, waiter: Waiter, fd: Fd) {
         let Some(stream) = self.stream(fd) else { return };
         if stream.receives.is_some_and(|(waits, _)| waits == waiter) {
@@ -479,7 +486,7 @@ impl Network {
         }
     }
 
-    /// Ends both directions; what was taken still goes out.
+    /// Shuts down both directions. Bytes in the send buffer are still transmitted.
     pub(crate) fn shutdown(&mut self, fd: Fd) {
         if self.end(fd).is_none() {
             return;
@@ -500,14 +507,14 @@ impl Network {
                     let result = if taken > 0 { taken as i32 } else { -libc::EPIPE };
                     self.complete(waiter, result, Vec::new());
                 }
-                self.tell_receiver(fd);
+                self.complete_receives(fd);
                 self.pump(fd);
             }
             Kind::Gone => {}
         }
     }
 
-    /// The process has no more use for it.
+    /// Closes a socket, as close(2) does.
     pub(crate) fn close(&mut self, fd: Fd) {
         if self.end(fd).is_none() {
             return;
@@ -522,34 +529,35 @@ impl Network {
                     *self.kind(waiting) = Kind::Gone;
                 }
             }
-            // Nobody will ever read these: the other end is told so.
+            // Closing a socket with unread bytes resets the connection.
             Kind::Stream(stream) if !stream.received.is_empty() || stream.peer.is_none() => {
                 self.reset_peer(fd);
                 *self.kind(fd) = Kind::Gone;
             }
             Kind::Stream(stream) => {
                 stream.is_closed = true;
-                self.forget_if_over(fd);
+                self.remove_if_finished(fd);
             }
             Kind::Gone => {}
         }
     }
 
-    /// A closed end is kept until what it sent is acknowledged.
-    fn forget_if_over(&mut self, fd: Fd) {
+    /// Removes a closed socket once all its data is acknowledged or the connection has failed.
+    fn remove_if_finished(&mut self, fd: Fd) {
         if self.stream(fd).is_some_and(|s| {
             s.is_closed
                 && (s.broken.is_some()
-                    || s.fin_sent && s.parcels.is_empty() && s.unacknowledged == 0)
+                    || s.fin_sent && s.segments.is_empty() && s.unacknowledged == 0)
         }) {
             *self.kind(fd) = Kind::Gone;
         }
     }
 
-    /// Whether something is still to come from connections that were closed.
-    pub(crate) fn has_last_words(&self) -> bool {
-        let speaks = |end: &End| matches!(&end.kind, Kind::Stream(stream) if stream.is_closed);
-        self.ends.iter().any(speaks)
+    /// Whether any closed connection still has data to deliver.
+    pub(crate) fn has_lingering_connections(&self) -> bool {
+        let is_lingering =
+            |end: &End| matches!(&end.kind, Kind::Stream(stream) if stream.is_closed);
+        self.ends.iter().any(is_lingering)
     }
 
     fn reset_peer(&mut self, fd: Fd) {
@@ -559,7 +567,7 @@ impl Network {
         self.schedule(at, Event::Reset { to, from, answers: false });
     }
 
-    /// The processes of a machine have ended: the kernel closes what they had open.
+    /// Closes all sockets of a machine whose processes were killed, as the kernel would.
     pub(crate) fn on_killed(&mut self, machine: MachineId) {
         for number in 0..self.ends.len() {
             if self.ends[number].machine == machine {
@@ -568,7 +576,7 @@ impl Network {
         }
     }
 
-    /// The machine has lost power: it knows of nothing any more.
+    /// Discards all sockets of a machine that lost power, without notifying their peers.
     pub(crate) fn on_power_cut(&mut self, machine: MachineId) {
         self.is_up[machine] = false;
         for end in self.ends.iter_mut().filter(|end| end.machine == machine) {
@@ -576,12 +584,12 @@ impl Network {
         }
     }
 
-    /// It has power again.
+    /// Marks a machine as powered on.
     pub(crate) fn on_power(&mut self, machine: MachineId) {
         self.is_up[machine] = true;
     }
 
-    /// Takes what is to be sent, and sends what there is room for.
+    /// Moves pending sends into the send buffer, and transmits as much as the peer's window allows.
     fn pump(&mut self, fd: Fd) {
         let from = self.machine_of(fd);
         let Some(stream) = self.stream(fd) else { return };
@@ -613,10 +621,10 @@ impl Network {
             let bytes = stream.unsent.len().min(window).min(segment);
             let parcel = if bytes > 0 {
                 stream.unacknowledged += bytes;
-                Some(Parcel::Data(take_front(&mut stream.unsent, bytes)))
+                Some(Segment::Data(take_front(&mut stream.unsent, bytes)))
             } else if stream.wants_fin && !stream.fin_sent && stream.unsent.is_empty() {
                 stream.fin_sent = true;
-                Some(Parcel::Fin)
+                Some(Segment::Fin)
             } else {
                 None
             };
@@ -626,9 +634,9 @@ impl Network {
             let Some(parcel) = parcel else { return self.probe_if_stuck(fd) };
             let arrives = self.arrival(from, to, bytes);
             let Some(stream) = self.stream(fd) else { return };
-            let in_order = stream.parcels.back().map_or(arrives, |(at, _)| arrives.max(*at));
-            stream.parcels.push_back((in_order, parcel));
-            if stream.parcels.len() == 1 && stream.stuck.is_none() {
+            let in_order = stream.segments.back().map_or(arrives, |(at, _)| arrives.max(*at));
+            stream.segments.push_back((in_order, parcel));
+            if stream.segments.len() == 1 && stream.stuck.is_none() {
                 self.schedule(in_order, Event::Arrives { from: fd });
             }
         }
@@ -643,8 +651,9 @@ impl Network {
         }
     }
 
-    /// Gives whoever waits for bytes what there is.
-    fn tell_receiver(&mut self, fd: Fd) {
+    /// Completes the pending receive and readiness waits if there is data, an end of stream or an
+    /// error.
+    fn complete_receives(&mut self, fd: Fd) {
         let part = self.random.next_u64();
         let is_part = self.random.one_in(8);
         let Some(stream) = self.stream(fd) else { return };
@@ -658,7 +667,7 @@ impl Network {
         let mut was_full = false;
         let done = receives.map(|(waiter, len_max)| {
             let there = stream.received.len().min(len_max);
-            // Sometimes only a part has come.
+            // Sometimes the receive returns only some of the available bytes.
             let bytes = if is_part && there > 1 { 1 + part as usize % there } else { there };
             was_full = stream.received.len() * 2 > stream.received_max;
             let taken = take_front(&mut stream.received, bytes);
@@ -682,14 +691,14 @@ impl Network {
         }
     }
 
-    /// This end learns that the connection is no more.
-    fn break_off(&mut self, fd: Fd, errno: i32) {
+    /// Fails this end of the connection and its pending operations with `errno`.
+    fn fail_connection(&mut self, fd: Fd, errno: i32) {
         let Some(stream) = self.stream(fd) else { return };
         if stream.broken.is_some() {
             return;
         }
         stream.broken = Some(errno);
-        stream.parcels.clear();
+        stream.segments.clear();
         stream.unsent.clear();
         stream.received.clear();
         stream.unacknowledged = 0;
@@ -701,11 +710,11 @@ impl Network {
         if let Some(waiter) = connecting {
             self.complete(waiter, -errno, Vec::new());
         }
-        self.tell_receiver(fd);
-        self.forget_if_over(fd);
+        self.complete_receives(fd);
+        self.remove_if_finished(fd);
     }
 
-    /// Lets time pass to the next event, and has it happen.
+    /// Advances the clock to `now` and processes all events that are due.
     pub(crate) fn step(&mut self, now: Nanos) {
         self.now = self.now.max(now);
         while let Some(Reverse((at, number))) = self.events.peek().copied()
@@ -724,7 +733,7 @@ impl Network {
                 Event::Room { to, from } => {
                     let (there, here) = (self.machine_of(from), self.machine_of(to));
                     if self.is_lost(there, here) {
-                        // A full window is asked for again.
+                        // The window update was lost, so it is repeated later.
                         self.schedule(now + RESEND, Event::Room { to, from });
                     } else {
                         self.pump(to);
@@ -739,7 +748,7 @@ impl Network {
                 Event::Reset { to, from, answers } => {
                     let here = self.machine_of(to);
                     match (self.is_lost(from, here), answers) {
-                        (false, _) => self.break_off(to, libc::ECONNRESET),
+                        (false, _) => self.fail_connection(to, libc::ECONNRESET),
                         (true, true) => {
                             self.schedule(now + RESEND, Event::Reset { to, from, answers });
                         }
@@ -750,7 +759,7 @@ impl Network {
         }
     }
 
-    /// Keeps the clock of the network with that of the world.
+    /// Advances the network's clock to the world's.
     pub(crate) fn set_now(&mut self, now: Nanos) {
         self.now = self.now.max(now);
     }
@@ -786,14 +795,14 @@ impl Network {
             _ => true,
         };
         if is_lost || is_full {
-            if self.now >= since + GIVE_UP {
-                return self.break_off(from, libc::ETIMEDOUT);
+            if self.now >= since + CONNECTION_TIMEOUT {
+                return self.fail_connection(from, libc::ETIMEDOUT);
             }
             return self.schedule(self.now + again, Event::Syn { from, since, again: again * 2 });
         }
         let local = self.stream(from).map_or(remote, |stream| stream.local);
         let accepted = self.new_stream(to, remote, local);
-        self.stream(accepted).expect("just made").peer = Some(from);
+        self.stream(accepted).expect("the socket was just created").peer = Some(from);
         if let Some(Kind::Listener(listening)) = listener.map(|fd| self.kind(fd)) {
             match listening.accepts.pop_front() {
                 Some(waiter) => self.complete(waiter, accepted, Vec::new()),
@@ -809,14 +818,14 @@ impl Network {
         let connecting = self.stream(to).and_then(|stream| stream.connecting.take());
         match (connecting, from) {
             (Some(waiter), Some(from)) => {
-                self.stream(to).expect("it connects").peer = Some(from);
+                self.stream(to).expect("the socket is connecting").peer = Some(from);
                 self.complete(waiter, 0, Vec::new());
             }
             (Some(waiter), None) => {
                 self.lost += 1;
                 self.complete(waiter, -libc::ECONNREFUSED, Vec::new());
             }
-            // Whoever wanted it is gone.
+            // The connecting socket no longer waits, so the accepted connection is reset.
             (None, Some(from)) => {
                 let at = self.arrival(here, self.machine_of(from), 0);
                 self.schedule(at, Event::Reset { to: from, from: here, answers: false });
@@ -832,32 +841,32 @@ impl Network {
         let Some(peer) = stream.peer else { return };
         let there = self.machine_of(peer);
         let is_lost = self.is_lost(here, there);
-        let stream = self.stream(from).expect("looked at above");
+        let stream = self.stream(from).expect("checked above");
         if is_lost {
             let (since, again) = stream.stuck.unwrap_or((now, RESEND));
-            if now >= since + GIVE_UP {
-                return self.break_off(from, libc::ETIMEDOUT);
+            if now >= since + CONNECTION_TIMEOUT {
+                return self.fail_connection(from, libc::ETIMEDOUT);
             }
             stream.stuck = Some((since, (again * 2).min(RESEND_MAX)));
             return self.schedule(now + again, Event::Arrives { from });
         }
         stream.stuck = None;
-        let Some((_, parcel)) = stream.parcels.pop_front() else { return };
-        if let Some((at, _)) = stream.parcels.front() {
+        let Some((_, parcel)) = stream.segments.pop_front() else { return };
+        if let Some((at, _)) = stream.segments.front() {
             let at = (*at).max(now);
             self.schedule(at, Event::Arrives { from });
         }
         let bytes = match &parcel {
-            Parcel::Data(bytes) => bytes.len(),
-            Parcel::Fin => 0,
+            Segment::Data(bytes) => bytes.len(),
+            Segment::Fin => 0,
         };
         self.record(&[peer as u64, bytes as u64]);
         let is_known = match self.stream(peer) {
             Some(other) if other.broken.is_none() && !(other.is_closed && bytes > 0) => {
                 match parcel {
-                    Parcel::Data(bytes) if other.is_shut => drop(bytes),
-                    Parcel::Data(bytes) => other.received.extend(bytes),
-                    Parcel::Fin => other.fin_received = true,
+                    Segment::Data(bytes) if other.is_shut => drop(bytes),
+                    Segment::Data(bytes) => other.received.extend(bytes),
+                    Segment::Fin => other.fin_received = true,
                 }
                 true
             }
@@ -866,9 +875,10 @@ impl Network {
         let at = self.arrival(there, here, 0);
         if is_known {
             self.schedule(at, Event::Acknowledged { to: from, from: peer, bytes, since: now });
-            self.tell_receiver(peer);
+            self.complete_receives(peer);
         } else {
-            // A machine that knows of no such connection, or has closed it, says so.
+            // The peer's machine does not know the connection or has closed it, and responds with a
+            // reset.
             self.schedule(at, Event::Reset { to: from, from: there, answers: true });
         }
     }
@@ -877,14 +887,14 @@ impl Network {
         let now = self.now;
         let (there, here) = (self.machine_of(from), self.machine_of(to));
         if self.is_lost(there, here) {
-            if now >= since + GIVE_UP {
-                return self.break_off(to, libc::ETIMEDOUT);
+            if now >= since + CONNECTION_TIMEOUT {
+                return self.fail_connection(to, libc::ETIMEDOUT);
             }
             return self.schedule(now + RESEND, Event::Acknowledged { to, from, bytes, since });
         }
         let Some(stream) = self.stream(to) else { return };
         stream.unacknowledged = stream.unacknowledged.saturating_sub(bytes);
         self.pump(to);
-        self.forget_if_over(to);
+        self.remove_if_finished(to);
     }
 }

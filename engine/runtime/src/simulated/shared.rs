@@ -1,4 +1,5 @@
-//! What the machines of a world share: its clock, its network, and what their threads leave for each other.
+//! The state that the machines of a simulated world share: the clock, the network, and wake-ups
+//! between threads.
 
 use super::network::{CoreId, MachineId, Network};
 use crate::nanos::Nanos;
@@ -9,18 +10,18 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// What a thread runs.
+/// The main future of a thread.
 pub(crate) type Body = Pin<Box<dyn Future<Output = ()>>>;
 
-/// A thread that a machine wants to start.
-pub(crate) struct Birth {
+/// A request to start a simulated thread.
+pub(crate) struct ThreadSpawn {
     pub(crate) machine: MachineId,
     pub(crate) core: CoreId,
-    /// Called within the new thread.
+    /// Creates the main future. It is called on the new thread.
     pub(crate) make: Box<dyn FnOnce() -> Body>,
 }
 
-/// Lines that are kept of what the machines say.
+/// The number of recent log lines that are kept.
 const LINES_KEPT: usize = 400;
 
 /// The state that all machines of a simulated world share, including the clock and the network.
@@ -29,13 +30,13 @@ pub(crate) struct Shared {
     pub(crate) network: RefCell<Network>,
     /// The simulated DNS. The lookup of a name without addresses fails.
     pub(crate) names: RefCell<BTreeMap<String, Vec<IpAddr>>>,
-    /// Threads that others have something for.
+    /// The threads that other threads have woken.
     pub(crate) woken: RefCell<Vec<CoreId>>,
-    pub(crate) births: RefCell<Vec<Birth>>,
+    pub(crate) pending_spawns: RefCell<Vec<ThreadSpawn>>,
     pub(crate) cores: Cell<CoreId>,
-    /// Threads that run, or are about to.
+    /// The threads that are running or about to start.
     pub(crate) alive: RefCell<BTreeSet<CoreId>>,
-    pub(crate) said: RefCell<VecDeque<String>>,
+    pub(crate) log_lines: RefCell<VecDeque<String>>,
 }
 
 impl Shared {
@@ -45,10 +46,10 @@ impl Shared {
             network: RefCell::new(Network::new(seed)),
             names: RefCell::default(),
             woken: RefCell::default(),
-            births: RefCell::default(),
+            pending_spawns: RefCell::default(),
             cores: Cell::new(0),
             alive: RefCell::default(),
-            said: RefCell::default(),
+            log_lines: RefCell::default(),
         })
     }
 
@@ -58,37 +59,37 @@ impl Shared {
         self.cores.get()
     }
 
-    pub(crate) fn say(&self, machine: MachineId, line: &str) {
-        let mut said = self.said.borrow_mut();
-        if said.len() >= LINES_KEPT {
-            said.pop_front();
+    pub(crate) fn log(&self, machine: MachineId, line: &str) {
+        let mut log_lines = self.log_lines.borrow_mut();
+        if log_lines.len() >= LINES_KEPT {
+            log_lines.pop_front();
         }
         let ms = self.now.get().0 as f64 / 1e6;
-        said.push_back(format!("{ms:10.3} machine {machine}: {}", line.trim_end()));
+        log_lines.push_back(format!("{ms:10.3} machine {machine}: {}", line.trim_end()));
     }
 }
 
-/// How the clocks of a machine differ from the world's.
+/// The offset and drift of a machine's clocks relative to the world's clock.
 #[derive(Default)]
 pub(crate) struct MachineClock {
-    /// Added to the wall clock.
+    /// The offset that is added to the wall clock.
     pub(crate) offset_ms: Cell<i64>,
-    /// Parts per million by which its time runs faster.
+    /// The drift in parts per million. A positive value makes the clocks run fast.
     drift_ppm: Cell<i64>,
-    /// Since this moment of the world, at which its monotonic clock showed the other.
+    /// The world time and the local monotonic time at which the drift last changed.
     since: Cell<(Nanos, Nanos)>,
 }
 
 const MILLION: i128 = 1_000_000;
 
 impl MachineClock {
-    /// From `now` on, a moment of the world, its time runs faster by so many parts per million.
+    /// Sets the drift, starting at the world time `now`.
     pub(crate) fn set_drift(&self, now: Nanos, drift_ppm: i64) {
         self.since.set((now, self.local(now)));
         self.drift_ppm.set(drift_ppm);
     }
 
-    /// What its monotonic clock shows at a moment of the world.
+    /// Converts a world time to this machine's monotonic time.
     pub(crate) fn local(&self, world: Nanos) -> Nanos {
         let (since, local) = self.since.get();
         let passed = i128::from(world.since(since));
@@ -96,7 +97,7 @@ impl MachineClock {
         Nanos((i128::from(local.0) + passed + drift) as u64)
     }
 
-    /// The first moment of the world at which its monotonic clock shows this.
+    /// The earliest world time at which this machine's monotonic clock reaches `local`.
     pub(crate) fn world(&self, local: Nanos) -> Nanos {
         let (since, from) = self.since.get();
         let rate = MILLION + i128::from(self.drift_ppm.get());
@@ -109,7 +110,7 @@ impl MachineClock {
     }
 }
 
-/// Where a thread is in a world.
+/// The location of a simulated thread: its world, machine and ID.
 #[derive(Clone)]
 pub(crate) struct Place {
     pub(crate) shared: Rc<Shared>,

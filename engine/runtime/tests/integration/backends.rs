@@ -81,7 +81,7 @@ fn a_send_stays_in_flight_until_the_peer_has_read_it() {
             (0..32).map(|n| bytes.slice(n * 1_000_000..(n + 1) * 1_000_000)).collect();
         let read_late = async {
             timer::sleep(Duration::from_millis(50)).await;
-            assert_eq!(socket.send_under_way(), Some(1));
+            assert_eq!(socket.pending_send(), Some(1));
             std::thread::spawn(move || {
                 let mut received = Vec::new();
                 peer.read_to_end(&mut received).map(|_| received)
@@ -170,7 +170,7 @@ async fn verified_file(dir: &fs::TemporaryDir) -> (CachedFile, Vec<u8>, FileRang
 async fn send_late(range: &FileRange, meanwhile: impl FnOnce()) -> (std::io::Result<()>, Vec<u8>) {
     let (socket, mut peer) = pair().await;
     let read_late = async {
-        while socket.send_under_way().is_none() {
+        while socket.pending_send().is_none() {
             timer::sleep(Duration::from_millis(5)).await;
         }
         meanwhile();

@@ -1,4 +1,4 @@
-//! The runtime through its door: real ring, real sockets and files, threads, and the twin.
+//! Tests of the runtime's public API, with real sockets, files and threads, and under simulation.
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::file::{File, OpenOptions};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
@@ -82,19 +82,20 @@ async fn write_then_read(path: &Path) {
 }
 
 #[test]
-fn files_do_the_same_on_the_ring_and_in_the_twin() {
+fn files_behave_the_same_on_real_and_simulated_back_ends() {
     let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
     ring().block_on(write_then_read(&dir.path().join("f"))).unwrap();
-    let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
-    twin.block_on(async {
-        fs::create_dir_all(Path::new("/d")).unwrap();
-        write_then_read(Path::new("/d/f")).await;
-    })
-    .unwrap();
+    let simulated = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+    simulated
+        .block_on(async {
+            fs::create_dir_all(Path::new("/d")).unwrap();
+            write_then_read(Path::new("/d/f")).await;
+        })
+        .unwrap();
 }
 
 #[test]
-fn a_full_disk_and_a_missing_file_are_errors_with_their_numbers() {
+fn full_disk_and_missing_file_return_their_errno() {
     ring()
         .block_on(async {
             let error = File::open(Path::new("/nonexistent/x"), RW).err().unwrap();
@@ -117,7 +118,7 @@ fn messages_wake_a_sleeping_shard_and_none_is_lost() {
     let echo = runtime::thread::spawn("echo", None, move || {
         ring()
             .block_on(async {
-                let mailbox = second.sit();
+                let mailbox = second.attach();
                 for _ in 0..MESSAGES {
                     let message = mailbox.receive().await;
                     mailbox.send(0, message + 1);
@@ -129,7 +130,7 @@ fn messages_wake_a_sleeping_shard_and_none_is_lost() {
     .unwrap();
     ring()
         .block_on(async {
-            let mailbox = first.sit();
+            let mailbox = first.attach();
             timer::sleep(Duration::from_millis(20)).await;
             let sender = Rc::clone(&mailbox);
             spawn(async move {
@@ -157,7 +158,7 @@ fn a_shard_that_waits_for_room_sleeps_until_the_receiver_makes_some() {
     let receiver = runtime::thread::spawn("receiver", None, move || {
         ring()
             .block_on(async {
-                let mailbox = second.sit();
+                let mailbox = second.attach();
                 for expected in 0..MESSAGES {
                     if expected % 1_000 == 0 {
                         timer::sleep(Duration::from_millis(30)).await;
@@ -171,15 +172,16 @@ fn a_shard_that_waits_for_room_sleeps_until_the_receiver_makes_some() {
     let sender = runtime::thread::spawn("sender", None, move || {
         ring()
             .block_on(async {
-                let mailbox = first.sit();
-                // Beyond the queue: what waits here must go out, with nothing else to wake us.
+                let mailbox = first.attach();
+                // These messages overflow the queue. They must be sent although nothing else wakes
+                // this thread.
                 for message in 0..MESSAGES {
                     mailbox.send(1, message);
                 }
                 let before = runtime::io_counters().enters;
                 mailbox.until_room().await;
                 let turns = runtime::io_counters().enters - before;
-                assert!(turns < 20_000, "waits asleep, not in {turns} turns");
+                assert!(turns < 20_000, "the sender must sleep, but ran {turns} turns");
             })
             .unwrap();
     })
@@ -188,14 +190,14 @@ fn a_shard_that_waits_for_room_sleeps_until_the_receiver_makes_some() {
 }
 
 #[test]
-fn a_message_that_comes_while_a_shard_lies_down_is_not_slept_through() {
-    // One at a time, so that both lie down before each.
+fn message_sent_while_shard_parks_wakes_it() {
+    // Only one message is in flight, so both shards park before each message.
     const ROUNDS: u64 = 30_000;
     let seats = mailbox::mesh::<u64>(2);
     let shards = seats.into_iter().enumerate().map(|(own, seat)| {
         let run = move || {
             let rounds = async {
-                let mailbox = seat.sit();
+                let mailbox = seat.attach();
                 for round in 0..ROUNDS {
                     if own == 0 {
                         mailbox.send(1, round);
@@ -205,7 +207,7 @@ fn a_message_that_comes_while_a_shard_lies_down_is_not_slept_through() {
                         mailbox.send(0, round);
                     }
                 }
-                // The last one is on its way.
+                // The last message is still in flight.
                 timer::sleep(Duration::from_millis(5)).await;
             };
             ring().block_on(rounds).unwrap();
@@ -215,7 +217,7 @@ fn a_message_that_comes_while_a_shard_lies_down_is_not_slept_through() {
     until_finished::<2>(shards.collect::<Vec<_>>().try_into().unwrap());
 }
 
-/// Waits for two threads, which a lost wake-up would keep for ever.
+/// Joins the threads with a timeout, because a lost wake-up would block them forever.
 fn until_finished<const N: usize>(threads: [std::thread::JoinHandle<()>; N]) {
     let watched = ring().block_on(async {
         for _ in 0..1200 {
@@ -243,7 +245,7 @@ fn dropping_a_pending_receive_keeps_its_memory_until_the_kernel_is_done() {
                 let mut receive = Box::pin(socket.receive(&mut buffer, 0));
                 let polled = futures_poll_once(receive.as_mut()).await;
                 assert!(polled.is_none());
-                // It must reach the kernel before its socket's number can belong to another.
+                // The receive must reach the kernel before its descriptor number can be reused.
                 let before = runtime::io_counters().enters;
                 drop(receive);
                 let is_submitted = runtime::io_counters().enters > before;
@@ -259,16 +261,17 @@ fn dropping_a_pending_receive_keeps_its_memory_until_the_kernel_is_done() {
 }
 
 #[test]
-fn a_deadline_is_kept_whatever_the_kernel_was_told_before() {
+fn timer_fires_on_time_regardless_of_previously_armed_timeout() {
     let work = async || {
         spawn(timer::sleep(Duration::from_secs(3600)));
         for round in 0..200 {
-            // One that is given up, and a later one or an earlier one behind it.
+            // A cancelled timer, followed by a later or an earlier one.
             let pause = timer::sleep(Duration::from_micros(50));
             timer::before(Some(clock::now() + Duration::from_micros(60 + round * 3)), pause).await;
             timer::sleep(Duration::from_micros(400)).await;
         }
-        // The alarm is set for an hour when a thread's mail, or a client, brings an earlier deadline.
+        // The alarm is armed for an hour ahead when a mailbox message or a client adds an earlier
+        // deadline.
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), true).unwrap();
         let address = listener.local_address().unwrap();
         #[allow(clippy::disallowed_methods)]
@@ -278,7 +281,11 @@ fn a_deadline_is_kept_whatever_the_kernel_was_told_before() {
         });
         listener.accept().await.unwrap();
         timer::sleep(Duration::from_millis(20)).await;
-        assert!(runtime::io_counters().enters < 2_000, "it sleeps: {:?}", runtime::io_counters());
+        assert!(
+            runtime::io_counters().enters < 2_000,
+            "the loop must sleep: {:?}",
+            runtime::io_counters()
+        );
         client.unwrap().join().unwrap();
     };
     let thread =
@@ -297,25 +304,26 @@ async fn futures_poll_once<F: Future + Unpin>(mut future: F) -> Option<F::Output
 }
 
 #[test]
-fn the_twins_time_is_virtual_and_a_fired_timer_never_touches_the_next() {
-    let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 3))).unwrap();
+fn simulated_time_is_virtual_and_fired_timer_does_not_affect_the_next() {
+    let simulated = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 3))).unwrap();
     let fired = Rc::new(Cell::new(0));
     let seen = Rc::clone(&fired);
-    twin.block_on(async move {
-        let start = clock::now();
-        for hours in 1..=50u64 {
-            let fired = Rc::clone(&fired);
-            spawn(async move {
-                timer::sleep(Duration::from_secs(3600 * hours)).await;
-                fired.set(fired.get() + 1);
-            });
-        }
-        for _ in 0..1000 {
-            timer::sleep(Duration::from_secs(360)).await;
-        }
-        assert_eq!(clock::now().since(start) / 1_000_000_000, 360_000);
-    })
-    .unwrap();
+    simulated
+        .block_on(async move {
+            let start = clock::now();
+            for hours in 1..=50u64 {
+                let fired = Rc::clone(&fired);
+                spawn(async move {
+                    timer::sleep(Duration::from_secs(3600 * hours)).await;
+                    fired.set(fired.get() + 1);
+                });
+            }
+            for _ in 0..1000 {
+                timer::sleep(Duration::from_secs(360)).await;
+            }
+            assert_eq!(clock::now().since(start) / 1_000_000_000, 360_000);
+        })
+        .unwrap();
     assert_eq!(seen.get(), 50);
 }
 
@@ -325,23 +333,24 @@ fn a_power_cut_keeps_what_was_synced_and_may_lose_the_rest() {
     let (mut lost, mut kept) = (0, 0);
     for seed in 0..300 {
         let disk = Disk::default();
-        let twin = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), seed))).unwrap();
-        twin.block_on(async {
-            fs::create_dir_all(Path::new("/d")).unwrap();
-            fs::sync_dir(Path::new("/")).await.unwrap();
-            let file = File::open(path, RW).unwrap();
-            let mut writer = ChunkWriter::with_capacity(8192);
-            writer.append(&[1; 8192]);
-            file.write_at(&mut vec![writer.disk_range(0..4096)], 0, false).await.unwrap();
-            file.sync(true).await.unwrap();
-            fs::sync_dir(Path::new("/d")).await.unwrap();
-            file.write_at(&mut vec![writer.disk_range(4096..8192)], 4096, false).await.unwrap();
-        })
-        .unwrap();
-        drop(twin);
+        let simulated = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), seed))).unwrap();
+        simulated
+            .block_on(async {
+                fs::create_dir_all(Path::new("/d")).unwrap();
+                fs::sync_dir(Path::new("/")).await.unwrap();
+                let file = File::open(path, RW).unwrap();
+                let mut writer = ChunkWriter::with_capacity(8192);
+                writer.append(&[1; 8192]);
+                file.write_at(&mut vec![writer.disk_range(0..4096)], 0, false).await.unwrap();
+                file.sync(true).await.unwrap();
+                fs::sync_dir(Path::new("/d")).await.unwrap();
+                file.write_at(&mut vec![writer.disk_range(4096..8192)], 4096, false).await.unwrap();
+            })
+            .unwrap();
+        drop(simulated);
         disk.power_cut(seed);
-        let twin = Runtime::new(Io::Simulated(Simulation::new(disk, seed))).unwrap();
-        let bytes = twin.block_on(async { fs::read(path).await.unwrap() }).unwrap();
+        let simulated = Runtime::new(Io::Simulated(Simulation::new(disk, seed))).unwrap();
+        let bytes = simulated.block_on(async { fs::read(path).await.unwrap() }).unwrap();
         assert!(bytes.len() >= 4096 && bytes[..4096].iter().all(|&b| b == 1), "seed {seed}");
         let whole = bytes.len() == 8192 && bytes[4096..].iter().all(|&b| b == 1);
         if whole { kept += 1 } else { lost += 1 }
@@ -350,10 +359,10 @@ fn a_power_cut_keeps_what_was_synced_and_may_lose_the_rest() {
 }
 
 #[test]
-fn the_machine_stops_at_the_asked_step() {
+fn simulated_machine_stops_at_configured_step() {
     let simulation = Simulation::new(Disk::default(), 1).stopping_at(3);
-    let twin = Runtime::new(Io::Simulated(simulation)).unwrap();
-    let result = twin.block_on(async {
+    let simulated = Runtime::new(Io::Simulated(simulation)).unwrap();
+    let result = simulated.block_on(async {
         fs::create_dir_all(Path::new("/d")).unwrap();
         let file = File::open(Path::new("/d/f"), RW).unwrap();
         for _ in 0..10 {

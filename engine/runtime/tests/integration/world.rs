@@ -1,4 +1,4 @@
-//! Machines of a world: what their sockets do in good and bad hours, threads of a machine, clocks, and that a seed says all.
+//! Tests of the simulated world: sockets with and without faults, threads, clocks and determinism.
 
 use runtime::buffer::SharedBytes;
 use runtime::mailbox;
@@ -40,7 +40,7 @@ async fn receive(socket: &Socket, bytes: usize) -> std::io::Result<Vec<u8>> {
     Ok(received)
 }
 
-/// Sends back what it receives, to all who connect.
+/// An echo server.
 async fn echo() {
     let listener = Listener::bind(SocketAddr::new(ip(1), PORT), false).unwrap();
     loop {
@@ -62,8 +62,8 @@ async fn echo() {
     }
 }
 
-/// What a client that sends so many bytes to `echo` gets back, or the number of its error.
-async fn ask(bytes: usize) -> Result<usize, i32> {
+/// Sends `bytes` bytes to `echo`. Returns the number of bytes echoed, or the errno.
+async fn echo_request(bytes: usize) -> Result<usize, i32> {
     let number = |error: std::io::Error| error.raw_os_error().unwrap_or(0);
     let socket = Rc::new(Socket::connect(SocketAddr::new(ip(1), PORT)).await.map_err(number)?);
     let sent: Vec<u8> = (0..bytes).map(|i| (i % 251) as u8).collect();
@@ -77,26 +77,26 @@ async fn ask(bytes: usize) -> Result<usize, i32> {
 
 type Seen = Rc<RefCell<Vec<Result<usize, i32>>>>;
 
-/// A client that asks once, as soon as it runs.
-fn start_asking(world: &mut World, client: MachineNumber, bytes: usize) -> Seen {
+/// Starts a client that sends one echo request.
+fn start_client(world: &mut World, client: MachineNumber, bytes: usize) -> Seen {
     let seen: Seen = Rc::default();
-    let tells = Rc::clone(&seen);
+    let recorder = Rc::clone(&seen);
     world.start(client, move || async move {
-        let answer = ask(bytes).await;
-        tells.borrow_mut().push(answer);
+        let answer = echo_request(bytes).await;
+        recorder.borrow_mut().push(answer);
     });
     seen
 }
 
 #[test]
-fn bytes_come_whole_and_in_order_and_a_seed_says_all() {
+fn bytes_arrive_in_order_and_seed_determines_the_run() {
     let run = |seed| {
         let (mut world, server, client) = two_machines(seed);
         world.start(server, echo);
         let slow = Link { delay: (Duration::ZERO, Duration::from_millis(5)), bytes_per_ms: 40_000 };
         world.set_link(client, server, slow);
         world.run_for(Duration::from_millis(1));
-        let seen = start_asking(&mut world, client, 2_000_000);
+        let seen = start_client(&mut world, client, 2_000_000);
         world.run_for(Duration::from_secs(20));
         assert_eq!(*seen.borrow(), [Ok(2_000_000)]);
         assert!(!world.is_running(client) && world.is_running(server));
@@ -109,27 +109,27 @@ fn bytes_come_whole_and_in_order_and_a_seed_says_all() {
 }
 
 #[test]
-fn nobody_listens_nobody_answers_and_a_link_that_is_cut_for_a_while() {
+fn connection_is_refused_times_out_or_survives_temporary_partition() {
     let (mut world, server, client) = two_machines(3);
-    let refused = start_asking(&mut world, client, 10);
+    let refused = start_client(&mut world, client, 10);
     world.run_for(Duration::from_secs(1));
     assert_eq!(*refused.borrow(), [Err(111)], "connection refused");
     world.cut_power(server);
-    let silent = start_asking(&mut world, client, 10);
+    let silent = start_client(&mut world, client, 10);
     world.run_for(Duration::from_secs(100));
     assert!(silent.borrow().is_empty(), "a machine without power refuses nothing");
     world.run_for(Duration::from_secs(100));
     assert_eq!(*silent.borrow(), [Err(110)], "timed out");
     world.start(server, echo);
     world.run_for(Duration::from_millis(10));
-    // Half of the way, in each direction: what was sent comes later, once.
+    // A one-way partition in each direction: the data arrives later, exactly once.
     for (from, to) in [(server, client), (client, server)] {
-        let seen = start_asking(&mut world, client, 300_000);
+        let seen = start_client(&mut world, client, 300_000);
         world.run_for(Duration::from_micros(900));
-        world.cut_link(from, to, true);
+        world.set_partitioned(from, to, true);
         world.run_for(Duration::from_secs(30));
         assert!(seen.borrow().is_empty());
-        world.cut_link(from, to, false);
+        world.set_partitioned(from, to, false);
         world.run_for(Duration::from_secs(30));
         assert_eq!(*seen.borrow(), [Ok(300_000)]);
     }
@@ -137,11 +137,11 @@ fn nobody_listens_nobody_answers_and_a_link_that_is_cut_for_a_while() {
 }
 
 #[test]
-fn a_killed_process_is_heard_of_and_a_machine_without_power_is_not() {
+fn process_kill_closes_connection_but_power_cut_leaves_it_half_open() {
     for seed in 0..20 {
         let (mut world, server, client) = two_machines(seed);
         let answers = Rc::new(Cell::new(0));
-        let tells = Rc::clone(&answers);
+        let recorder = Rc::clone(&answers);
         let silent = || async move {
             let listener = Listener::bind(SocketAddr::new(ip(1), PORT), false).unwrap();
             let socket = listener.accept().await.unwrap();
@@ -153,7 +153,7 @@ fn a_killed_process_is_heard_of_and_a_machine_without_power_is_not() {
         world.start(client, move || async move {
             let socket = Socket::connect(SocketAddr::new(ip(1), PORT)).await.unwrap();
             let ended = receive(&socket, 1).await;
-            tells.set(if ended.is_ok() { 1 } else { 2 });
+            recorder.set(if ended.is_ok() { 1 } else { 2 });
         });
         world.run_for(Duration::from_secs(1));
         assert_eq!(answers.get(), 0);
@@ -165,25 +165,25 @@ fn a_killed_process_is_heard_of_and_a_machine_without_power_is_not() {
             world.cut_power(server);
             world.start(server, silent);
             world.run_for(Duration::from_secs(60));
-            assert_eq!(answers.get(), 0, "half open: nobody said a word");
+            assert_eq!(answers.get(), 0, "the connection stays half open");
         }
     }
 }
 
 #[test]
-fn what_a_machine_forgot_is_reset_once_something_comes_for_it() {
+fn restarted_machine_resets_old_connection_when_data_arrives() {
     let (mut world, server, client) = two_machines(5);
     world.start(server, echo);
     world.run_for(Duration::from_millis(1));
     let seen: Seen = Rc::default();
-    let tells = Rc::clone(&seen);
+    let recorder = Rc::clone(&seen);
     world.start(client, move || async move {
         let socket = Socket::connect(SocketAddr::new(ip(1), PORT)).await.unwrap();
         timer::sleep(Duration::from_secs(10)).await;
         assert!(!socket.has_hung_up());
         socket.send(&mut vec![SharedBytes::copy_of(b"hello")]).await.unwrap();
         let answer = receive(&socket, 5).await;
-        tells.borrow_mut().push(answer.map(|b| b.len()).map_err(|e| e.raw_os_error().unwrap()));
+        recorder.borrow_mut().push(answer.map(|b| b.len()).map_err(|e| e.raw_os_error().unwrap()));
     });
     world.run_for(Duration::from_secs(5));
     world.cut_power(server);
@@ -193,7 +193,7 @@ fn what_a_machine_forgot_is_reset_once_something_comes_for_it() {
 }
 
 #[test]
-fn who_does_not_read_holds_up_the_sender() {
+fn receiver_that_does_not_read_blocks_the_sender() {
     let (mut world, server, client) = two_machines(8);
     let taken = Rc::new(Cell::new(0));
     world.start(server, || async {
@@ -203,12 +203,12 @@ fn who_does_not_read_holds_up_the_sender() {
         assert_eq!(receive(&socket, 20_000_000).await.unwrap().len(), 20_000_000);
     });
     world.run_for(Duration::from_millis(1));
-    let tells = Rc::clone(&taken);
+    let recorder = Rc::clone(&taken);
     world.start(client, move || async move {
         let socket = Socket::connect(SocketAddr::new(ip(1), PORT)).await.unwrap();
         for _ in 0..200 {
             socket.send(&mut vec![SharedBytes::copy_of(&[7; 100_000])]).await.unwrap();
-            tells.set(tells.get() + 100_000);
+            recorder.set(recorder.get() + 100_000);
         }
         while socket.unacknowledged_bytes() > 0 {
             timer::sleep(Duration::from_millis(1)).await;
@@ -226,19 +226,19 @@ fn threads_of_a_machine_wake_each_other() {
     const MESSAGES: u64 = 3_000;
     let (mut world, server, _) = two_machines(9);
     let ended = Rc::new(Cell::new(false));
-    let tells = Rc::clone(&ended);
+    let recorder = Rc::clone(&ended);
     world.start(server, move || async move {
         let mut seats = mailbox::mesh::<u64>(2);
         let (second, first) = (seats.pop().unwrap(), seats.pop().unwrap());
         let echo = threads::Threads::default().start("echo", move || async move {
-            let mailbox = second.sit();
+            let mailbox = second.attach();
             for _ in 0..MESSAGES {
                 let message = mailbox.receive().await;
                 mailbox.send(0, message + 1);
             }
             timer::sleep(Duration::from_millis(5)).await;
         });
-        let mailbox = first.sit();
+        let mailbox = first.attach();
         for message in 0..MESSAGES {
             mailbox.until_room().await;
             mailbox.send(1, message);
@@ -250,7 +250,7 @@ fn threads_of_a_machine_wake_each_other() {
             assert_eq!(mailbox.receive().await, expected);
         }
         echo.unwrap().join().await;
-        tells.set(true);
+        recorder.set(true);
     });
     world.run_for(Duration::from_secs(100));
     assert!(ended.get() && !world.is_running(server));
@@ -260,12 +260,12 @@ fn threads_of_a_machine_wake_each_other() {
 fn a_pause_stops_a_machine_and_clocks_run_as_they_are_set() {
     let (mut world, server, client) = two_machines(4);
     let times: Rc<RefCell<Vec<(u64, i64)>>> = Rc::default();
-    let tells = Rc::clone(&times);
+    let recorder = Rc::clone(&times);
     world.set_clock(server, 3_600_000, 10_000);
     world.start(server, move || async move {
         loop {
             timer::sleep(Duration::from_secs(1)).await;
-            tells.borrow_mut().push((clock::now().0, clock::unix_ms()));
+            recorder.borrow_mut().push((clock::now().0, clock::unix_ms()));
         }
     });
     world.start(client, || timer::sleep(Duration::from_secs(1000)));
@@ -279,6 +279,6 @@ fn a_pause_stops_a_machine_and_clocks_run_as_they_are_set() {
     assert!(times.borrow().is_empty());
     world.set_clock(server, 0, -10_000);
     world.run_for(Duration::from_secs(11));
-    let (later, _) = *times.borrow().last().expect("it goes on");
+    let (later, _) = *times.borrow().last().expect("the machine resumes");
     assert!(later > ns + 49_000_000_000 && (9..=11).contains(&times.borrow().len()));
 }

@@ -1,8 +1,9 @@
-//! Who may work on which record, as transcripts: `tests/transcripts`. Written anew with `WEIR_TRANSCRIPTS=write`.
+//! Transcript tests of record acquisition. The transcripts are in `tests/transcripts`, and
+//! `WEIR_TRANSCRIPTS=write` regenerates them.
 
 use model::Offset;
 use share_partition::{
-    AcknowledgeType, AcknowledgedRecords, FoundBatch, ShareLimits, SharePartition, Wanted,
+    AcknowledgeType, AcknowledgedRecords, AcquireLimits, FoundBatch, ShareLimits, SharePartition,
 };
 use std::path::Path;
 use transcript::{Command, check};
@@ -10,13 +11,16 @@ use transcript::{Command, check};
 const LIMITS: ShareLimits =
     ShareLimits { lock_ms: 100, deliveries_max: 2, in_flight_max: 6, has_dead_letters: false };
 
-/// The log has batches of one record each.
+/// Acquires records from a log in which each batch has one record.
 fn take(window: &mut SharePartition, now_ms: u64, command: &Command) -> String {
     let Some(from) = window.next_offset(&LIMITS) else { return "nothing".to_owned() };
-    let batch = |at| FoundBatch { first: from.plus(at), last: from.plus(at), is_given: true };
+    let batch = |at| FoundBatch { first: from.plus(at), last: from.plus(at), is_deliverable: true };
     let found: Vec<_> = (0..20).map(batch).collect();
-    let wanted =
-        Wanted { records_max: command.number("records", 1), is_strict: true, batch_records: 20 };
+    let wanted = AcquireLimits {
+        records_max: command.number("records", 1),
+        is_strict: true,
+        batch_records: 20,
+    };
     let given = window.acquire(now_ms, &LIMITS, &command.word(0).into(), &found, wanted);
     let each =
         given.iter().map(|one| format!("{}-{} for time {}", one.first, one.last, one.deliveries));
@@ -41,7 +45,7 @@ fn run((window, now_ms): &mut (SharePartition, u64), command: &Command) -> Strin
             None
         }
         "restart" => {
-            *window = SharePartition::restore(&window.kept(), &LIMITS);
+            *window = SharePartition::restore(&window.persistent_state(), &LIMITS);
             None
         }
         other => panic!("there is no command {other}"),
@@ -51,7 +55,7 @@ fn run((window, now_ms): &mut (SharePartition, u64), command: &Command) -> Strin
 }
 
 #[test]
-fn windows() {
+fn share_partition_matches_transcripts() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts");
     check(&directory, || (SharePartition::new(Offset::ZERO), 0), run);
 }

@@ -16,59 +16,66 @@ use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"WEIRCATL";
 const VERSION: u32 = 6;
-/// What is written as long as nobody is said to have rights, as long as all partitions are here, and as long as no group has
-/// settings either: programs that do not know those can read it.
-const VERSION_WITHOUT_RIGHTS: u32 = 5;
-const VERSION_OF_ONE_NODE: u32 = 4;
+/// A catalog is written in the oldest version that can express it, so that older releases can read
+/// it: 5 without ACLs or other metadata records, 4 if all partitions are local too, and 3 if no
+/// group has settings either.
+const VERSION_WITHOUT_RECORDS: u32 = 5;
+const VERSION_WITHOUT_PLACEMENT: u32 = 4;
 const VERSION_WITHOUT_GROUPS: u32 = 3;
-/// The oldest that is read: version 3 added deleted topics, 4 the settings of groups, 5 topics that are here in part,
-/// 6 rights.
+/// The oldest readable version. Version 3 added deleted topics, 4 group settings, 5 the list of
+/// local partitions, and 6 metadata records such as ACLs.
 const VERSION_MIN: u32 = 2;
-/// Copies in each directory.
+/// The number of copies in each log directory.
 const COPIES: usize = 2;
 
-/// All topics.
+/// The metadata that a broker stores in its log directories.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
-    /// Grows with each change; 0: there never was one.
+    /// Increases with each change. It is 0 if no catalog was ever stored.
     pub generation: u64,
-    /// Every data directory that may hold partitions, by its id.
+    /// The ids of all log directories that may hold partitions.
     pub directories: Vec<TopicId>,
-    /// By creation.
+    /// The topics, in order of creation.
     pub topics: Vec<Topic>,
-    /// Topics that were deleted, and that a directory may still hold: only what is named here is removed at a start.
+    /// Deleted topics whose partitions may still be in a directory. Recovery removes only the
+    /// records of topics listed here.
     pub deleted: Vec<TopicId>,
-    /// What is set on groups, by their ids.
+    /// The configuration of each group, by group id.
     pub groups: BTreeMap<String, BTreeMap<String, String>>,
-    /// Which partitions are here, of topics that other brokers have, too; of all others every partition is.
-    pub here: BTreeMap<TopicId, BTreeSet<i32>>,
+    /// The local partitions of each topic in a cluster. All partitions of a topic without an entry
+    /// are local.
+    pub local_partitions: BTreeMap<TopicId, BTreeSet<i32>>,
     /// ACLs, SCRAM users and dynamic broker configuration, as metadata records to replay in order.
     pub secured: Arc<Vec<Vec<u8>>>,
 }
 
-/// What the copies in some directories say together.
+/// The merged catalog of several log directories, and what loading it found.
 #[derive(Debug, Default)]
 pub struct LoadedCatalog {
-    /// The topics of all of them, but for those that one of them knows as deleted.
+    /// The topics of all directories, except those that any directory lists as deleted.
     pub catalog: Catalog,
-    /// Copies that fail their checksum.
-    pub damaged: Vec<PathBuf>,
-    /// Topics that got another name, because another topic has theirs: the old name and the new one.
+    /// The copies that are corrupt.
+    pub corrupt: Vec<PathBuf>,
+    /// The old and the new name of each topic that was renamed because another topic has its name.
     pub renamed: Vec<(TopicName, TopicName)>,
-    /// Directories whose copies say something else, in whole or in part.
-    pub is_behind: bool,
+    /// Whether any copy differs from the others, is missing or corrupt, or has appended changes, so
+    /// that the catalog must be rewritten.
+    pub needs_rewrite: bool,
 }
 
 impl Catalog {
-    /// The partitions that are here.
+    /// The local partitions.
     pub fn ids(&self) -> impl Iterator<Item = TopicPartition> {
         let is_here = |id: &TopicPartition| {
-            self.here.get(&id.topic_id).is_none_or(|here| here.contains(&id.partition.0))
+            self.local_partitions
+                .get(&id.topic_id)
+                .is_none_or(|here| here.contains(&id.partition.0))
         };
         self.topics.iter().flat_map(Topic::ids).filter(is_here)
     }
 
-    /// What these directories say together; none at all is an empty catalog.
+    /// Loads and merges the catalogs of these directories. The result is empty if none has a
+    /// catalog.
     ///
     /// # Errors
     /// As `load_all`.
@@ -76,10 +83,10 @@ impl Catalog {
         Ok(Self::load_all(directories).await?.catalog)
     }
 
-    /// The same, with what else was found.
+    /// As `load`, and also reports corrupt copies and renamed topics.
     ///
     /// # Errors
-    /// Unreadable, or copies exist and all are damaged.
+    /// A copy is unreadable, or copies exist and all are corrupt.
     pub async fn load_all(directories: &[&Path]) -> Result<LoadedCatalog, StorageError> {
         let (mut found, mut damaged) = (Vec::new(), Vec::new());
         let (mut missing, mut needs_rewrite) = (0, false);
@@ -123,13 +130,13 @@ impl Catalog {
             });
         }
         let mut loaded = Self::merged(found);
-        loaded.is_behind |= !damaged.is_empty() || missing > 0 || needs_rewrite;
-        loaded.damaged = damaged;
+        loaded.needs_rewrite |= !damaged.is_empty() || missing > 0 || needs_rewrite;
+        loaded.corrupt = damaged;
         Ok(loaded)
     }
 
-    /// Directories that were there at different times may each know topics that the others do not: all count, but
-    /// those that one knows as deleted.
+    /// Merges the catalogs of several directories. Each may have been online without the others, so
+    /// the result has the topics of all of them, except those that any lists as deleted.
     fn merged(mut found: Vec<Self>) -> LoadedCatalog {
         found.sort_by_key(|catalog| std::cmp::Reverse(catalog.generation));
         let mut rest = found.into_iter();
@@ -143,8 +150,8 @@ impl Catalog {
             catalog.deleted.extend(deleted);
             let directories = other.directories.iter().filter(|id| !first.directories.contains(id));
             catalog.directories.extend(directories);
-            for (id, here) in &other.here {
-                catalog.here.entry(*id).or_default().extend(here);
+            for (id, here) in &other.local_partitions {
+                catalog.local_partitions.entry(*id).or_default().extend(here);
             }
         }
         catalog.deleted.sort_unstable();
@@ -173,24 +180,27 @@ impl Catalog {
             at.insert(topic.id, catalog.topics.len());
             catalog.topics.push(topic);
         }
-        assert!(catalog.deleted.is_sorted(), "as it is searched");
+        assert!(catalog.deleted.is_sorted(), "the deleted topics are sorted for binary search");
         let deleted = std::mem::take(&mut catalog.deleted);
         catalog.topics.retain(|topic| deleted.binary_search(&topic.id).is_err());
         catalog.deleted = deleted;
-        catalog.forget_placement();
+        catalog.prune_placement();
         let ids: BTreeSet<TopicId> = catalog.topics.iter().map(|topic| topic.id).collect();
-        assert_eq!(ids.len(), catalog.topics.len(), "each topic once");
-        assert!(names.len() >= ids.len(), "each under a name of its own");
-        assert_eq!(catalog.groups, first.groups, "what is set on groups is the newest");
+        assert_eq!(ids.len(), catalog.topics.len(), "topic ids are unique");
+        assert!(names.len() >= ids.len(), "topic names are unique");
+        assert_eq!(catalog.groups, first.groups, "the newest catalog supplies the group settings");
         assert_eq!(catalog.secured, first.secured, "the newest catalog supplies the ACLs");
-        LoadedCatalog { catalog, damaged: Vec::new(), renamed, is_behind }
+        LoadedCatalog { catalog, corrupt: Vec::new(), renamed, needs_rewrite: is_behind }
     }
 
-    /// Keeps where partitions are only of topics that there are.
-    pub(crate) fn forget_placement(&mut self) {
+    /// Drops the lists of local partitions of topics that no longer exist.
+    pub(crate) fn prune_placement(&mut self) {
         let ids: BTreeSet<TopicId> = self.topics.iter().map(|topic| topic.id).collect();
-        self.here.retain(|id, _| ids.contains(id));
-        assert!(self.here.len() <= self.topics.len(), "of each topic once");
+        self.local_partitions.retain(|id, _| ids.contains(id));
+        assert!(
+            self.local_partitions.len() <= self.topics.len(),
+            "a topic has at most one list of local partitions"
+        );
     }
 
     pub(super) fn paths(directories: &[&Path]) -> Vec<PathBuf> {
@@ -200,11 +210,12 @@ impl Catalog {
         directories.iter().flat_map(copies).collect()
     }
 
-    /// Replaces the copies in these directories, durably. Nothing is changed anywhere if there is no space for one of
-    /// them, or if what is to be stored could not be read back. Directories that fail otherwise come back with why.
+    /// Durably replaces the copies in these directories. Nothing changes if there is no space for
+    /// any one copy, or if the encoded catalog would not decode to this one. Returns the
+    /// directories that failed for another reason, with their errors.
     ///
     /// # Errors
-    /// `Full`, or `Unusable`: a name or a value is too long.
+    /// `Full`, or `Unusable` if a name or a value is too long.
     pub async fn store(
         &self,
         directories: &[&Path],
@@ -269,14 +280,17 @@ impl Catalog {
         Some(failed)
     }
 
-    /// `None` if a text is too long.
+    /// Returns `None` if a string is too long.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let mut out = MAGIC.to_vec();
-        let version = match (self.secured.is_empty(), self.here.is_empty(), self.groups.is_empty())
-        {
+        let version = match (
+            self.secured.is_empty(),
+            self.local_partitions.is_empty(),
+            self.groups.is_empty(),
+        ) {
             (true, true, true) => VERSION_WITHOUT_GROUPS,
-            (true, true, false) => VERSION_OF_ONE_NODE,
-            (true, false, _) => VERSION_WITHOUT_RIGHTS,
+            (true, true, false) => VERSION_WITHOUT_PLACEMENT,
+            (true, false, _) => VERSION_WITHOUT_RECORDS,
             (false, _, _) => VERSION,
         };
         out.extend_from_slice(&version.to_be_bytes());
@@ -289,16 +303,16 @@ impl Catalog {
         }
         out.extend_from_slice(&(self.deleted.len() as u32).to_be_bytes());
         self.deleted.iter().for_each(|id| out.extend_from_slice(&id.0));
-        if version >= VERSION_OF_ONE_NODE {
+        if version >= VERSION_WITHOUT_PLACEMENT {
             out.extend_from_slice(&(self.groups.len() as u32).to_be_bytes());
             for (id, settings) in &self.groups {
                 put(&mut out, id)?;
                 put_settings(&mut out, settings)?;
             }
         }
-        if version >= VERSION_WITHOUT_RIGHTS {
-            out.extend_from_slice(&(self.here.len() as u32).to_be_bytes());
-            for (id, here) in &self.here {
+        if version >= VERSION_WITHOUT_RECORDS {
+            out.extend_from_slice(&(self.local_partitions.len() as u32).to_be_bytes());
+            for (id, here) in &self.local_partitions {
                 out.extend_from_slice(&id.0);
                 out.extend_from_slice(&(here.len() as u32).to_be_bytes());
                 here.iter().for_each(|index| out.extend_from_slice(&index.to_be_bytes()));
@@ -316,7 +330,7 @@ impl Catalog {
         Some(out)
     }
 
-    /// Reads a copy's bytes; any bytes are allowed.
+    /// Decodes one copy. Accepts arbitrary bytes.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         Self::decode_with_tail(bytes)
@@ -361,11 +375,11 @@ impl Catalog {
         if version >= VERSION_WITHOUT_GROUPS {
             catalog.deleted = list(rest, topic_id)?;
         }
-        if version >= VERSION_OF_ONE_NODE {
+        if version >= VERSION_WITHOUT_PLACEMENT {
             catalog.groups = list(rest, |rest| Some((text(rest)?, settings(rest)?)))?;
         }
-        if version >= VERSION_WITHOUT_RIGHTS {
-            catalog.here = list(rest, |rest| Some((topic_id(rest)?, indexes(rest)?)))?;
+        if version >= VERSION_WITHOUT_RECORDS {
+            catalog.local_partitions = list(rest, |rest| Some((topic_id(rest)?, indexes(rest)?)))?;
         }
         if version >= VERSION {
             catalog.secured = Arc::new(list(rest, record)?);
@@ -387,7 +401,7 @@ impl Catalog {
             }
             for id in change.deleted {
                 positions.remove(&id);
-                self.here.remove(&id);
+                self.local_partitions.remove(&id);
                 self.deleted.push(id);
             }
             for topic in change.topics {
@@ -397,7 +411,7 @@ impl Catalog {
                 }
             }
             for Placed { topic_id, added, removed } in change.placed {
-                let here = self.here.entry(topic_id).or_default();
+                let here = self.local_partitions.entry(topic_id).or_default();
                 here.extend(added);
                 removed.iter().for_each(|index| _ = here.remove(index));
             }
@@ -429,8 +443,12 @@ impl Catalog {
         change.deleted.extend(known.keys());
         change.forgets_deleted =
             self.deleted.iter().any(|id| next.deleted.binary_search(id).is_err());
-        for (id, here) in next.here.iter().filter(|(id, here)| self.here.get(id) != Some(here)) {
-            let before = self.here.get(id).cloned().unwrap_or_default();
+        for (id, here) in next
+            .local_partitions
+            .iter()
+            .filter(|(id, here)| self.local_partitions.get(id) != Some(here))
+        {
+            let before = self.local_partitions.get(id).cloned().unwrap_or_default();
             let [added, removed] = [here - &before, &before - here].map(Vec::from_iter);
             change.placed.push(Placed { topic_id: *id, added, removed });
         }
@@ -449,7 +467,10 @@ enum Tail {
 }
 
 async fn sync(path: &Path) -> Result<(), StorageError> {
-    assert!(path.file_stem().is_some_and(|stem| stem == "catalog"), "the file is a copy of it");
+    assert!(
+        path.file_stem().is_some_and(|stem| stem == "catalog"),
+        "the file is a copy of the catalog"
+    );
     let failed = |error| StorageError::of(path, "sync", &error);
     File::open(path, OpenOptions::default()).map_err(failed)?.sync(false).await.map_err(failed)
 }
@@ -459,7 +480,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_catalog_round_trips_and_damage_is_noticed() {
+    fn catalog_round_trips_and_corruption_is_detected() {
         let topic = |n: u8| Topic {
             id: TopicId::from_random([n; 16]),
             name: TopicName::new(&format!("topic-{n}")).unwrap(),
@@ -478,7 +499,7 @@ mod tests {
         let bytes = catalog.encode().unwrap();
         assert_eq!(Catalog::decode(&bytes).as_ref(), Some(&catalog));
         assert_eq!((bytes[8..12].to_vec(), catalog.ids().count()), (vec![0, 0, 0, 4], 10));
-        catalog.here.insert(topic(3).id, BTreeSet::from([1]));
+        catalog.local_partitions.insert(topic(3).id, BTreeSet::from([1]));
         let bytes = catalog.encode().unwrap();
         assert_eq!(Catalog::decode(&bytes).as_ref(), Some(&catalog));
         assert_eq!((bytes[8..12].to_vec(), catalog.ids().count()), (vec![0, 0, 0, 5], 8));
@@ -489,10 +510,14 @@ mod tests {
         let bytes = catalog.encode().unwrap();
         let mut twice = catalog.clone();
         twice.topics.push(topic(1));
-        assert_eq!(Catalog::decode(&twice.encode().unwrap()), None, "a topic is there once");
+        assert_eq!(
+            Catalog::decode(&twice.encode().unwrap()),
+            None,
+            "a duplicate topic is rejected"
+        );
         let mut long = catalog;
         long.topics[0].settings.insert("retention.ms".into(), "0".repeat(65_536));
-        assert!(long.encode().is_none(), "a value that would be cut is not stored");
+        assert!(long.encode().is_none(), "a value that is too long is not encoded");
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;
@@ -500,7 +525,7 @@ mod tests {
         }
     }
     #[test]
-    fn copies_that_know_different_topics_count_together() {
+    fn catalogs_with_different_topics_are_merged() {
         let topic = |n: u8, name: &str, partitions| Topic {
             id: TopicId([n; 16]),
             name: TopicName::new(name).unwrap(),
@@ -520,9 +545,9 @@ mod tests {
         let names: Vec<_> = loaded.catalog.topics.iter().map(|t| (t.id.0[0], &*t.name)).collect();
         let renamed = &*loaded.renamed[0].1;
         assert_eq!(names, [(1, "t"), (3, "x"), (4, "y"), (2, renamed)]);
-        assert!(renamed.starts_with("x.") && loaded.is_behind);
+        assert!(renamed.starts_with("x.") && loaded.needs_rewrite);
         assert_eq!(loaded.catalog.topics[0].partitions, 4);
         assert_eq!(loaded.catalog.directories.len(), 2);
-        assert!(!Catalog::merged(vec![b.clone(), b]).is_behind);
+        assert!(!Catalog::merged(vec![b.clone(), b]).needs_rewrite);
     }
 }

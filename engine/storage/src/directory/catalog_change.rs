@@ -29,7 +29,7 @@ pub struct CatalogChange {
 /// The partitions of one topic that this broker gains and loses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// The topic.
+    /// The topic of these partitions.
     pub topic_id: TopicId,
     /// The indexes of the new replicas.
     pub added: Vec<i32>,

@@ -22,7 +22,7 @@ pub(super) fn put_topic(out: &mut Vec<u8>, topic: &Topic) -> Option<()> {
     put_settings(out, &topic.settings)
 }
 
-/// So many bytes off the front.
+/// Splits `len` bytes off the front of `rest`.
 pub(super) fn take<'a>(rest: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
     let (taken, tail) = rest.split_at_checked(len)?;
     *rest = tail;

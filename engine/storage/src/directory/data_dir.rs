@@ -1,4 +1,5 @@
-//! A data directory: whose it is, whether it was left clean, and its lock.
+//! Opens and locks a log directory, and maintains its superblock: the owner, the clean-shutdown
+//! flag and the list of journals.
 
 use crate::StorageError;
 use crate::directory::reserve::{Reserve, with_reserve};
@@ -15,7 +16,7 @@ const KAFKA_MARKER: &str = "meta.properties";
 /// The subdirectory in which a restore builds a data directory. A start refuses a directory that has it and no superblock.
 pub const RESTORE_STAGING: &str = "restore-incomplete";
 
-/// An open, locked data directory.
+/// An open log directory. It stays locked until this value is dropped.
 pub struct DataDir {
     path: PathBuf,
     superblock: Superblock,
@@ -25,21 +26,22 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens or makes one directory; see `open_all`.
+    /// Opens or creates one directory, as `open_all` does.
     ///
     /// # Errors
     /// As `open_all`.
     pub async fn open(path: &Path, node_id: BrokerId) -> Result<Self, StorageError> {
         let (mut opened, mut failed) = Self::open_all(&[path.to_owned()], node_id).await?;
-        opened.pop().ok_or_else(|| failed.pop().expect("one or the other").1)
+        opened.pop().ok_or_else(|| failed.pop().expect("the directory was opened or has failed").1)
     }
 
-    /// Opens or makes the directories of a node, locks them, and durably notes in each that it is in
-    /// use, with an incarnation above that of all. Those whose disk fails come back apart.
+    /// Opens or creates the directories of a node and locks them. Durably marks each as in use,
+    /// with an incarnation above that of all of them. Directories with disk errors are returned
+    /// separately.
     ///
     /// # Errors
-    /// One is in use by another process, belongs to another node or cluster, or is of another format
-    /// version; the text says what to do.
+    /// A directory is in use by another process, belongs to another node or cluster, or has an
+    /// unsupported format version. The text has the remedy.
     pub async fn open_all(
         paths: &[PathBuf],
         node_id: BrokerId,
@@ -66,7 +68,7 @@ impl DataDir {
         }
         let incarnation = known().map(|superblock| superblock.incarnation).max().unwrap_or(0) + 1;
         let mut opened = Vec::new();
-        for (path, (lock, stored, is_damaged)) in locked {
+        for (path, (lock, stored, has_bad_copy)) in locked {
             let versions = stored.as_ref().map_or(Versions::CURRENT, |stored| stored.versions);
             let is_upgrade =
                 stored.as_ref().is_some_and(|stored| stored.format_version < versions.format());
@@ -84,20 +86,27 @@ impl DataDir {
                 journals: stored.map(|stored| stored.journals).unwrap_or_default(),
             };
             let mut dir = Self { path: path.clone(), superblock, was_clean, is_new, _lock: lock };
-            match dir.begin(is_damaged || is_upgrade || is_new).await {
+            match dir.begin(has_bad_copy || is_upgrade || is_new).await {
                 Ok(()) => opened.push(dir),
                 Err(error) => failed.push((path.clone(), error)),
             }
         }
-        assert_eq!(opened.len() + failed.len(), paths.len(), "each is opened or has failed");
-        assert!(opened.iter().all(|dir| dir.superblock.incarnation == incarnation), "one start");
+        assert_eq!(
+            opened.len() + failed.len(),
+            paths.len(),
+            "each directory was opened or has failed"
+        );
+        assert!(
+            opened.iter().all(|dir| dir.superblock.incarnation == incarnation),
+            "all directories have the same incarnation"
+        );
         Ok((opened, failed))
     }
 
-    /// Locks a directory that exists, without noting a start: for tools.
+    /// Locks an existing directory for an offline tool, without recording a start.
     ///
     /// # Errors
-    /// In use, unreadable, or no data directory.
+    /// The directory is in use, unreadable, or not a Weir log directory.
     pub async fn hold(path: &Path) -> Result<(File, Superblock), StorageError> {
         let unusable = |why: String| StorageError::Unusable(format!("{}: {why}", path.display()));
         let (Some(superblock), _) = Self::read_superblock(path).await? else {
@@ -116,17 +125,19 @@ impl DataDir {
         Ok((lock, superblock))
     }
 
-    /// Notes, in a directory that is held, that a repair left these journals alone.
+    /// Records that these are the only journals after a repair. The caller has locked the directory
+    /// with `hold`.
     ///
     /// # Errors
-    /// The disk's.
-    pub async fn note_repaired(
+    /// An I/O error.
+    pub async fn record_repair(
         path: &Path,
         journals: Vec<KnownJournal>,
     ) -> Result<(), StorageError> {
         let (Some(mut superblock), _) = Self::read_superblock(path).await? else { return Ok(()) };
         superblock.journals = KnownJournals { start: superblock.incarnation, journals };
-        // The journal was written as this program does it: older ones are not to read it.
+        // The repair wrote the journal in this release's version, so older releases must refuse the
+        // directory.
         superblock.versions.journal = JOURNAL_VERSION;
         for _ in 0..2 {
             Self::store_superblock(path, &mut superblock).await?;
@@ -137,11 +148,12 @@ impl DataDir {
     async fn begin(&mut self, both_copies: bool) -> Result<(), StorageError> {
         self.write_superblock().await?;
         if both_copies {
-            // Both copies know this start: they never differ by more than one, nor in their format, so
-            // that an older program finds none that it would take.
+            // Write both copies, so that they differ by at most one start and have the same format.
+            // An older release then finds no copy that it accepts.
             self.write_superblock().await?;
         }
-        // At every start: a crash may have come between making these names and making them last.
+        // Sync at every start, because a crash may have come between creating these directory
+        // entries and syncing them.
         let path = self.path.clone();
         for made in [Some(&*path), path.parent().filter(|p| !p.as_os_str().is_empty())] {
             let Some(made) = made else { continue };
@@ -157,7 +169,7 @@ impl DataDir {
         let unusable = |why: String| StorageError::Unusable(format!("{}: {why}", path.display()));
         let refused = |error: &io::Error, why: &str| {
             match error.raw_os_error() {
-                // EIO and a read-only file system are the disk's; the rest is the operator's.
+                // EIO and EROFS are disk failures. Other errors are configuration mistakes.
                 Some(5 | 30) => StorageError::of(path, "open", error),
                 _ if error.kind() == io::ErrorKind::AlreadyExists => unusable(
                     "the path is a file or a dangling link, not a directory; choose another \
@@ -182,12 +194,12 @@ impl DataDir {
                     .into(),
             ));
         }
-        let (stored, is_damaged) = Self::read_superblock(path).await?;
+        let (stored, has_bad_copy) = Self::read_superblock(path).await?;
         if stored.is_none() {
             Self::check_new(path)?;
         }
         Self::check_node(path, stored.as_ref(), node_id)?;
-        Ok((lock, stored, is_damaged))
+        Ok((lock, stored, has_bad_copy))
     }
 
     /// Checks, without a lock or a write, that this node may use a directory. Returns its superblock, or `None` if
@@ -265,8 +277,9 @@ impl DataDir {
         has("__cluster_metadata-0") && !has(crate::directory::notes::MEMBER_OF) && is_empty
     }
 
-    /// Something in a directory that was never ours: another program's data, which is not to be mixed with ours. What
-    /// cannot be listed is told of when it is opened.
+    /// The name of another program's file in a directory that has no superblock. Weir must not mix
+    /// its data with such files. A directory that cannot be listed is reported later, when it is
+    /// opened.
     fn foreign_file(path: &Path) -> Option<String> {
         let names = fs::list(path).ok()?;
         let is_ours = |name: &str| {
@@ -286,12 +299,13 @@ impl DataDir {
         if names.iter().any(|name| name.starts_with("superblock.")) {
             return None;
         }
-        // A file system's own directory, and hidden files, are nobody's data.
+        // `lost+found` and hidden files do not count as data.
         let is_nothing = |name: &str| name == "lost+found" || name.starts_with('.');
         names.into_iter().find(|name| !is_ours(name) && !is_nothing(name))
     }
 
-    /// A directory without a superblock is new only if nothing else is in it either.
+    /// Checks that a directory without a superblock is really new: it has no partitions and no
+    /// journals.
     fn check_new(path: &Path) -> Result<(), StorageError> {
         let partitions = path.join("partitions");
         for dir in [&partitions, &path.join("journal")] {
@@ -312,7 +326,7 @@ impl DataDir {
         Ok(())
     }
 
-    /// The newest good copy, and whether the other one is damaged or missing.
+    /// Returns the newest valid copy, and whether the other copy is corrupt or missing.
     async fn read_superblock(path: &Path) -> Result<(Option<Superblock>, bool), StorageError> {
         let (mut best, mut damaged): (Option<Superblock>, _) = (None, None);
         let mut is_missing = false;
@@ -328,7 +342,7 @@ impl DataDir {
                         return Err(StorageError::Unusable(format!("{}: {why}", file.display())));
                     }
                     Err(why) => {
-                        let is_other = Superblock::is_whole(&bytes);
+                        let is_other = Superblock::is_intact(&bytes);
                         damaged = Some((file, why, is_other));
                     }
                 },
@@ -337,7 +351,8 @@ impl DataDir {
             }
         }
         match (best, damaged) {
-            // Of another version, or no directory of ours at all: someone has to look. Rot is this directory's alone.
+            // Another format version, or not a Weir directory at all: the start is refused.
+            // Corruption takes only this directory offline.
             (None, Some((file, why, is_other))) if is_other || Self::check_new(path).is_ok() => {
                 Err(StorageError::Unusable(format!("{}: {why}", file.display())))
             }
@@ -348,7 +363,8 @@ impl DataDir {
                      restore one of them from a backup",
             }),
             (Some(mut best), damaged) if damaged.is_some() || is_missing => {
-                // The other copy may have been the newer one, of one start more. It is written next.
+                // The lost copy may have been the newer one, with the next incarnation. The next
+                // write replaces that copy.
                 best.incarnation += 1;
                 best.generation += 2;
                 best.clean = false;
@@ -372,7 +388,8 @@ impl DataDir {
         let file = path.join(format!("superblock.{}", superblock.generation % 2));
         let bytes = superblock.encode();
         let found = File::open(&file, OpenOptions::default()).and_then(|file| file.len());
-        // In place once it is there: a start must not need space. What is torn then is made up for by the other copy.
+        // Overwrite an existing copy in place, because a start must not need space. The other copy
+        // covers a torn write.
         let is_there = found.is_ok_and(|len| len >= bytes.len() as u64);
         let write = async || {
             let written = if is_there {
@@ -382,15 +399,19 @@ impl DataDir {
             };
             written.map_err(|error| StorageError::of(&file, "replace", &error))
         };
-        // Some file systems write in place nowhere.
+        // Copy-on-write file systems need space even for an overwrite.
         with_reserve(&Reserve::of(path), write).await
     }
 
-    /// Notes the journals that this start has begun, before anything in them counts: from then on they must be there.
+    /// Records the journals that this start has opened, before any write in them is acknowledged.
+    /// From then on, recovery treats a missing journal as data loss.
     ///
     /// # Errors
-    /// The disk's.
-    pub async fn note_journals(&mut self, journals: Vec<KnownJournal>) -> Result<(), StorageError> {
+    /// An I/O error.
+    pub async fn record_journals(
+        &mut self,
+        journals: Vec<KnownJournal>,
+    ) -> Result<(), StorageError> {
         let names = |journals: &[KnownJournal]| -> Vec<(u32, u64)> {
             journals.iter().map(|journal| (journal.shard, journal.id)).collect()
         };
@@ -399,8 +420,8 @@ impl DataDir {
         if known.start == self.superblock.incarnation && known.journals == journals {
             return Ok(());
         }
-        // Others than before, or fewer: those that are not used any more are about to go, and neither copy may
-        // ask for them.
+        // If the set of journals has changed, write both copies. The unused journals are about to
+        // be removed, and neither copy may still list them.
         let are_others = names(&self.superblock.journals.journals) != names(&journals);
         let journals = KnownJournals { start: self.superblock.incarnation, journals };
         let before = std::mem::replace(&mut self.superblock.journals, journals);
@@ -409,7 +430,7 @@ impl DataDir {
             written = self.write_superblock().await;
         }
         if written.is_err() {
-            // It is tried again: what may not be on the disk is not taken for noted.
+            // The list may not be durable, so the next attempt must write it again.
             self.superblock.journals = before;
         }
         written
@@ -458,62 +479,63 @@ impl DataDir {
         self.write_superblock().await
     }
 
-    /// Where it is.
+    /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What it knows of itself.
+    /// The directory's identity and state.
     #[must_use]
     pub fn superblock(&self) -> &Superblock {
         &self.superblock
     }
 
-    /// The leader epoch of this start: never used before in this directory.
+    /// The leader epoch of this start, which no earlier start in this directory has used.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(i32::try_from(self.superblock.incarnation).expect("starts stay below 2^31"))
     }
 
-    /// Whether it was left clean, so that logs need not be scanned.
+    /// Whether the last shutdown was clean.
     #[must_use]
     pub fn was_clean(&self) -> bool {
         self.was_clean
     }
 
-    /// Whether this start made it.
+    /// Whether this start created the directory.
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.is_new
     }
 
-    /// The partitions that have a directory here.
+    /// The partitions that have a subdirectory here.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub fn partitions(&self) -> Result<Vec<TopicPartition>, StorageError> {
         let root = self.path.join("partitions");
         let names = fs::list(&root).map_err(|error| StorageError::of(&root, "list", &error))?;
         Ok(names.iter().filter_map(|name| TopicPartition::parse(name)).collect())
     }
 
-    /// Whether a partition's directory holds nothing: it was made, and its topic never was.
+    /// Whether a partition's directory has no files, as after a topic creation that did not
+    /// complete.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub fn is_empty(&self, partition: TopicPartition) -> Result<bool, StorageError> {
         let dir = self.path.join("partitions").join(partition.to_string());
         let names = fs::list(&dir).map_err(|error| StorageError::of(&dir, "list", &error))?;
         Ok(names.is_empty())
     }
 
-    /// Notes a clean stop, once every log was closed.
+    /// Records a clean shutdown. Every log must be closed.
     ///
     /// # Errors
-    /// The disk's; the next start then scans.
+    /// An I/O error. The next start then treats the shutdown as unclean.
     pub async fn close_clean(mut self) -> Result<(), StorageError> {
-        assert!(!self.superblock.clean, "a directory that is used is not clean");
+        assert!(!self.superblock.clean, "an open directory is not marked clean");
         self.superblock.clean = true;
         self.write_superblock().await
     }

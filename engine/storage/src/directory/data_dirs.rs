@@ -1,8 +1,9 @@
-//! The data directories of a node at a start: what each holds, and what they say together.
+//! Reads the log directories of a node at startup, and merges their contents.
 //!
-//! In: paths. Out: the catalog, what the journals know, and where each partition is. A start makes no partition and
-//! removes none but those of topics that the catalog knows as deleted: what is found nowhere is refused, what nobody
-//! knows is kept.
+//! In: paths. Out: the catalog, the replayed journals, and the directory of each partition.
+//! Recovery never creates a partition, and removes records only of topics that the catalog lists as
+//! deleted. A partition that is in no directory stays offline, and a partition of an unknown topic
+//! is kept.
 
 use crate::StorageError;
 use crate::directory::catalog::{Catalog, LoadedCatalog};
@@ -23,58 +24,58 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const TRIES: usize = 5;
-const BETWEEN_TRIES: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Where the log of a partition is.
+/// The location of a partition's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// In the directory of this number.
+    /// In the log directory with this index.
     In(usize),
-    /// In more than one, each with records.
+    /// In several log directories, each with records. The partition stays offline.
     InSeveral(Vec<PathBuf>),
 }
 
-/// One usable data directory.
+/// One usable log directory.
 pub struct FoundDir {
-    /// It, locked.
+    /// The locked directory.
     pub dir: DataDir,
-    /// What its journals know.
+    /// The replayed contents of its journals.
     pub replay: Replay,
-    /// Its reserve.
+    /// Its reserved disk space.
     pub reserve: Arc<Reserve>,
 }
 
-/// What all shards need to open their logs; directories by number.
+/// The input that all shards need to open their logs. The vectors are indexed by log directory.
 #[derive(Default)]
 pub struct Recovery {
-    /// What the journals of each directory know.
+    /// The replayed journals of each directory.
     pub replays: Vec<Replay>,
-    /// Where each partition that the catalog knows is.
+    /// The location of each partition of the catalog that was found.
     pub places: BTreeMap<TopicPartition, Place>,
-    /// What the last process had only in memory.
+    /// The records that the previous process left in the shared-memory tail cache.
     pub left: Arc<LeftTails>,
-    /// How far what others have, too, was known to be committed, in each directory.
+    /// The high watermark checkpoint of each directory.
     pub committed: Vec<HighWatermarks>,
 }
 
-/// What a start found.
+/// The result of reading the log directories at startup.
 pub struct Found {
-    /// Usable directories; at least one.
+    /// The usable directories. There is at least one.
     pub dirs: Vec<FoundDir>,
-    /// Those that cannot be used, and why.
+    /// The unusable directories, with their errors.
     pub failed: Vec<(PathBuf, StorageError)>,
-    /// The topics.
+    /// The merged catalog.
     pub catalog: Catalog,
-    /// Where each partition that the catalog knows is.
+    /// The location of each partition of the catalog that was found.
     pub places: BTreeMap<TopicPartition, Place>,
-    /// What the operator should read, each a sentence.
+    /// Log messages for the operator.
     pub warnings: Vec<String>,
-    /// Every directory holds the catalog.
+    /// Whether every usable directory holds the current catalog.
     is_stored: bool,
 }
 
 impl Found {
-    /// The directories, with their reserves; and what their logs are opened with.
+    /// Returns the directories with their reserves, and the input for opening their logs.
     #[must_use]
     pub fn split(self) -> (Vec<(DataDir, Arc<Reserve>)>, Recovery) {
         let (mut dirs, mut replays) = (Vec::new(), Vec::new());
@@ -85,23 +86,24 @@ impl Found {
         (dirs, Recovery { replays, places: self.places, ..Recovery::default() })
     }
 
-    /// What changes the catalog from here on.
+    /// Creates the store through which all later catalog changes go.
     #[must_use]
     pub fn catalog_store(&self) -> CatalogStore {
         CatalogStore::new(self.catalog.clone(), self.is_complete(), self.is_stored)
     }
 
-    /// Whether all directories that may hold partitions are there.
+    /// Whether all directories that may hold partitions are present and usable.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        self.failed.is_empty() && are_all(&self.catalog, &self.dirs)
+        self.failed.is_empty() && has_all_directories(&self.catalog, &self.dirs)
     }
 }
 
-/// Locks and reads the directories, and puts in order what the last process left half done.
+/// Locks and reads the directories, and completes or rolls back what the previous process left
+/// unfinished.
 ///
 /// # Errors
-/// None of them can be used, or one belongs elsewhere; the text says what to do.
+/// No directory is usable, or one belongs to another node or cluster. The text has the remedy.
 pub async fn find(paths: &[PathBuf], node_id: BrokerId) -> Result<Found, StorageError> {
     find_within(paths, node_id, usize::MAX).await
 }
@@ -127,9 +129,9 @@ pub async fn find_within(
                 partitions,
             ))
         };
-        match patiently(read).await {
+        match retry_transient(read).await {
             Ok((mut replay, partitions)) => {
-                replay.was_cut_short = !dir.was_clean();
+                replay.was_unclean = !dir.was_clean();
                 let reserve = Arc::new(Reserve::of(dir.path()));
                 dirs.push(FoundDir { dir, replay, reserve });
                 listed.push(partitions);
@@ -137,9 +139,9 @@ pub async fn find_within(
             Err(error) => failed.push((dir.path().to_owned(), error)),
         }
     }
-    let LoadedCatalog { mut catalog, damaged, renamed, mut is_behind } =
+    let LoadedCatalog { mut catalog, corrupt: damaged, renamed, needs_rewrite: mut is_behind } =
         load_catalog(&mut dirs, &mut listed, &mut failed).await?;
-    settle_moves(&catalog, &mut dirs, &mut listed, &mut failed).await?;
+    recover_moves(&catalog, &mut dirs, &mut listed, &mut failed).await?;
     let mut warnings = Vec::new();
     for path in damaged {
         warnings.push(format!(
@@ -168,8 +170,8 @@ pub async fn find_within(
     is_behind |= !new.is_empty();
     catalog.directories.extend(new);
     if missing == 0 && found.failed.is_empty() && !catalog.deleted.is_empty() && !is_behind {
-        // Nothing of them is left anywhere, and no copy names them: one that is behind could bring them back if the
-        // store below is cut short.
+        // No directory holds these topics, and no copy of the catalog names them. An outdated copy
+        // could bring them back if the write below were interrupted.
         catalog.deleted.clear();
         is_behind = true;
     }
@@ -181,18 +183,21 @@ pub async fn find_within(
     Ok(found)
 }
 
-/// Tries again, a few times, what failed for want of files or memory: that is no directory's fault.
-async fn patiently<T>(work: impl AsyncFn() -> Result<T, StorageError>) -> Result<T, StorageError> {
+/// Retries transient errors a few times. A lack of file descriptors or memory must not take a
+/// directory offline.
+async fn retry_transient<T>(
+    work: impl AsyncFn() -> Result<T, StorageError>,
+) -> Result<T, StorageError> {
     for _ in 1..TRIES {
         match work().await {
-            Err(error) if error.is_passing() => timer::sleep(BETWEEN_TRIES).await,
+            Err(error) if error.is_transient() => timer::sleep(RETRY_BACKOFF).await,
             other => return other,
         }
     }
     work().await
 }
 
-/// The catalog of all directories; one whose copies cannot be read is not used.
+/// Loads the merged catalog. A directory whose copies cannot be read is moved to `failed`.
 async fn load_catalog(
     dirs: &mut Vec<FoundDir>,
     listed: &mut Vec<Vec<TopicPartition>>,
@@ -201,7 +206,7 @@ async fn load_catalog(
     let mut at = 0;
     while at < dirs.len() {
         let load = async || Catalog::load_all(&[dirs[at].dir.path()]).await;
-        match patiently(load).await {
+        match retry_transient(load).await {
             Err(error) if !matches!(error, StorageError::Corrupt { .. }) => {
                 failed.push((dirs.remove(at).dir.path().to_owned(), error));
                 listed.remove(at);
@@ -224,8 +229,9 @@ async fn load_catalog(
     Ok(loaded)
 }
 
-/// Puts in order what moves between directories have left; one in which that fails is not used.
-async fn settle_moves(
+/// Recovers from interrupted moves between directories. A directory in which that fails is moved to
+/// `failed`.
+async fn recover_moves(
     catalog: &Catalog,
     dirs: &mut Vec<FoundDir>,
     listed: &mut Vec<Vec<TopicPartition>>,
@@ -233,12 +239,12 @@ async fn settle_moves(
 ) -> Result<(), StorageError> {
     let mut tries = 1;
     while catalog.directories.len() > 1 || dirs.len() > 1 {
-        let are_all = are_all(catalog, dirs) && failed.is_empty();
+        let are_all = has_all_directories(catalog, dirs) && failed.is_empty();
         let paths: Vec<&Path> = dirs.iter().map(|found| found.dir.path()).collect();
-        let Err((number, error)) = moves::settle(&paths, listed, are_all).await else { break };
-        if error.is_passing() && tries < TRIES {
+        let Err((number, error)) = moves::recover(&paths, listed, are_all).await else { break };
+        if error.is_transient() && tries < TRIES {
             tries += 1;
-            timer::sleep(BETWEEN_TRIES).await;
+            timer::sleep(RETRY_BACKOFF).await;
         } else if dirs.len() == 1 {
             return Err(error);
         } else {
@@ -249,14 +255,14 @@ async fn settle_moves(
     Ok(())
 }
 
-/// Whether no directory is missing that may hold partitions.
-fn are_all(catalog: &Catalog, dirs: &[FoundDir]) -> bool {
+/// Whether every directory that may hold partitions is present.
+fn has_all_directories(catalog: &Catalog, dirs: &[FoundDir]) -> bool {
     let is_there =
         |id: &TopicId| dirs.iter().any(|found| found.dir.superblock().directory_id == *id);
     catalog.directories.iter().all(is_there)
 }
 
-/// Removes what is left of a deleted topic's partition; says what came of it.
+/// Removes a leftover partition of a deleted topic. Returns the log message.
 async fn remove_deleted(data_dir: &Path, id: TopicPartition) -> String {
     match remove_partition(data_dir, id).await {
         Ok(()) => format!(
@@ -269,23 +275,25 @@ async fn remove_deleted(data_dir: &Path, id: TopicPartition) -> String {
     }
 }
 
-/// Whether the catalog has a partition that was found.
+/// Whether the catalog lists a partition that was found on disk as local.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listed {
     Yes,
-    /// It was to go, or to come, and has records: whoever decides that does so anew.
+    /// It was being added or removed and has records, so it is listed again and the controller
+    /// decides.
     Again,
-    /// The same, without records.
+    /// It was being added or removed and has no records.
     Unused,
 }
 
-/// Looks a partition of a known topic up among those that are here; `here` is changed if it is to be listed again.
+/// Looks a partition of a known topic up among the local partitions. An unlisted partition with
+/// records is added to `local_partitions`.
 fn is_listed(
     here: &mut BTreeMap<TopicId, BTreeSet<i32>>,
     id: TopicPartition,
     is_empty: impl Fn() -> bool,
 ) -> Listed {
-    assert!(id.partition.0 >= 0, "no other names are read as partitions");
+    assert!(id.partition.0 >= 0, "a parsed partition index is not negative");
     match here.get_mut(&id.topic_id) {
         Some(listed) if !listed.contains(&id.partition.0) => {
             if is_empty() {
@@ -298,7 +306,8 @@ fn is_listed(
     }
 }
 
-/// Removes a partition's empty directory: it was made for a topic that never was.
+/// Removes the empty directory of a partition whose creation did not complete, unless a log
+/// directory is missing.
 fn remove_unused(data_dir: &Path, id: TopicPartition, is_complete: bool) {
     if is_complete {
         let _ = runtime::fs::remove_dir(&data_dir.join("partitions").join(id.to_string()));
@@ -306,14 +315,15 @@ fn remove_unused(data_dir: &Path, id: TopicPartition, is_complete: bool) {
 }
 
 impl Found {
-    /// Finds out where each partition is. True if the catalog was changed: it was behind.
+    /// Locates each partition. Returns true if it changed the catalog, which lacked a partition
+    /// that has records.
     async fn place_partitions(
         &mut self,
         catalog: &mut Catalog,
         listed: &[Vec<TopicPartition>],
     ) -> bool {
-        // While a directory is missing, its catalog may know what nobody else does.
-        let is_complete = self.failed.is_empty() && are_all(catalog, &self.dirs);
+        // While a directory is missing, its catalog may list topics that no other catalog has.
+        let is_complete = self.failed.is_empty() && has_all_directories(catalog, &self.dirs);
         let mut topics: BTreeMap<_, _> =
             catalog.topics.iter_mut().map(|topic| (topic.id, topic)).collect();
         let mut grew = false;
@@ -352,7 +362,7 @@ impl Found {
                         topic.partitions
                     ));
                 }
-                let was_to_be = is_listed(&mut catalog.here, id, is_empty);
+                let was_to_be = is_listed(&mut catalog.local_partitions, id, is_empty);
                 if was_to_be == Listed::Unused {
                     remove_unused(&path, id, is_complete);
                     continue;
@@ -376,7 +386,8 @@ impl Found {
         grew
     }
 
-    /// Where a partition is that was found once more: an empty directory is none.
+    /// The location of a partition that was also found in directory `number`. An empty partition
+    /// directory is ignored.
     fn also_in(&self, id: TopicPartition, known: Place, number: usize) -> Place {
         let path = |number: usize| self.dirs[number].dir.path().to_owned();
         let is_empty = |number: usize| self.dirs[number].dir.is_empty(id);
@@ -393,7 +404,7 @@ impl Found {
         }
     }
 
-    /// Stores the catalog everywhere. On a full disk the next change does.
+    /// Stores the catalog in all directories. If a disk is full, the next catalog change stores it.
     async fn store(&mut self, catalog: &Catalog) -> Result<(), StorageError> {
         let store = async || {
             let paths: Vec<&Path> = self.dirs.iter().map(|found| found.dir.path()).collect();
@@ -418,7 +429,7 @@ impl Found {
                     }
                 }
                 self.dirs = kept;
-                // Partitions of a directory that has just failed are found nowhere any more.
+                // The partitions of a directory that has just failed no longer have a location.
                 let place = |place: Place| match place {
                     Place::In(number) => {
                         numbers.iter().position(|kept| *kept == number).map(Place::In)
@@ -428,11 +439,13 @@ impl Found {
                 let places = std::mem::take(&mut self.places).into_iter();
                 self.places = places.filter_map(|(id, at)| Some((id, place(at)?))).collect();
                 match self.dirs.is_empty() {
-                    true => Err(failed.into_iter().next().expect("one at least failed").1),
+                    true => {
+                        Err(failed.into_iter().next().expect("at least one directory failed").1)
+                    }
                     false => Ok(()),
                 }
             }
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 self.warnings.push(format!("Could not rewrite the catalog: {error}."));
                 Ok(())
             }

@@ -1,4 +1,5 @@
-//! How far the partitions of a data directory that other brokers have, too, are known to be committed: for the next start.
+//! The high watermark checkpoint of a log directory's replicated partitions, which the next start
+//! reads.
 
 use crate::StorageError;
 use model::crc32c::checksum;
@@ -8,29 +9,30 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// The HighWatermark of each partition.
+/// The high watermark of each partition.
 pub type HighWatermarks = BTreeMap<TopicPartition, Offset>;
 
 const NAME: &str = "high-watermarks";
 
-/// Where they are noted in a data directory.
+/// The path of the checkpoint in a log directory.
 #[must_use]
 pub fn path(dir: &Path) -> PathBuf {
     dir.join(NAME)
 }
 
-/// Reads what was noted. A file that a power cut has left half written says nothing: the leaders, or those in sync, tell
-/// again what is committed.
+/// Reads the checkpoint. A missing or torn file yields no entries, and replication establishes the
+/// high watermarks again.
 pub async fn read(dir: &Path) -> HighWatermarks {
     let bytes = fs::read(&path(dir)).await.unwrap_or_default();
     decode(&bytes).unwrap_or_default()
 }
 
-/// Notes them. Durable before this returns only if `durably`, which disturbs the disk's other writers. If that fails,
-/// nothing is noted any more: too little does no harm, and what was there may be too much.
+/// Writes the checkpoint. It is fsynced only if `durably` is set, because that slows the disk's
+/// other writers. If such a write fails, the file is removed: a low high watermark is harmless, but
+/// the old one may be too high.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub async fn write(dir: &Path, known: &HighWatermarks, durably: bool) -> Result<(), StorageError> {
     let (path, text) = (path(dir), encode(known));
     let written = match durably {
@@ -43,11 +45,11 @@ pub async fn write(dir: &Path, known: &HighWatermarks, durably: bool) -> Result<
     written.map_err(|error| StorageError::of(&path, "replace", &error))
 }
 
-/// A line for each, and one with the checksum of those before it.
+/// Encodes one line per partition, and a last line with the checksum of the others.
 fn encode(known: &HighWatermarks) -> String {
     let mut text = String::with_capacity(48 * (known.len() + 1));
     for (id, offset) in known {
-        assert!(offset.0 >= 0, "an offset of a record, or of the next one");
+        assert!(offset.0 >= 0, "a high watermark is not negative");
         let _ = writeln!(text, "{id} {offset}");
     }
     let sum = checksum(text.as_bytes());
@@ -76,7 +78,7 @@ mod tests {
     use model::{PartitionIndex, TopicId};
 
     #[test]
-    fn what_is_noted_is_read_and_what_is_torn_is_not() {
+    fn checkpoint_round_trips_and_is_ignored_if_torn_or_corrupt() {
         let id = |index| TopicPartition {
             topic_id: TopicId::from_random([7; 16]),
             partition: PartitionIndex(index),
@@ -86,10 +88,10 @@ mod tests {
         assert_eq!(decode(text.as_bytes()), Some(known));
         assert_eq!(decode(encode(&HighWatermarks::new()).as_bytes()), Some(HighWatermarks::new()));
         for end in 0..text.len() {
-            assert_eq!(decode(&text.as_bytes()[..end]), None, "cut at {end}");
-            let mut rotten = text.clone().into_bytes();
-            rotten[end] ^= 1;
-            assert_eq!(decode(&rotten), None, "a wrong byte at {end}");
+            assert_eq!(decode(&text.as_bytes()[..end]), None, "truncated at {end}");
+            let mut corrupt = text.clone().into_bytes();
+            corrupt[end] ^= 1;
+            assert_eq!(decode(&corrupt), None, "a wrong byte at {end}");
         }
     }
 }

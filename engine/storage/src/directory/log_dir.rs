@@ -1,4 +1,5 @@
-//! One shard's part of a data directory: where its logs are, their memory, their journal, its health.
+//! One shard's view of a log directory: the path, tail cache, journal, open files and health that
+//! its logs share.
 
 use crate::StorageError;
 use crate::directory::pacer::Pacer;
@@ -22,21 +23,22 @@ use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Files that the logs of one shard keep open in one directory, unless told otherwise.
+/// The default limit on the open files of one shard's logs in one directory.
 const OPEN_FILES_MAX: usize = 2_000;
-/// Logs that are gone are looked for among at least so many.
+/// The smallest length at which `kept_open` is purged of dropped logs.
 const KEPT_OPEN_MAX: usize = 64;
 
-/// Most bytes one read takes from disk, unless the first batch is larger.
+/// The most bytes that one read returns from disk, unless the first batch is larger.
 pub(crate) const DISK_READ_BYTES: usize = 1024 * 1024;
-/// With what lies between it and the index's entry, in whole blocks.
+/// The size of a read buffer: `DISK_READ_BYTES`, plus the distance from the preceding index entry
+/// and block alignment.
 pub(crate) const WINDOW_BYTES: usize =
     DISK_READ_BYTES + INDEX_INTERVAL_BYTES as usize + DISK_BLOCK_BYTES;
 const WINDOWS_KEPT: usize = 16;
-/// A read of so much is large: its memory is used again, and it ends with a batch.
+/// A read of at least this size uses a pooled buffer, and ends at a batch boundary.
 pub(crate) const LARGE_READ_BYTES: usize = 256 * 1024;
 
-/// Whether a directory still takes writes; shared by all shards.
+/// Whether a log directory is online. All shards share it.
 pub struct Health {
     offline: AtomicBool,
     failure: OnceLock<StorageError>,
@@ -56,14 +58,14 @@ impl fmt::Debug for Health {
 }
 
 impl Health {
-    /// Of a directory that works. `on_failure` is told the first failure, once, by whoever met it.
+    /// Starts online. The thread that hits the first failure calls `on_failure`, once.
     #[must_use]
     pub fn new(on_failure: impl Fn(&StorageError) + Send + Sync + 'static) -> Self {
         let offline = AtomicBool::default();
         Self { offline, failure: OnceLock::new(), on_failure: Box::new(on_failure) }
     }
 
-    /// Whether a write or sync failed in it.
+    /// Whether a write or fsync has failed in the directory.
     #[must_use]
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Relaxed)
@@ -75,23 +77,24 @@ impl Health {
         self.failure.get()
     }
 
-    /// A write or sync failed: nothing in the directory is trusted until the next start.
+    /// Takes the directory offline until the next start, because its content is unknown after a
+    /// failed write or fsync.
     pub fn set_offline(&self, failure: &StorageError) {
         if !self.offline.swap(true, Ordering::SeqCst) {
             let _ = self.failure.set(failure.clone());
             (self.on_failure)(failure);
         }
-        assert!(self.is_offline(), "what has failed stays so");
+        assert!(self.is_offline(), "an offline directory stays offline");
     }
 }
 
 /// Calls `Log::release_preallocated` for all logs of a directory, on every shard.
 pub type SpaceReclaimer = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// What the logs of one shard in one data directory share.
+/// The resources that one shard's logs in one log directory share.
 pub struct LogDir {
     path: PathBuf,
-    /// The directory's, as its superblock says.
+    /// The directory id from the superblock.
     id: Cell<TopicId>,
     pub(crate) direct: bool,
     pub(crate) cache: Rc<TailCache>,
@@ -99,31 +102,32 @@ pub struct LogDir {
     pub(crate) health: Arc<Health>,
     reserve: Arc<Reserve>,
     space_reclaimer: RefCell<Option<SpaceReclaimer>>,
-    /// Blocks in which the last bytes of segments go to disk.
+    /// Buffers for the copy from which a segment's partial last block is written.
     pub(crate) blocks: RefCell<ChunkPool>,
     /// Reused buffers for large reads, because mapping a buffer costs more than the read. They are
     /// in huge pages, which a direct read pins in less than half the CPU time.
     pub(crate) windows: RefCell<ChunkPool>,
     /// How many unused buffers `windows` keeps.
     pub(crate) windows_kept: Cell<usize>,
-    /// Lists of what an operation writes, and of what goes to the journal: as many as were ever in use at once,
-    /// not some in each of thousands of logs.
+    /// Reusable vectors for segment writes and for journal appends. A pool needs only as many as
+    /// are in use at once, instead of some in each of thousands of logs.
     pub(crate) piece_lists: RefCell<Vec<Vec<DiskRange>>>,
     pub(crate) shared_lists: RefCell<Vec<Vec<SharedBytes>>>,
-    /// Where reads have met damage last: the base offset of a segment, and positions in it.
-    pub(crate) rot: RefCell<BTreeMap<TopicPartition, (Offset, RangeInclusive<u32>)>>,
-    /// What its logs wrote without a sync.
+    /// Where a read of each partition last hit corruption: the segment's base offset, and a range
+    /// of positions in it.
+    pub(crate) corruptions: RefCell<BTreeMap<TopicPartition, (Offset, RangeInclusive<u32>)>>,
+    /// Bounds the bytes that its logs have written without an fsync.
     pub(crate) sync_behind: Rc<SyncBehind>,
     pacer: Pacer,
-    /// A log that was opened put something in place that is not durable yet.
-    pub(crate) owes_sync: Cell<bool>,
-    /// The last stop was none.
-    pub(crate) was_cut_short: Cell<bool>,
-    /// Files that its logs may have open.
+    /// Set when recovery of a log leaves data that may not be durable. `sync_recovered` clears it.
+    pub(crate) needs_sync: Cell<bool>,
+    /// Whether the last shutdown was unclean.
+    pub(crate) was_unclean: Cell<bool>,
+    /// The budget of files that its logs may have open.
     files: Rc<Budget>,
-    /// Logs that keep files open, each once, in the order in which they began to; and some that are gone.
+    /// The logs that keep files open, each once, oldest first. It may include dropped logs.
     kept_open: RefCell<VecDeque<Weak<dyn Tenant>>>,
-    /// When there are so many it is looked which are gone.
+    /// The length at which `kept_open` is next purged of dropped logs.
     kept_open_max: Cell<usize>,
     /// Has one reference for each range of a file that a response holds.
     loans: Arc<()>,
@@ -131,7 +135,8 @@ pub struct LogDir {
 }
 
 impl LogDir {
-    /// The logs under `path`/partitions. `direct`: bypass the page cache where the file system can.
+    /// Creates the shared state for the logs in `partitions` under `path`. `direct` bypasses the
+    /// page cache where the file system allows it.
     #[must_use]
     pub fn new(
         path: &Path,
@@ -150,7 +155,7 @@ impl LogDir {
         self.windows.replace(ChunkPool::of_huge_pages(WINDOW_BYTES, count, 0));
     }
 
-    /// As `new`, with a reserve for what deletes.
+    /// As `new`, with reserved disk space for deletions.
     #[must_use]
     pub fn with_reserve(
         path: &Path,
@@ -174,11 +179,11 @@ impl LogDir {
             windows_kept: Cell::new(WINDOWS_KEPT),
             piece_lists: RefCell::default(),
             shared_lists: RefCell::default(),
-            rot: RefCell::default(),
+            corruptions: RefCell::default(),
             sync_behind: SyncBehind::new(),
             pacer: Pacer::default(),
-            owes_sync: Cell::new(false),
-            was_cut_short: Cell::new(false),
+            needs_sync: Cell::new(false),
+            was_unclean: Cell::new(false),
             files: Budget::new(OPEN_FILES_MAX),
             kept_open: RefCell::default(),
             kept_open_max: Cell::new(KEPT_OPEN_MAX),
@@ -187,29 +192,29 @@ impl LogDir {
         })
     }
 
-    /// The data directory.
+    /// The path of the log directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Which directory it is.
+    /// The directory id.
     #[must_use]
     pub fn id(&self) -> TopicId {
         self.id.get()
     }
 
-    /// Says which directory it is, before any log appends.
+    /// Sets the directory id. It must be called before any append.
     pub fn set_id(&self, id: TopicId) {
         self.id.set(id);
     }
 
-    /// Says whether the last stop was none, before any log is opened.
-    pub fn set_cut_short(&self, was_cut_short: bool) {
-        self.was_cut_short.set(was_cut_short);
+    /// Sets whether the last shutdown was unclean. It must be called before any log is opened.
+    pub fn set_unclean(&self, was_unclean: bool) {
+        self.was_unclean.set(was_unclean);
     }
 
-    /// Its journal for this shard.
+    /// This shard's journal in the directory, unless the journal is disabled.
     #[must_use]
     pub fn journal(&self) -> Option<&Rc<Journal>> {
         self.journal.as_ref()
@@ -221,19 +226,20 @@ impl LogDir {
         &self.pacer
     }
 
-    /// Its health.
+    /// Whether the directory is online.
     #[must_use]
     pub fn health(&self) -> &Arc<Health> {
         &self.health
     }
 
-    /// Partitions that were `Log::is_rotten` here; they may be gone.
+    /// The partitions in which a read hit corruption that is not repaired yet. Some may have been
+    /// deleted since.
     #[must_use]
-    pub fn rotten(&self) -> Vec<TopicPartition> {
-        self.rot.borrow().keys().copied().collect()
+    pub fn corrupt_partitions(&self) -> Vec<TopicPartition> {
+        self.corruptions.borrow().keys().copied().collect()
     }
 
-    /// What is kept back for what frees space.
+    /// The disk space that is reserved for operations that free space.
     #[must_use]
     pub fn reserve(&self) -> &Reserve {
         &self.reserve
@@ -249,11 +255,11 @@ impl LogDir {
         self.space_reclaimer.borrow().clone()
     }
 
-    /// Makes the directory of a new partition. It lasts once `sync_names` has run.
+    /// Creates the directory of a new partition. It is durable after `sync_names`.
     ///
     /// # Errors
-    /// The disk's; or there is one, and it holds something.
-    pub fn make_partition(&self, partition: TopicPartition) -> Result<(), StorageError> {
+    /// An I/O error, or the directory exists and is not empty.
+    pub fn create_partition_dir(&self, partition: TopicPartition) -> Result<(), StorageError> {
         let dir = self.partition_path(partition);
         match fs::create_dir(&dir) {
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
@@ -265,7 +271,7 @@ impl LogDir {
         }
     }
 
-    /// Whether the slabs of this shard's logs take more memory than they are meant to.
+    /// Whether this shard's tail cache exceeds its memory budget.
     #[must_use]
     pub fn cache_is_over_budget(&self) -> bool {
         self.cache.is_over_budget()
@@ -277,26 +283,27 @@ impl LogDir {
         self.path.join("partitions").join(partition.to_string())
     }
 
-    /// Makes durable what opening logs found and put in place: after `Log::open` of all, before any of
-    /// them is used and before the journal begins. One sync for all of them.
+    /// Makes everything that recovery found or wrote durable, with one syncfs. Call it after
+    /// `Log::open` of all logs, before any of them is used and before the journal starts.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn sync_recovered(&self) -> Result<(), StorageError> {
-        if !self.owes_sync.get() {
+        if !self.needs_sync.get() {
             return Ok(());
         }
         let synced = fs::sync_file_system(&self.path).await;
         synced.map_err(|error| StorageError::of(&self.path, "syncfs", &error))?;
-        // Owed as long as it did not succeed.
-        self.owes_sync.set(false);
+        // Cleared only on success, so that a retry syncs again.
+        self.needs_sync.set(false);
         Ok(())
     }
 
-    /// How many files its logs may have open; 2,000 unless told. With fewer than logs that are written to, each
-    /// write opens a file and closes another; with fewer than writes under way, these wait.
+    /// Limits the open files of its logs; the default is 2,000. With fewer files than active logs,
+    /// each write opens one file and closes another. With fewer than concurrent writes, the writes
+    /// wait.
     pub fn keep_open(&self, files: usize) {
-        assert!(files > 0, "logs write through files");
+        assert!(files > 0, "the limit on open files is positive");
         self.files.set_max(files);
         self.loans_max.set(files / 16);
         while self.files.held() > files && self.close_oldest() {}
@@ -318,14 +325,16 @@ impl LogDir {
         true
     }
 
-    /// So many bytes may be written and not synced, or a little more; 128 MiB unless told. A start reads them.
-    pub fn leave_unsynced(&self, bytes: u64) {
+    /// Sets how many bytes may be written without an fsync, approximately; the default is 128 MiB.
+    /// Recovery must read these bytes.
+    pub fn set_unsynced_bytes_max(&self, bytes: u64) {
         self.sync_behind.set_bytes_max(bytes);
     }
 
-    /// Waits until one more file may be open. Logs that only keep theirs close them, the one open for longest
-    /// first; this one too, so that none waits for what it has itself.
-    pub(crate) async fn place_for_file(&self, log: &impl Tenant) -> Held {
+    /// Waits for a permit to open one more file. If none is free, `log` closes its own idle files
+    /// first, so that it never waits for a permit that it holds. Then other logs close theirs,
+    /// oldest first.
+    pub(crate) async fn acquire_file_permit(&self, log: &impl Tenant) -> Held {
         if !self.files.has_room(1) {
             log.close_files();
         }
@@ -333,8 +342,8 @@ impl LogDir {
         self.files.take(1).await
     }
 
-    /// Whether a log that opened a file may keep it open: not while others wait for a place, as these have
-    /// closed by then all that was kept.
+    /// Whether a log may keep a file open after use. It may not while other logs wait for a permit,
+    /// because those have already closed all idle files and would not close this one.
     pub(crate) fn may_keep_open(&self, log: &impl Tenant) -> bool {
         if self.files.has_waiters() {
             return false;
@@ -345,17 +354,18 @@ impl LogDir {
                 kept.retain(|log| log.strong_count() > 0);
                 self.kept_open_max.set(KEPT_OPEN_MAX.max(2 * kept.len()));
             }
-            assert!(kept.len() < self.kept_open_max.get(), "those that are gone were taken out");
+            assert!(kept.len() < self.kept_open_max.get(), "dropped logs were purged");
             kept.push_back(log.weak_tenant());
         }
-        assert!(log.marks().is_kept_open.get(), "it is among those that keep files open");
+        assert!(log.marks().is_kept_open.get(), "the log is listed in kept_open");
         true
     }
 
-    /// Makes the names of partition directories durable: after `Log::create`, before they are used.
+    /// Fsyncs the `partitions` directory, which makes its entries durable. Call it after
+    /// `Log::create`, before the log is used.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn sync_names(&self) -> Result<(), StorageError> {
         let partitions = self.path.join("partitions");
         let synced = fs::sync_dir(&partitions).await;
@@ -363,16 +373,17 @@ impl LogDir {
     }
 }
 
-/// Where partitions go that are deleted, until their files are gone.
+/// The directory that holds deleted partitions until their files are removed.
 fn deleted_path(data_dir: &Path) -> PathBuf {
     data_dir.join("deleted")
 }
 
-/// Takes a partition out of a data directory: one rename, whatever its size. Nothing looks for it any more once
-/// `LogDir::sync_names` has run; `sweep_deleted` gives its space back. One that is not there is gone already.
+/// Removes a partition from a log directory with one rename, whatever its size. The removal is
+/// durable after `LogDir::sync_names`, and `sweep_deleted` frees the space. A missing partition is
+/// not an error.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub(crate) async fn remove_partition(
     data_dir: &Path,
     partition: TopicPartition,
@@ -380,12 +391,13 @@ pub(crate) async fn remove_partition(
     remove_named(data_dir, &partition.to_string())
 }
 
-/// The same, of any directory among those of partitions.
+/// As `remove_partition`, for any subdirectory of `partitions`.
 pub(crate) fn remove_named(data_dir: &Path, name: &str) -> Result<(), StorageError> {
     let from = data_dir.join("partitions").join(name);
     let deleted = deleted_path(data_dir);
     let is_gone = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
-    // On a full disk there may be no place for a name: then it goes here and now.
+    // On a full disk the rename may fail for lack of space. The directory is then removed
+    // immediately.
     let moved = fs::create_dir_all(&deleted).and_then(|()| fs::rename(&from, &deleted.join(name)));
     match moved {
         Err(error) if !is_gone(&error) => match fs::remove_dir_all(&from) {
@@ -396,13 +408,13 @@ pub(crate) fn remove_named(data_dir: &Path, name: &str) -> Result<(), StorageErr
     }
 }
 
-/// Removes the files of partitions that were deleted, one at a time, without holding up the thread.
-/// What it cannot remove is left for the next start.
+/// Removes the files of deleted partitions one at a time, without blocking the shard. Files that
+/// cannot be removed are left for the next start.
 pub async fn sweep_deleted(data_dir: &Path) {
     let deleted = deleted_path(data_dir);
     let mut slice = Slice::begin();
     for name in fs::list(&deleted).unwrap_or_default() {
-        slice.rest().await;
+        slice.yield_if_over().await;
         let dir = deleted.join(name);
         for file in fs::list(&dir).unwrap_or_default() {
             let _ = fs::remove_large_file(&dir.join(file)).await;
@@ -421,7 +433,7 @@ mod tests {
     use runtime::{Io, Runtime};
 
     #[test]
-    fn logs_that_come_and_go_leave_nothing_behind() {
+    fn dropped_logs_release_their_file_permits_and_list_entries() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let data = Path::new("/d");
@@ -445,7 +457,7 @@ mod tests {
                 }
             }
             assert!(home.kept_open.borrow().len() <= KEPT_OPEN_MAX);
-            assert!(home.files.has_room(OPEN_FILES_MAX / 2), "no place is held");
+            assert!(home.files.has_room(OPEN_FILES_MAX / 2), "the file permits were released");
         };
         machine.block_on(body).unwrap();
     }

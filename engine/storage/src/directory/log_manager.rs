@@ -1,8 +1,9 @@
-//! One shard's logs in all data directories: opened at a start, made, refused, removed.
+//! Opens, creates, moves and removes one shard's logs in all log directories.
 //!
-//! A start opens what is there and makes nothing; what cannot be opened is *refused*: its journal goes on knowing all
-//! that was known of it, and nothing is ever made in its place. What failed only for want of space or files is tried
-//! again. Partitions are made in two steps, so that a topic is never known before its directories last.
+//! Recovery opens existing partitions and creates none. A partition that cannot be opened is
+//! *refused*: it stays offline, the journal keeps all its entries, and no empty log takes its
+//! place. Failures for lack of space or file descriptors are retried. Partitions are created in two
+//! steps, so that the catalog never names a topic before its directories are durable.
 
 use crate::directory::catalog::Catalog;
 use crate::directory::data_dir::DataDir;
@@ -10,7 +11,7 @@ use crate::directory::data_dirs::{Place, Recovery};
 use crate::directory::log_dir::{Health, LogDir, remove_partition, sweep_deleted};
 use crate::directory::moves;
 use crate::directory::reserve::{Reserve, Use, with_reserve, with_reserve_for};
-use crate::error::{Concern, StorageError};
+use crate::error::{ErrorScope, StorageError};
 use crate::journal::journal::Journal;
 use crate::journal::known::{JOURNAL_FILES, KnownJournal, journal_path};
 use crate::journal::replay::{PartitionNotes, Replay};
@@ -29,93 +30,96 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Partitions opened at a time.
-const AT_A_TIME: usize = 32;
+/// The number of partitions that are opened concurrently.
+const OPEN_CONCURRENCY: usize = 32;
 const SYNC_TRIES: usize = 20;
-const BETWEEN_TRIES: Duration = Duration::from_millis(250);
-/// Partitions made or removed between two turns of the ring.
-const BETWEEN_TURNS: usize = 16;
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The shard yields to its event loop after creating this many partition directories.
+const CREATES_PER_YIELD: usize = 16;
 
-/// One data directory, as the shards share it.
+/// The state of one log directory that all shards share.
 pub struct SharedDir {
-    /// Where it is.
+    /// The path of the directory.
     pub path: PathBuf,
-    /// Which it is, as its superblock says.
+    /// The directory id from the superblock.
     pub id: TopicId,
-    /// Whether it takes writes.
+    /// Whether the directory is online.
     pub health: Arc<Health>,
-    /// What is kept back for what frees space.
+    /// The disk space that is reserved for operations that free space.
     pub reserve: Arc<Reserve>,
 }
 
-/// How a shard keeps its logs.
+/// The storage settings of one shard.
 pub struct LogManagerConfig {
-    /// Which shard.
+    /// The index of the shard.
     pub shard: usize,
-    /// Space of its journal in each directory; 0: none.
+    /// The size of the shard's journal in each directory. 0 disables the journal.
     pub journal_bytes: u64,
-    /// Bypass the page cache where the file system can.
+    /// Whether to bypass the page cache where the file system allows it.
     pub direct_io: bool,
-    /// Files that its logs may have open in each directory.
+    /// The limit on the shard's open log files in each directory.
     pub open_files: usize,
-    /// The number of this start.
+    /// The number of this start (the incarnation).
     pub start: u32,
 }
 
-/// A log that was opened.
+/// A log that was opened successfully.
 pub struct Opened {
-    /// Of which partition.
+    /// The partition of the log.
     pub id: TopicPartition,
-    /// It.
+    /// The open log.
     pub log: Rc<Log>,
-    /// What opening it did.
+    /// What recovery did to the log.
     pub recovered: Recovered,
 }
 
-/// A partition that is not served, and why.
+/// A partition that is offline because its log could not be opened or created.
 #[derive(Clone, Debug)]
 pub struct Refusal {
-    /// Which.
+    /// The offline partition.
     pub id: TopicPartition,
-    /// Why.
+    /// The reason why it is offline.
     pub error: StorageError,
 }
 
 impl Refusal {
-    /// Whether no directory has anything of it.
+    /// Whether the partition was found in no log directory.
     #[must_use]
-    pub fn is_nowhere(&self) -> bool {
+    pub fn is_missing(&self) -> bool {
         matches!(self.error, StorageError::Missing)
     }
 }
 
 struct Refused {
     settings: LogSettings,
-    /// The directory it is in, by number; `None`: in none.
+    /// The index of its log directory, or `None` if it is in none or in several.
     home: Option<usize>,
     notes: PartitionNotes,
     error: StorageError,
 }
 
-/// What there is to do with the journals of all shards at a start: each on all of them before the next on any.
+/// A phase of starting the journals. Every shard finishes one phase before any shard starts the
+/// next.
 #[derive(Clone, Debug)]
 pub enum JournalStep {
     /// `Journal::begin_start`.
     Begin,
-    /// `Journal::commit_start` in these directories, by number: where every shard began.
+    /// `Journal::commit_start` in the directories whose flag is set, where `Begin` succeeded on
+    /// every shard.
     Commit(Vec<bool>),
 }
 
-/// What came of a step in one directory.
+/// The result of a `JournalStep` in one directory.
 #[derive(Clone, Debug, Default)]
 pub struct StepOutcome {
-    /// It was done, or there is no journal.
+    /// Whether the step succeeded.
     pub done: bool,
-    /// Where the journal is.
+    /// The journal's id and current file, for the superblock.
     pub known: Option<KnownJournal>,
-    /// Why it was not done, if that may pass.
-    pub waits: Option<StorageError>,
-    /// Journals of earlier starts must stay, although there is none now: a partition is refused that only they know.
+    /// The transient error that prevented the step, if any.
+    pub transient_error: Option<StorageError>,
+    /// The journal is disabled, but older journals must stay because they alone describe an offline
+    /// partition.
     pub keeps_old: bool,
 }
 
@@ -123,26 +127,29 @@ pub struct StepOutcome {
 pub struct LogManager {
     shard: usize,
     homes: Vec<Rc<LogDir>>,
-    /// Partitions of this shard by directory.
-    homed: RefCell<Vec<usize>>,
+    /// The number of this shard's partitions in each directory.
+    partition_counts: RefCell<Vec<usize>>,
     refused: RefCell<BTreeMap<TopicPartition, Refused>>,
-    /// Partitions whose directories were made and whose topic is not stored yet, with their directory.
-    made: RefCell<BTreeMap<TopicPartition, usize>>,
-    /// The refused partition that is tried again just now.
+    /// The partitions whose directories exist but whose topic is not in the catalog yet, with the
+    /// index of their log directory.
+    pending: RefCell<BTreeMap<TopicPartition, usize>>,
+    /// The refused partition that `open_refused` is opening now. `remove_refused` clears it if the
+    /// partition is deleted meanwhile.
     opening: Cell<Option<TopicPartition>>,
     sweeps: Rc<Cell<Sweep>>,
-    /// What the last process had only in memory, as long as a refused partition may need it.
+    /// The previous process's shared-memory tail cache, kept while a refused partition has records
+    /// in it.
     left: RefCell<Option<Arc<LeftTails>>>,
 }
 
-/// Whether files of deleted partitions are being removed.
+/// The state of the task that removes the files of deleted partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Sweep {
     #[default]
-    Rests,
-    Runs,
-    /// More came meanwhile.
-    RunsAgain,
+    Idle,
+    Running,
+    /// More partitions were deleted during this pass, so another must follow.
+    RerunNeeded,
 }
 
 /// The size of each file of a journal of `bytes`.
@@ -151,7 +158,8 @@ fn journal_file_bytes(bytes: u64) -> u64 {
 }
 
 impl LogManager {
-    /// A shard's logs in these directories, of whose journals `replays` says how they go on.
+    /// Creates the manager of a shard's logs in these directories. `replays` says where the journal
+    /// of each directory continues.
     #[must_use]
     pub fn new(
         dirs: &[SharedDir],
@@ -170,47 +178,48 @@ impl LogManager {
             let home = LogDir::with_reserve(&dir.path, direct, cache, journal, health, reserve);
             home.set_id(dir.id);
             home.keep_open(config.open_files);
-            home.set_cut_short(replay.was_cut_short);
+            home.set_unclean(replay.was_unclean);
             home
         };
-        assert_eq!(dirs.len(), replays.len(), "what was found, for each directory");
+        assert_eq!(dirs.len(), replays.len(), "each directory has a replay");
         let homes: Vec<_> = dirs.iter().zip(replays).map(home).collect();
         Self {
             shard: config.shard,
-            homed: RefCell::new(vec![0; homes.len()]),
+            partition_counts: RefCell::new(vec![0; homes.len()]),
             homes,
             refused: RefCell::default(),
-            made: RefCell::default(),
+            pending: RefCell::default(),
             opening: Cell::new(None),
             sweeps: Rc::default(),
             left: RefCell::default(),
         }
     }
 
-    /// Whether the newest records outlive the process, as far as memory holds them.
+    /// Whether the tail cache is in shared memory, so that its records survive a process crash.
     #[must_use]
-    pub fn memory_lasts(&self) -> bool {
+    pub fn has_shared_memory(&self) -> bool {
         self.homes.first().is_some_and(|home| home.cache.lasts())
     }
 
-    /// All logs were closed: the next process is to find nothing in memory.
+    /// Removes the shared-memory tail cache, so that the next process finds nothing in it. All logs
+    /// must be closed.
     pub fn end(&self) {
         self.homes.iter().take(1).for_each(|home| home.cache.end());
     }
 
-    /// The shard's part of each data directory.
+    /// The shard's view of each log directory.
     #[must_use]
     pub fn homes(&self) -> &[Rc<LogDir>] {
         &self.homes
     }
 
-    /// Why a partition is not served, if it is refused.
+    /// The error that keeps a partition offline, if it is refused.
     #[must_use]
     pub fn refusal(&self, id: TopicPartition) -> Option<StorageError> {
         self.refused.borrow().get(&id).map(|refused| refused.error.clone())
     }
 
-    /// Every partition that is refused.
+    /// All refused partitions.
     #[must_use]
     pub fn refusals(&self) -> Vec<Refusal> {
         let refused = self.refused.borrow();
@@ -221,14 +230,15 @@ impl LogManager {
         refused.iter().map(refusal).collect()
     }
 
-    /// Opens the logs of these partitions, all of which the catalog knew at the start; what is not returned is
-    /// refused. What was put in place is durable when this returns, or its directory is offline.
+    /// Opens the logs of these partitions, which the catalog listed at startup. A partition that is
+    /// not returned is refused. On return, everything that recovery wrote is durable, or its
+    /// directory is offline.
     pub async fn open(
         &self,
         wanted: Vec<(TopicPartition, LogSettings)>,
         found: &Recovery,
     ) -> Vec<Opened> {
-        // Opening waits for the disk more than it computes: many at a time.
+        // Open many logs concurrently, because opening is bound by disk latency.
         let count = wanted.len();
         let before = self.refused.borrow().len();
         let (queue, opened) = (RefCell::new(wanted), RefCell::new(Vec::new()));
@@ -236,10 +246,10 @@ impl LogManager {
             loop {
                 let next = queue.borrow_mut().pop();
                 let Some((id, settings)) = next else { break };
-                let (home, notes) = self.known(id, found);
+                let (home, notes) = self.locate(id, found);
                 let result = match home {
                     Ok(number) => {
-                        self.homed.borrow_mut()[number] += 1;
+                        self.partition_counts.borrow_mut()[number] += 1;
                         self.open_one(number, id, settings, &notes).await
                     }
                     Err(ref error) => Err(error.clone()),
@@ -250,7 +260,7 @@ impl LogManager {
                 }
             }
         };
-        let openers = queue.borrow().len().min(AT_A_TIME);
+        let openers = queue.borrow().len().min(OPEN_CONCURRENCY);
         runtime::all((0..openers).map(|_| opener()).collect()).await;
         self.sync_opened().await;
         let opened = opened.into_inner();
@@ -258,12 +268,12 @@ impl LogManager {
             self.refused.borrow().values().any(|refused| !refused.notes.kept.is_empty());
         *self.left.borrow_mut() = is_needed.then(|| Arc::clone(&found.left));
         let refused = self.refused.borrow().len() - before;
-        assert_eq!(opened.len() + refused, count, "each is opened or refused");
+        assert_eq!(opened.len() + refused, count, "each partition is opened or refused");
         opened
     }
 
-    /// Where a partition is, and what the journals know of it.
-    fn known(
+    /// Returns the log directory of a partition, and its state in the journals.
+    fn locate(
         &self,
         id: TopicPartition,
         found: &Recovery,
@@ -272,7 +282,8 @@ impl LogManager {
         match found.places.get(&id) {
             Some(Place::In(number)) => {
                 let mut notes = noted(*number);
-                // Its directory may have been moved here from another one, whose journal knows it.
+                // The partition may have been moved here from another directory, whose journal has
+                // a higher durable offset.
                 for other in (0..found.replays.len()).filter(|other| other != number) {
                     let elsewhere = found.replays[other].partitions.get(&id);
                     if let Some(elsewhere) = elsewhere.filter(|e| e.durable() > notes.durable()) {
@@ -298,7 +309,7 @@ impl LogManager {
         }
     }
 
-    /// Whichever journals know a partition that is in no place go on knowing it.
+    /// Keeps the entries of a partition without a unique location in every journal that has some.
     fn carry_everywhere(&self, id: TopicPartition, found: &Recovery) {
         for (home, replay) in self.homes.iter().zip(&found.replays) {
             if replay.partitions.contains_key(&id) {
@@ -321,7 +332,7 @@ impl LogManager {
         let open = async || Log::open(home, id, settings, notes).await;
         let opened = with_reserve_for(home.reserve(), Use::Start, open).await;
         if let Err(error) = &opened
-            && error.concern() == Concern::Directory
+            && error.scope() == ErrorScope::Directory
         {
             home.health().set_offline(error);
         }
@@ -342,20 +353,21 @@ impl LogManager {
         self.refused.borrow_mut().insert(id, Refused { settings, home, notes, error });
     }
 
-    /// Makes durable what opening put in place: nothing of it counts before.
+    /// Makes the results of recovery durable. The opened logs must not be used before that.
     async fn sync_opened(&self) {
         for home in self.homes.iter().filter(|home| !home.health().is_offline()) {
             let sync = async || match home.sync_names().await {
                 Ok(()) => home.sync_recovered().await,
                 failed => failed,
             };
-            // Too many open files are nobody's fault; but nothing of this directory counts before it is synced.
+            // Retry transient errors such as too many open files. If the sync never succeeds, the
+            // directory goes offline.
             let mut synced = sync().await;
             for _ in 1..SYNC_TRIES {
-                if !synced.as_ref().is_err_and(StorageError::is_passing) {
+                if !synced.as_ref().is_err_and(StorageError::is_transient) {
                     break;
                 }
-                timer::sleep(BETWEEN_TRIES).await;
+                timer::sleep(RETRY_BACKOFF).await;
                 synced = sync().await;
             }
             if let Err(error) = synced {
@@ -364,11 +376,12 @@ impl LogManager {
         }
     }
 
-    /// Tries again what was refused only because there was no space, or because too many files were open.
+    /// Retries the partitions that were refused for a transient error, such as a full disk or too
+    /// many open files.
     pub async fn open_refused(&self) -> Vec<Opened> {
-        let passing: Vec<TopicPartition> = {
+        let retriable: Vec<TopicPartition> = {
             let refused = self.refused.borrow();
-            let passes = |(_, refused): &(&TopicPartition, &Refused)| refused.error.is_passing();
+            let passes = |(_, refused): &(&TopicPartition, &Refused)| refused.error.is_transient();
             refused.iter().filter(passes).map(|(id, _)| *id).collect()
         };
         let mut opened = Vec::new();
@@ -379,17 +392,17 @@ impl LogManager {
                 .for_each(|j| j.hold_snapshots(hold));
         };
         hold(true);
-        for id in passing {
+        for id in retriable {
             let Some(refused) = self.refused.borrow_mut().remove(&id) else { continue };
             let Refused { settings, home, notes, .. } = refused;
-            let number = home.expect("what passes was met in a directory");
-            assert!(self.opening.get().is_none(), "one at a time");
+            let number = home.expect("a partition with a transient error has a directory");
+            assert!(self.opening.get().is_none(), "one refused partition is opened at a time");
             self.opening.set(Some(id));
             let result = self.open_one(number, id, settings, &notes).await;
             let is_deleted = self.opening.take().is_none();
             match result {
                 Ok((log, recovered)) => opened.push(Opened { id, log, recovered }),
-                // Its topic went meanwhile: what is left of it goes with the next start.
+                // Its topic was deleted meanwhile. The next start removes its files.
                 Err(_) if is_deleted => self.homes[number].forget(id),
                 Err(error) => self.refuse(id, settings, home, notes, error),
             }
@@ -398,7 +411,8 @@ impl LogManager {
             self.sync_opened().await;
         }
         if let Some(left) = &*self.left.borrow() {
-            // What cannot be forgotten is found again, and follows on nothing.
+            // An error is ignored: the next start finds these slabs again, but they do not continue
+            // the log.
             let synced = opened.iter().filter(|one| !one.log.home().health().is_offline());
             synced.for_each(|opened| drop(left.forget(opened.id)));
         }
@@ -406,24 +420,25 @@ impl LogManager {
         opened
     }
 
-    /// Makes the directories of new partitions, durably. They are no partitions before `create`; `unmake` takes
-    /// them back. Those that `were_here` perhaps, and went, begin anew: what the journals know of them counts no more.
+    /// Durably creates the directories of new partitions. `create` then opens their logs, or
+    /// `roll_back` removes the directories. `were_here` selects the partitions that this broker may
+    /// have had before; their old journal entries are voided.
     ///
     /// # Errors
-    /// The disk's: none was made.
-    pub async fn make(
+    /// An I/O error. No directory was created.
+    pub async fn prepare(
         &self,
         ids: &[TopicPartition],
         were_here: impl Fn(TopicPartition) -> bool,
     ) -> Result<(), StorageError> {
         let mut made_now = Vec::new();
-        let mut made = self.make_all(ids, &mut made_now).await;
+        let mut made = self.create_dirs(ids, &mut made_now).await;
         if made.is_ok() {
             let again = made_now.iter().copied().filter(|id| were_here(*id));
-            made = self.begin_anew(again).await;
+            made = self.void_journal_entries(again).await;
         }
         if made.is_err() {
-            self.unmake(&made_now);
+            self.roll_back(&made_now);
         }
         made
     }
@@ -433,13 +448,14 @@ impl LogManager {
     ///
     /// # Errors
     /// The disk's, or a journal has no room.
-    pub async fn begin_anew(
+    pub async fn void_journal_entries(
         &self,
         ids: impl Iterator<Item = TopicPartition>,
     ) -> Result<(), StorageError> {
         let failure = RefCell::new(None);
         let note = async |id| {
-            // Those of other directories too: a start takes what any of them says, for a directory may be moved by hand.
+            // Reset the journals of all directories. Recovery considers each of them, because a
+            // partition may have been moved by hand.
             for home in self.homes.iter().filter(|home| !home.health().is_offline()) {
                 let Some(journal) = home.journal() else { continue };
                 if let Err(error) = journal.forget_older(id).await {
@@ -451,27 +467,27 @@ impl LogManager {
         failure.into_inner().map_or(Ok(()), Err)
     }
 
-    async fn make_all(
+    async fn create_dirs(
         &self,
         ids: &[TopicPartition],
         made_now: &mut Vec<TopicPartition>,
     ) -> Result<(), StorageError> {
         for (count, &id) in ids.iter().enumerate() {
-            if count % BETWEEN_TURNS == BETWEEN_TURNS - 1 {
+            if count % CREATES_PER_YIELD == CREATES_PER_YIELD - 1 {
                 timer::next_turn().await;
             }
             let number = self.least_used_dir()?;
             let home = &self.homes[number];
-            with_reserve(home.reserve(), async || home.make_partition(id)).await?;
-            self.homed.borrow_mut()[number] += 1;
-            let twice = self.made.borrow_mut().insert(id, number);
-            assert!(twice.is_none(), "a partition is made once");
+            with_reserve(home.reserve(), async || home.create_partition_dir(id)).await?;
+            self.partition_counts.borrow_mut()[number] += 1;
+            let twice = self.pending.borrow_mut().insert(id, number);
+            assert!(twice.is_none(), "a partition's directory is created once");
             made_now.push(id);
         }
         for home in self.homes.iter().filter(|home| !home.health().is_offline()) {
             if let Err(error) = with_reserve(home.reserve(), async || home.sync_names().await).await
             {
-                if error.concern() == Concern::Directory {
+                if error.scope() == ErrorScope::Directory {
                     home.health().set_offline(&error);
                 }
                 return Err(error);
@@ -480,26 +496,27 @@ impl LogManager {
         Ok(())
     }
 
-    /// Takes back what `make` made: the topics were not stored. What a stop leaves is removed at the next start.
-    pub fn unmake(&self, ids: &[TopicPartition]) {
+    /// Removes the directories that `prepare` created, because the catalog change failed. The next
+    /// start removes any that a crash leaves.
+    pub fn roll_back(&self, ids: &[TopicPartition]) {
         for id in ids {
-            if let Some(number) = self.made.borrow_mut().remove(id) {
-                self.leave(number);
+            if let Some(number) = self.pending.borrow_mut().remove(id) {
+                self.decrement_count(number);
                 let _ = fs::remove_dir(&self.homes[number].partition_path(*id));
             }
         }
     }
 
-    /// The log of a new partition, whose topic is stored now.
+    /// Creates the log of a new partition, after the catalog with its topic was stored.
     ///
     /// # Errors
-    /// The disk's; the partition is refused then.
+    /// An I/O error. The partition is then refused.
     pub fn create(
         &self,
         id: TopicPartition,
         settings: LogSettings,
     ) -> Result<Rc<Log>, StorageError> {
-        let number = self.made.borrow_mut().remove(&id);
+        let number = self.pending.borrow_mut().remove(&id);
         let created = match number {
             Some(number) => Log::create(&self.homes[number], id, settings),
             None => Err(StorageError::Unusable("the partition directory was not created".into())),
@@ -510,43 +527,46 @@ impl LogManager {
         created
     }
 
-    /// Removes a partition that is deleted: nobody appends to its log any more. Lasts once `sync_removed` has run.
+    /// Removes a deleted partition, whose log must get no more appends. The removal is durable
+    /// after `sync_removed`.
     ///
     /// # Errors
-    /// The disk's: it is removed at the next start.
+    /// An I/O error. The next start then removes the partition.
     pub async fn remove(&self, log: &Rc<Log>) -> Result<(), StorageError> {
         log.forget();
         log.until_unused().await;
-        self.leave(self.number_of(log));
+        self.decrement_count(self.dir_index_of(log));
         remove_partition(log.home().path(), log.id()).await?;
-        if log.has_failed() { self.remove_left(&[log.id()]) } else { Ok(()) }
+        if log.has_failed() { self.remove_move_leftovers(&[log.id()]) } else { Ok(()) }
     }
 
-    /// Removes what moves that ended half-way have left of these partitions, which ascend.
-    fn remove_left(&self, ids: &[TopicPartition]) -> Result<(), StorageError> {
-        assert!(ids.is_sorted(), "as they are searched");
+    /// Removes the leftovers of interrupted moves of these partitions. `ids` must be sorted.
+    fn remove_move_leftovers(&self, ids: &[TopicPartition]) -> Result<(), StorageError> {
+        assert!(ids.is_sorted(), "the ids are sorted for binary search");
         let mut homes =
             self.homes.iter().filter(|home| !ids.is_empty() && !home.health().is_offline());
         homes.try_for_each(|home| {
-            moves::remove_left(home.path(), |id| ids.binary_search(&id).is_ok())
+            moves::remove_leftovers(home.path(), |id| ids.binary_search(&id).is_ok())
         })
     }
 
-    /// Which directory one of its logs is in.
+    /// The index of the directory that holds a log.
     ///
     /// # Panics
-    /// If it is another shard's.
+    /// If the log belongs to another shard.
     #[must_use]
-    pub fn number_of(&self, log: &Log) -> usize {
+    pub fn dir_index_of(&self, log: &Log) -> usize {
         let number = self.homes.iter().position(|home| Rc::ptr_eq(home, &log.home()));
         number.expect("a log is in one of its shard's directories")
     }
 
-    /// Moves a log to the directory of this number, while it is used; one move of a log at a time. `pace` is told of each
-    /// piece, by its bytes, and may hold up the next. False: it is not wanted any more, or the log is deleted.
+    /// Moves a log to the directory with index `to` while it is in use. A log has at most one move
+    /// at a time. `pace` is called with the size of each copied piece, and may delay the next.
+    /// Returns false if the move was cancelled or the log was deleted.
     ///
     /// # Errors
-    /// The disks'. The log is where it was, or offline until the next start.
+    /// An I/O error in either directory. The log is in its old directory, or offline until the next
+    /// start.
     pub async fn move_log(
         &self,
         log: &Rc<Log>,
@@ -554,11 +574,12 @@ impl LogManager {
         is_wanted: &dyn Fn() -> bool,
         pace: impl AsyncFn(usize, Copied),
     ) -> Result<bool, StorageError> {
-        let from = self.number_of(log);
+        let from = self.dir_index_of(log);
         if from == to {
             return Ok(true);
         }
-        // A directory with partitions and no catalog is refused.
+        // Recovery rejects a directory that has partitions but no catalog, so the target must have
+        // a catalog with this topic.
         let path = self.homes[to].path();
         let mut loaded = Catalog::load(&[path]).await;
         if loaded.is_err() {
@@ -572,9 +593,9 @@ impl LogManager {
             )));
         }
         let moved = Move::run(log, &self.homes[to], is_wanted, &pace).await;
-        if self.number_of(log) == to {
-            self.leave(from);
-            self.homed.borrow_mut()[to] += 1;
+        if self.dir_index_of(log) == to {
+            self.decrement_count(from);
+            self.partition_counts.borrow_mut()[to] += 1;
         }
         self.sweep();
         moved
@@ -588,8 +609,8 @@ impl LogManager {
     #[must_use]
     pub fn hand_over(&self, log: &Rc<Log>) -> LogHandover {
         assert!(self.opening.get() != Some(log.id()), "a log that is being opened stays");
-        let number = self.number_of(log);
-        self.leave(number);
+        let number = self.dir_index_of(log);
+        self.decrement_count(number);
         log.hand_over(number)
     }
 
@@ -602,7 +623,7 @@ impl LogManager {
         let Some(journal) = home.journal() else { return Ok(()) };
         let forgotten = journal.forget_older(log.id).await;
         forgotten.inspect_err(|error| {
-            if !error.is_passing() {
+            if !error.is_transient() {
                 home.health().set_offline(error);
             }
         })
@@ -612,7 +633,7 @@ impl LogManager {
     #[must_use]
     pub fn resume(&self, log: LogHandover) -> Rc<Log> {
         assert!(self.refusal(log.id).is_none(), "an offline partition stays with its shard");
-        self.homed.borrow_mut()[log.dir] += 1;
+        self.partition_counts.borrow_mut()[log.dir] += 1;
         let home = &self.homes[log.dir];
         log.resume(home)
     }
@@ -631,7 +652,7 @@ impl LogManager {
         journals.for_each(|journal| journal.shrink());
     }
 
-    /// Removes what is left of partitions that are deleted and were refused.
+    /// Removes the files and journal entries of refused partitions that were deleted.
     ///
     /// # Errors
     /// As `remove`.
@@ -641,19 +662,20 @@ impl LogManager {
     ) -> Result<(), StorageError> {
         let ids: Vec<TopicPartition> =
             self.refused.borrow().keys().copied().filter(|id| is_deleted(*id)).collect();
-        let mut result = self.remove_left(&ids);
+        let mut result = self.remove_move_leftovers(&ids);
         if self.opening.get().is_some_and(&is_deleted) {
-            // Whoever opens it finds that out; the topic is not known to be gone before.
+            // Signal the deletion to `open_refused`. The error keeps the topic in the catalog's
+            // deleted list.
             self.opening.set(None);
             result = Err(StorageError::Unusable("a partition of the topic is being opened".into()));
         }
         for id in ids {
             let Some(refused) = self.refused.borrow_mut().remove(&id) else { continue };
             if let Some(number) = refused.home {
-                self.leave(number);
+                self.decrement_count(number);
             }
             if let Some(left) = &*self.left.borrow() {
-                // It may come back, empty.
+                // The partition may be created here again, and must then be empty.
                 drop(left.forget(id));
             }
             for home in &self.homes {
@@ -668,10 +690,10 @@ impl LogManager {
         result
     }
 
-    /// Makes durable that partitions were removed, and begins to remove their files.
+    /// Makes the removal of partitions durable, and starts deleting their files.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn sync_removed(&self) -> Result<(), StorageError> {
         let mut result = Ok(());
         for home in self.homes.iter().filter(|home| !home.health().is_offline()) {
@@ -683,52 +705,54 @@ impl LogManager {
         result
     }
 
-    /// Gives back the space of partitions that were deleted, in a task of its own.
+    /// Frees the space of deleted partitions in a background task.
     pub fn sweep(&self) {
         let paths: Vec<PathBuf> = self.homes.iter().map(|home| home.path().to_owned()).collect();
-        if self.sweeps.get() != Sweep::Rests {
-            self.sweeps.set(Sweep::RunsAgain);
+        if self.sweeps.get() != Sweep::Idle {
+            self.sweeps.set(Sweep::RerunNeeded);
             return;
         }
-        self.sweeps.set(Sweep::Runs);
+        self.sweeps.set(Sweep::Running);
         let sweeps = Rc::clone(&self.sweeps);
         runtime::spawn(async move {
             loop {
                 for path in &paths {
                     sweep_deleted(path).await;
                 }
-                if sweeps.replace(Sweep::Runs) == Sweep::Runs {
+                if sweeps.replace(Sweep::Running) == Sweep::Running {
                     break;
                 }
             }
-            sweeps.set(Sweep::Rests);
+            sweeps.set(Sweep::Idle);
         });
     }
 
-    /// A directory has a partition less.
-    fn leave(&self, number: usize) {
-        let mut homed = self.homed.borrow_mut();
-        assert!(homed[number] > 0, "a partition leaves where it was");
+    /// Decrements the partition count of a directory.
+    fn decrement_count(&self, number: usize) {
+        let mut homed = self.partition_counts.borrow_mut();
+        assert!(homed[number] > 0, "the directory's partition count is positive");
         homed[number] -= 1;
     }
 
-    /// The directory that a new partition goes to.
+    /// The online directory with the fewest partitions of this shard.
     fn least_used_dir(&self) -> Result<usize, StorageError> {
-        let homed = self.homed.borrow();
+        let homed = self.partition_counts.borrow();
         let online = (0..self.homes.len()).filter(|n| !self.homes[*n].health().is_offline());
-        // Shards begin at different ones, so that few partitions spread too.
+        // Each shard breaks ties from a different directory, so that even a few partitions are
+        // spread.
         let count = self.homes.len();
         let turn = |number: usize| (number + count - self.shard % count) % count;
         online.min_by_key(|n| (homed[*n], turn(*n))).ok_or(StorageError::Offline)
     }
 
-    /// Does one step of the start with the journals; what came of it, by directory. `logs` are those it serves: without a
-    /// journal, where they begin is written beside them.
+    /// Performs one phase of starting the journals, and returns the outcome in each directory.
+    /// `logs` are the shard's open logs: if the journal is disabled, their log start offsets are
+    /// written to `start` files.
     pub async fn step(&self, step: &JournalStep, logs: &[Rc<Log>]) -> Vec<StepOutcome> {
         let mut states = Vec::new();
         for (number, home) in self.homes.iter().enumerate() {
             let result = match (step, home.journal()) {
-                // Opening failed half-way: what the older files know must not be forgotten.
+                // Recovery failed part-way, so the older journal files must stay valid.
                 _ if home.health().is_offline() => Err(StorageError::Offline),
                 (JournalStep::Begin, None) => store_starts(home, logs).await,
                 (JournalStep::Begin, Some(journal)) => {
@@ -743,7 +767,7 @@ impl LogManager {
             state.keeps_old = home.journal().is_none() && self.refuses_in(number);
             match result {
                 Ok(()) | Err(StorageError::Offline) => {}
-                Err(error) if error.is_passing() => state.waits = Some(error),
+                Err(error) if error.is_transient() => state.transient_error = Some(error),
                 Err(error) => home.health().set_offline(&error),
             }
             states.push(state);
@@ -751,7 +775,8 @@ impl LogManager {
         states
     }
 
-    /// Whether a partition in this directory is refused: what the journals know of it must stay.
+    /// Whether a refused partition is, or may be, in this directory. Its journal entries must then
+    /// be kept.
     #[must_use]
     pub fn refuses_in(&self, number: usize) -> bool {
         self.refused.borrow().values().any(|refused| refused.home.is_none_or(|home| home == number))
@@ -759,14 +784,14 @@ impl LogManager {
 }
 
 impl LogDir {
-    /// Keeps in the journal what is known of a partition that is not open.
+    /// Keeps the entries of an offline partition in the journal.
     fn carry(&self, id: TopicPartition, notes: &PartitionNotes) {
         if let Some(journal) = self.journal() {
             journal.carry(id, notes.carried(id));
         }
     }
 
-    /// The partition is deleted.
+    /// Drops a deleted partition from the journal.
     fn forget(&self, id: TopicPartition) {
         if let Some(journal) = self.journal() {
             journal.forget(id);
@@ -774,17 +799,22 @@ impl LogDir {
     }
 }
 
-/// Writes down where logs begin whose files do not say it.
+/// Writes the `start` file of each log whose segments do not imply its log start offset.
 async fn store_starts(home: &Rc<LogDir>, logs: &[Rc<Log>]) -> Result<(), StorageError> {
-    for log in logs.iter().filter(|log| Rc::ptr_eq(&log.home(), home) && !log.files_say_start()) {
+    for log in
+        logs.iter().filter(|log| Rc::ptr_eq(&log.home(), home) && !log.segments_imply_start())
+    {
         with_reserve(home.reserve(), async || log.store_start(log.log_start()).await).await?;
     }
     Ok(())
 }
 
-/// Begins the journals of all shards as one: after every shard has opened its logs, before anything is appended.
-/// `on_shard` does a step on a shard, `on_failure` is told of a directory, by number, whose superblock cannot be written.
-/// Returns what came of it by directory; where it is not done partitions sync alone, and it may be tried again.
+/// Starts the journals of all shards atomically, after every shard has opened its logs and before
+/// any append. `on_shard` performs a step on a shard. `on_failure` gets the index of a directory
+/// whose superblock cannot be written.
+///
+/// Returns the outcome in each directory. Where it is not done, partitions fsync their own
+/// segments, and the call may be repeated.
 pub async fn begin_journals(
     dirs: &mut [DataDir],
     shards: usize,
@@ -797,8 +827,8 @@ pub async fn begin_journals(
         for (number, state) in of_shard.into_iter().enumerate() {
             states[number].done &= state.done;
             states[number].keeps_old |= state.keeps_old;
-            if states[number].waits.is_none() {
-                states[number].waits = state.waits;
+            if states[number].transient_error.is_none() {
+                states[number].transient_error = state.transient_error;
             }
             known[number].extend(state.known.filter(|_| last));
         }
@@ -808,8 +838,8 @@ pub async fn begin_journals(
     }
     let on_error = |number: usize, state: &mut StepOutcome, error: StorageError| {
         state.done = false;
-        match error.is_passing() {
-            true => state.waits = Some(error),
+        match error.is_transient() {
+            true => state.transient_error = Some(error),
             false => on_failure(number, &error),
         }
     };
@@ -829,18 +859,19 @@ pub async fn begin_journals(
         if !state.done || state.keeps_old {
             continue;
         }
-        if let Err(error) = dir.note_journals(std::mem::take(&mut known[number])).await {
+        if let Err(error) = dir.record_journals(std::mem::take(&mut known[number])).await {
             on_error(number, state, error);
         }
     }
     states
 }
 
-/// Removes journals that are not needed any more, of a directory through with `begin_journals` in which nothing is
-/// refused that only they know: those of shards that there are not, or all.
+/// Removes the journals of the shards from index `shards` on, which are all journals if it is 0.
+/// `begin_journals` must have succeeded in the directory, and no refused partition may depend on
+/// these journals.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub async fn remove_stale_journals(
     data_dir: &std::path::Path,
     replay: &Replay,

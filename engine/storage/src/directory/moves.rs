@@ -1,7 +1,9 @@
-//! What a partition's directories are called while it moves between data directories, and what a start does with them.
+//! Names the two directories of a partition that is moving between log directories, and recovers
+//! from interrupted moves.
 //!
-//! The original gives up the partition's name, durably, before the copy takes it. So at most one of them has it. If
-//! neither has, and both are there, the copy was never used: the original gets its name back.
+//! The source is durably renamed away before the target takes the partition's name, so at most one
+//! of them has that name. If both exist and neither has it, the target was never used, and the
+//! source gets its name back.
 
 use crate::StorageError;
 use crate::directory::log_dir::remove_named;
@@ -12,7 +14,7 @@ use std::path::{Path, PathBuf};
 const ORIGINAL: &str = "old";
 const COPY: &str = "new";
 
-/// One try to move a partition.
+/// Identifies one attempt to move a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MoveId {
     partition: TopicPartition,
@@ -24,12 +26,12 @@ impl MoveId {
         Self { partition, number: random::seed() }
     }
 
-    /// What the original is called once it has given up the partition's name.
+    /// The name of the source directory after it has been renamed away.
     pub(crate) fn original(self) -> String {
         self.name(ORIGINAL)
     }
 
-    /// What the copy is called until it has that name.
+    /// The name of the target directory until the move commits.
     pub(crate) fn copy(self) -> String {
         self.name(COPY)
     }
@@ -46,70 +48,75 @@ impl MoveId {
     }
 }
 
-/// A directory among those of the partitions.
+/// The path of a subdirectory of `partitions`.
 pub(crate) fn path_of(data_dir: &Path, name: &str) -> PathBuf {
     data_dir.join("partitions").join(name)
 }
 
-/// Gives one of them another name, in the place of an empty one.
+/// Renames a subdirectory of `partitions`, replacing an empty directory of the new name.
 pub(crate) fn rename(data_dir: &Path, from: &str, to: &str) -> Result<(), StorageError> {
     let (from, to) = (path_of(data_dir, from), path_of(data_dir, to));
-    assert_ne!(from, to, "it gets another name");
-    // That one was made for a topic that never was.
+    assert_ne!(from, to, "the new name differs from the old one");
+    // An empty directory is left over from a topic creation that did not complete.
     let _ = fs::remove_dir(&to);
     fs::rename(&from, &to).map_err(|error| StorageError::of(&from, "rename", &error))
 }
 
-/// Removes what moves have left of partitions that go: it must not be taken for one that comes back.
+/// Removes the move leftovers of the partitions that `is_removed` selects, so that recovery cannot
+/// mistake them for a partition that is later created again.
 ///
 /// # Errors
-/// The disk's.
-pub(crate) fn remove_left(
+/// An I/O error.
+pub(crate) fn remove_leftovers(
     data_dir: &Path,
-    goes: impl Fn(TopicPartition) -> bool,
+    is_removed: impl Fn(TopicPartition) -> bool,
 ) -> Result<(), StorageError> {
     let root = data_dir.join("partitions");
     let mut names = fs::list(&root).map_err(|error| StorageError::of(&root, "list", &error))?;
-    names.retain(|name| MoveId::parse(name).is_some_and(|id| goes(id.partition)));
+    names.retain(|name| MoveId::parse(name).is_some_and(|id| is_removed(id.partition)));
     names.iter().try_for_each(|name| remove_named(data_dir, name))
 }
 
-/// What a move has left.
-struct Left<'a> {
+/// A source or target directory that a move left behind.
+struct Leftover<'a> {
     data_dir: &'a Path,
     name: String,
     id: MoveId,
 }
 
-/// Takes back moves that a stop came upon, and removes what they left, as far as these data directories say that it may
-/// go: `are_all` that there are. `listed` are the partitions of each.
+/// Rolls back interrupted moves, and removes their leftovers where that is safe. `has_all_dirs`
+/// says that no log directory is missing. `listed` has the partitions of each directory, and gains
+/// those that are restored.
 ///
 /// # Errors
-/// The disk's, beside the number of the directory: nothing in it may be used.
-pub(crate) async fn settle(
+/// An I/O error, with the index of its directory, which must then not be used.
+pub(crate) async fn recover(
     dirs: &[&Path],
     listed: &mut [Vec<TopicPartition>],
-    are_all: bool,
+    has_all_dirs: bool,
 ) -> Result<(), (usize, StorageError)> {
-    assert_eq!(dirs.len(), listed.len(), "the partitions of each directory");
+    assert_eq!(dirs.len(), listed.len(), "each directory has a list of partitions");
     let mut left = Vec::new();
     for (number, data_dir) in dirs.iter().enumerate() {
         let root = data_dir.join("partitions");
         let failed = |operation, error| (number, StorageError::of(&root, operation, &error));
-        // A process that was killed may have left names that a power cut would take back.
+        // A killed process may have left renames that are visible but not durable.
         fs::sync_dir(&root).await.map_err(|error| failed("sync", error))?;
         let names = fs::list(&root).map_err(|error| failed("list", error))?;
-        let read = |name: String| Some(Left { data_dir, id: MoveId::parse(&name)?, name });
+        let read = |name: String| Some(Leftover { data_dir, id: MoveId::parse(&name)?, name });
         left.extend(names.into_iter().filter_map(read));
     }
     let has_files = |id: TopicPartition| {
         let names = |data_dir| fs::list(&path_of(data_dir, &id.to_string())).unwrap_or_default();
         dirs.iter().any(|data_dir| !names(data_dir).is_empty())
     };
-    for Left { data_dir, name, id } in left.iter().filter(|one| one.name == one.id.original()) {
+    for Leftover { data_dir, name, id } in left.iter().filter(|one| one.name == one.id.original()) {
         let is_unused = left.iter().any(|other| other.name == id.copy());
         if is_unused && !has_files(id.partition) {
-            let number = dirs.iter().position(|dir| dir == data_dir).expect("found there");
+            let number = dirs
+                .iter()
+                .position(|dir| dir == data_dir)
+                .expect("the leftover is in one of the directories");
             rename(data_dir, name, &id.partition.to_string()).map_err(|error| (number, error))?;
             listed[number].retain(|other| *other != id.partition);
             listed[number].push(id.partition);
@@ -117,11 +124,13 @@ pub(crate) async fn settle(
             synced.map_err(|error| (number, StorageError::of(data_dir, "sync", &error)))?;
         }
     }
-    // An original may be all that is left of a partition whose new disk has failed.
-    let may_go =
-        |one: &&Left<'_>| has_files(one.id.partition) || are_all && one.name == one.id.copy();
+    // Keep a lone source directory: it may be all that remains of a partition whose new disk has
+    // failed.
+    let may_go = |one: &&Leftover<'_>| {
+        has_files(one.id.partition) || has_all_dirs && one.name == one.id.copy()
+    };
     for one in left.iter().filter(may_go) {
-        // Else the next start tries.
+        // If this fails, the next start retries.
         let _ = remove_named(one.data_dir, &one.name);
     }
     Ok(())
@@ -133,7 +142,7 @@ mod tests {
     use model::{PartitionIndex, TopicId};
 
     #[test]
-    fn only_names_of_moves_are_taken_for_them() {
+    fn move_id_parses_only_the_names_that_a_move_creates() {
         let partition =
             TopicPartition { topic_id: TopicId([251; 16]), partition: PartitionIndex(3) };
         let id = MoveId { partition, number: 26 };

@@ -1,4 +1,5 @@
-//! Short notes in the data directories that outlive the process: whose they are, beside the node's own.
+//! Reads and writes the small text files ("notes") in the log directories, such as the id of the
+//! cluster that owns them.
 
 use crate::StorageError;
 use crate::directory::reserve::{Reserve, with_reserve};
@@ -8,27 +9,28 @@ use std::path::Path;
 
 const SECTOR_BYTES: usize = 512;
 
-/// The id of the cluster that the directories are a copy of: a copy takes no writes of its own.
+/// The id of the cluster that a shadow mirrors. A shadow accepts no writes from clients.
 pub const COPY_OF: &str = "copy-of";
-/// The id of the cluster whose controllers decide what is in them.
+/// The id of the KRaft cluster that the directories belong to.
 pub const MEMBER_OF: &str = "member-of";
 /// The configured cluster id of a standalone broker, which replaces the one in the superblock.
 pub const CLUSTER_ID: &str = "cluster-id";
-/// The epoch in which the broker was last registered, if all that others counted on is on the disk however it has stopped.
+/// The broker's last broker epoch. The file exists only while all acknowledged data is synced,
+/// however the broker stops.
 pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
-/// How far the cluster's metadata was committed when the broker last did what it says.
+/// The position of the committed cluster metadata that the broker last applied.
 pub const METADATA_SEEN: &str = "metadata-seen";
 /// The `min.insync.replicas` with which the node was last started.
 pub const CONFIGURED_MIN_ISR: &str = "configured-min-isr";
 /// The initial SCRAM users have been created, so a deleted one must not return.
 pub const INITIAL_USERS_CREATED: &str = "initial-users-created";
 
-/// What a note says. One directory that has it is enough: others may be new.
+/// Reads a note. It is enough that one directory has it, because the others may be new.
 ///
 /// # Errors
-/// Unreadable, or they say different things.
+/// A file is unreadable, or the directories disagree.
 pub async fn noted(dirs: &[&Path], note: &str) -> Result<Option<String>, StorageError> {
-    assert!(!dirs.is_empty(), "a start has a directory");
+    assert!(!dirs.is_empty(), "there is at least one log directory");
     let mut known: Option<String> = None;
     for dir in dirs {
         let path = dir.join(note);
@@ -50,10 +52,10 @@ pub async fn noted(dirs: &[&Path], note: &str) -> Result<Option<String>, Storage
     Ok(known)
 }
 
-/// Writes a note, durably. On a full disk it is written in place, or with the reserve.
+/// Durably writes a note. On a full disk it is overwritten in place, or written with the reserve.
 ///
 /// # Errors
-/// The disk's; or all directories have failed, and none is named.
+/// An I/O error, or `dirs` is empty because all directories are offline.
 pub async fn put(dirs: &[&Path], note: &str, text: &str) -> Result<(), StorageError> {
     if dirs.is_empty() {
         return Err(StorageError::Unusable("all log directories are offline".to_owned()));
@@ -89,10 +91,10 @@ async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::sync_dir(path.parent().unwrap_or(Path::new("."))).await
 }
 
-/// Takes a note away, durably. That needs no space.
+/// Durably removes a note, which needs no space.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub async fn remove(dir: &Path, note: &str) -> Result<(), StorageError> {
     assert!(!note.is_empty(), "a note has a name");
     let path = dir.join(note);

@@ -1,19 +1,19 @@
-//! A file of a log, counted among those that are open.
+//! Ties an open file of a log to the budget of open files.
 
 use runtime::budget::Held;
 use runtime::file::File;
 use std::ops::Deref;
 use std::rc::Rc;
 
-/// A file of a log, counted among those that are open.
+/// An open file of a log. It holds a permit from the budget of open files until it is dropped.
 pub(crate) struct OpenFile<F = File> {
     file: F,
-    _place: Held,
+    _permit: Held,
 }
 
 impl<F> OpenFile<F> {
-    pub(crate) fn new(file: F, place: Held) -> Rc<Self> {
-        Rc::new(Self { file, _place: place })
+    pub(crate) fn new(file: F, permit: Held) -> Rc<Self> {
+        Rc::new(Self { file, _permit: permit })
     }
 }
 

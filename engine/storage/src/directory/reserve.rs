@@ -10,14 +10,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Of a file system's size, one part in so many.
+/// The reserve is the size of the file system divided by this, within `BYTES_MIN` and `BYTES_MAX`.
 const SHARE: u64 = 64;
 const BYTES_MIN: u64 = 256 * 1024;
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// A start leaves one part in so many.
+/// Opening logs must leave the size of the reserve divided by this.
 const KEPT_SHARE: u64 = 4;
 
-/// The reserve of one data directory; shared by all shards.
+/// The reserved disk space of one log directory. All shards share it.
 #[derive(Debug, Default)]
 pub struct Reserve {
     file: ReserveFile,
@@ -27,7 +27,7 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// That of a directory, as the last process left it.
+    /// The reserve of a directory, as the previous process left it.
     #[must_use]
     pub fn of(data_dir: &Path) -> Self {
         Self { file: ReserveFile::in_dir(data_dir), ..Self::default() }
@@ -81,25 +81,25 @@ impl Reserve {
     pub async fn take(&self) -> Result<bool, StorageError> {
         let filled = async { self.file.fill(self.sizes()?.0).await }.await;
         match filled.map_err(|error| StorageError::of(self.file.path(), "fallocate", &error)) {
-            Err(error) if error.is_passing() => Ok(false),
+            Err(error) if error.is_transient() => Ok(false),
             other => other,
         }
     }
 }
 
-/// What the reserve is given up for.
+/// The purpose for which reserved space is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// To open logs.
+    /// Recovery of logs, which may use three quarters of the reserve.
     Start,
-    /// For the catalog, for deleting, and for what a start cannot do without.
+    /// Catalog writes, deletions and essential startup writes, which may use all of the reserve.
     Deletion,
 }
 
-/// Does something that may need a little space, again with part of the reserve if there was none.
+/// Runs `work`. If the disk is full, releases part of the reserve and runs it again.
 ///
 /// # Errors
-/// What `work` failed with.
+/// The error of `work`.
 pub async fn with_reserve<T>(
     reserve: &Reserve,
     work: impl AsyncFn() -> Result<T, StorageError>,
@@ -107,16 +107,16 @@ pub async fn with_reserve<T>(
     with_reserve_for(reserve, Use::Deletion, work).await
 }
 
-/// As `with_reserve`, with as much of it as what it is for may have.
+/// As `with_reserve`, releasing at most the part of the reserve that `purpose` may use.
 ///
 /// # Errors
-/// What `work` failed with.
+/// The error of `work`.
 pub async fn with_reserve_for<T>(
     reserve: &Reserve,
-    what_for: Use,
+    purpose: Use,
     work: impl AsyncFn() -> Result<T, StorageError>,
 ) -> Result<T, StorageError> {
-    let kept = || match what_for {
+    let kept = || match purpose {
         Use::Start => reserve.sizes().map_or(BYTES_MAX, |(bytes, _)| bytes) / KEPT_SHARE,
         Use::Deletion => 0,
     };

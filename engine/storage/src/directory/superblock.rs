@@ -15,7 +15,8 @@ const FORMAT_VERSION_MIN: u32 = 2;
 /// The journal that this release writes. In version 2, a reset voids only the entries of its own
 /// journal. A reader of version 1 applies it to other shards' journals, and drops their records.
 pub const JOURNAL_VERSION: u32 = 2;
-/// Of versions 2 and 3, without the checksum.
+/// The length of a superblock of version 2 or 3, without the checksum. Later versions start with
+/// the same fields.
 const FIXED_BYTES: usize = 61;
 const BLOCK_BYTES: usize = model::limits::DISK_BLOCK_BYTES;
 const KNOWN_JOURNAL_BYTES: usize = 20;
@@ -62,31 +63,31 @@ impl Versions {
     }
 }
 
-/// What a directory knows of itself.
+/// The identity and state of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
     /// The format in which it was last read or written.
     pub format_version: u32,
     /// The versions from which the format of the next write follows.
     pub versions: Versions,
-    /// Counts writes of it.
+    /// Increases with each write. The valid copy with the higher generation wins.
     pub generation: u64,
-    /// The cluster it belongs to.
+    /// The cluster that owns the directory.
     pub cluster_id: TopicId,
-    /// The node it belongs to.
+    /// The node that owns the directory.
     pub node_id: BrokerId,
-    /// This directory.
+    /// The id of this directory.
     pub directory_id: TopicId,
-    /// Counts starts: the leader epoch of everything appended since the last one.
+    /// Increases with each start. A standalone broker uses it as the leader epoch of new appends.
     pub incarnation: u32,
     /// Whether the last stop was clean.
     pub clean: bool,
-    /// Journals that must be there.
+    /// The journals that recovery must find.
     pub journals: KnownJournals,
 }
 
 impl Superblock {
-    /// Whole blocks, the checksum at their end.
+    /// Encodes the superblock as whole blocks that end with the checksum.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(BLOCK_BYTES);
         out.extend_from_slice(MAGIC);
@@ -113,30 +114,31 @@ impl Superblock {
         let crc = crc32c::checksum(&out);
         out.extend_from_slice(&crc.to_be_bytes());
         assert!(out.len().is_multiple_of(BLOCK_BYTES), "whole blocks");
-        assert!(Self::is_whole(&out), "as it is read");
+        assert!(Self::is_intact(&out), "the encoded superblock passes its checksum");
         out
     }
 
-    /// Whether these bytes are as some program wrote them.
-    pub(super) fn is_whole(bytes: &[u8]) -> bool {
+    /// Whether the magic and the checksum are valid, in any format version.
+    pub(super) fn is_intact(bytes: &[u8]) -> bool {
         bytes.starts_with(MAGIC)
             && bytes
                 .split_last_chunk::<4>()
                 .is_some_and(|(body, crc)| u32::from_be_bytes(*crc) == crc32c::checksum(body))
     }
 
-    /// Whether a newer program wrote these bytes: no damage, whatever the other copy says.
+    /// Whether a newer release wrote these bytes. That is not corruption, so the directory is
+    /// refused even if the other copy is readable.
     pub(super) fn is_newer(bytes: &[u8]) -> bool {
         let version = bytes.strip_prefix(MAGIC).and_then(|rest| rest.first_chunk::<4>());
         version.is_some_and(|version| u32::from_be_bytes(*version) >= FORMAT_VERSION)
-            && Self::is_whole(bytes)
+            && Self::is_intact(bytes)
             && Self::decode(bytes).is_err()
     }
 
-    /// Reads a copy's bytes; any bytes are allowed.
+    /// Decodes one copy. Accepts arbitrary bytes.
     ///
     /// # Errors
-    /// What is wrong with them, and what to do.
+    /// A description of the defect, with the remedy.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         if bytes.get(..8) != Some(MAGIC) {
             return Err("the path is not a Weir data directory; choose another --log.dirs".into());

@@ -1,62 +1,68 @@
-//! Bounds what a start must read: bytes that segments were given and that nobody asked to sync.
+//! Bounds recovery time by fsyncing, in the background, segment bytes for which no client requested
+//! an fsync.
 
 use crate::directory::tenant::Tenant;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
-/// So much of one shard's logs in one directory is written and not synced at most, and what comes while a sync runs.
+/// The default limit on the unsynced bytes of one shard's logs in one directory. Writes during an
+/// fsync may exceed it.
 const BYTES_MAX: u64 = 128 * 1024 * 1024;
-/// A log with less than this part of it is not worth a sync: 1 MiB.
-const PART: u64 = 128;
+/// A log with fewer unsynced bytes than the limit divided by this (1 MiB by default) is not worth
+/// an fsync.
+const MIN_SYNC_DIVISOR: u64 = 128;
 
-/// What the logs of one shard wrote to one directory without a sync.
+/// Tracks the bytes that one shard's logs wrote to one directory without an fsync.
 pub(crate) struct SyncBehind {
     bytes_max: Cell<u64>,
-    /// Written since it was last looked at, and what was found then.
+    /// The bytes written since the last pass, plus those that it left unsynced, counted up to half
+    /// of the limit.
     bytes: Cell<u64>,
-    /// Who wrote, each once.
+    /// The logs that wrote without an fsync, each once.
     writers: RefCell<Vec<Weak<dyn Tenant>>>,
-    runs: Cell<bool>,
+    is_running: Cell<bool>,
 }
 
 impl SyncBehind {
     pub(crate) fn new() -> Rc<Self> {
         let bytes_max = Cell::new(BYTES_MAX);
         let (bytes, writers, runs) = (Cell::new(0), RefCell::default(), Cell::new(false));
-        Rc::new(Self { bytes_max, bytes, writers, runs })
+        Rc::new(Self { bytes_max, bytes, writers, is_running: runs })
     }
 
     pub(crate) fn set_bytes_max(&self, bytes: u64) {
-        assert!(bytes >= PART, "a part of it is something");
+        assert!(bytes >= MIN_SYNC_DIVISOR, "the threshold for one log is at least one byte");
         self.bytes_max.set(bytes);
     }
 
-    /// What an index may lack of a segment, because a start reads that.
+    /// The most bytes of the active segment that its stored index may omit, because recovery reads
+    /// them.
     pub(crate) fn unindexed_bytes_max(&self) -> u64 {
         self.bytes_max.get() / 2
     }
 
-    /// A log wrote so many bytes and did not sync them.
+    /// Counts `bytes` that a log wrote without an fsync, and starts a background pass if the limit
+    /// is exceeded.
     pub(crate) fn on_written(self: &Rc<Self>, log: &impl Tenant, bytes: u32) {
         if !log.marks().wrote_unsynced.replace(true) {
             self.writers.borrow_mut().push(log.weak_tenant());
         }
         self.bytes.set(self.bytes.get() + u64::from(bytes));
-        if self.bytes.get() > self.bytes_max.get() && !self.runs.replace(true) {
+        if self.bytes.get() > self.bytes_max.get() && !self.is_running.replace(true) {
             let me = Rc::clone(self);
             runtime::spawn(async move {
                 while me.bytes.get() > me.bytes_max.get() {
                     me.sync_largest().await;
                 }
-                me.runs.set(false);
+                me.is_running.set(false);
             });
         }
     }
 
-    /// Syncs those with most, until half is left. Many with little each are left as they are: a start reads that
-    /// faster than a disk does thousands of syncs.
+    /// Fsyncs the logs with the most unsynced bytes, until half of the limit is left. Logs with few
+    /// are skipped, because recovery reads those bytes faster than a disk does thousands of fsyncs.
     async fn sync_largest(&self) {
-        assert!(self.runs.get(), "one looks at a time");
+        assert!(self.is_running.get(), "only the background task runs a pass");
         let (max, mut left) = (self.bytes_max.get(), 0);
         let mut unsynced = Vec::new();
         for weak in self.writers.take() {
@@ -70,12 +76,12 @@ impl SyncBehind {
         unsynced.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         for (bytes, weak) in unsynced {
             let Some(log) = weak.upgrade() else { continue };
-            // A failure is told by the directory's health, or by the log's next flush.
+            // A failure is reported by the directory's health, or by the log's next flush.
             let is_synced = left > max / 2
-                && bytes >= max / PART
+                && bytes >= max / MIN_SYNC_DIVISOR
                 && Rc::clone(&log).sync_segments().await.is_ok();
             if is_synced {
-                assert!(bytes <= left, "each is counted once");
+                assert!(bytes <= left, "each log is counted once");
                 left -= bytes;
             } else if bytes > 0 && !log.marks().wrote_unsynced.replace(true) {
                 self.writers.borrow_mut().push(weak);
@@ -99,13 +105,13 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn what_nobody_syncs_is_bounded() {
+    fn unsynced_bytes_are_bounded_without_requested_fsyncs() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let data = Path::new("/d");
             fs::create_dir_all(&data.join("partitions")).unwrap();
             let home = LogDir::new(data, true, &TailCache::new(8 << 20), None, Arc::default());
-            home.leave_unsynced(200_000);
+            home.set_unsynced_bytes_max(200_000);
             let log_of = |number| {
                 let partition = PartitionIndex(number);
                 let id = TopicPartition { topic_id: TopicId([1; 16]), partition };
@@ -126,14 +132,14 @@ mod tests {
                 append(&large, 20_000).await;
             }
             timer::sleep(Duration::from_millis(50)).await;
-            assert_eq!(large.flushed().durable.0, 0, "a sync is not owed yet");
+            assert_eq!(large.flushed().durable.0, 0, "no fsync is due below the limit");
             for written in 10..100 {
                 append(&large, 20_000).await;
                 timer::sleep(Duration::from_millis(50)).await;
                 let unsynced = written - large.flushed().durable.0;
                 assert!(unsynced <= 10, "{unsynced} batches of 20,000 bytes are not synced");
             }
-            assert!(small.flushed().durable.0 == 0, "what costs a start little costs no sync");
+            assert!(small.flushed().durable.0 == 0, "a log with few unsynced bytes is not fsynced");
         };
         machine.block_on(body).unwrap();
     }

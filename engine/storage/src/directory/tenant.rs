@@ -1,4 +1,5 @@
-//! A log as what it shares with the others of its shard knows it: the memory of slabs, the journal, the open files.
+//! The interface through which a shard's shared resources see a log: the tail cache, the journal
+//! and the budget of open files.
 
 use crate::StorageError;
 use crate::journal::frame::Entry;
@@ -8,50 +9,53 @@ use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 
-/// What those who share note of a log, in the log itself.
+/// The state that the shared resources keep about a log, stored in the log itself.
 #[derive(Default)]
 pub(crate) struct TenantMarks {
-    /// The journal owes it a note of how far it is synced.
-    pub(crate) noted: Cell<bool>,
-    /// The last journal file that holds bytes of it.
+    /// Set while the log is queued for a `Synced` entry in the journal.
+    pub(crate) is_synced_entry_queued: Cell<bool>,
+    /// The sequence of the last journal file that got an append of this log.
     pub(crate) journaled_in: Cell<u64>,
-    /// It is among those that keep files open.
+    /// Set while the log is in the list of logs that keep files open.
     pub(crate) is_kept_open: Cell<bool>,
-    /// It is among those that wrote without a sync.
+    /// Set while the log is in the list of logs that wrote without an fsync.
     pub(crate) wrote_unsynced: Cell<bool>,
 }
 
 impl TenantMarks {
-    /// Others share with it from now on.
+    /// Resets all marks when the log joins the shared resources of a directory.
     pub(crate) fn clear(&self) {
         self.journaled_in.set(0);
-        for mark in [&self.noted, &self.is_kept_open, &self.wrote_unsynced] {
+        for mark in [&self.is_synced_entry_queued, &self.is_kept_open, &self.wrote_unsynced] {
             mark.set(false);
         }
     }
 }
 
-/// One that shares.
+/// A log, as the resources that it shares with other logs see it.
 pub(crate) trait Tenant {
     fn partition(&self) -> TopicPartition;
     fn marks(&self) -> &TenantMarks;
     fn weak_tenant(&self) -> Weak<dyn Tenant>;
-    /// Its oldest slab, if that is safely on the disk.
+    /// Evicts the log's oldest slab, if all of that is written to its segment.
     fn evict_oldest_slab(&self) -> Option<ChunkWriter>;
-    /// Whether it has slabs that may go later.
+    /// Whether the log holds slabs, which may become evictable later.
     fn caches_slabs(&self) -> bool;
-    /// Whether bytes of it are in the journal alone.
+    /// Whether the log has safe bytes that are only in the journal or in shared memory, and not yet
+    /// in its segment.
     fn is_behind(&self) -> bool;
-    /// Has them written to its segments.
+    /// Starts writing those bytes to the segment in the background.
     fn write_behind(self: Rc<Self>);
-    /// How far it is synced, for the journal.
+    /// The `Synced` journal entry with the position up to which the segments are fsynced.
     fn synced_entry(&self) -> Entry;
-    /// All that a journal must know of it.
+    /// Appends the log's entries for a journal snapshot to `out`.
     fn describe(&self, out: &mut Vec<Entry>);
-    /// What its segments hold and a start would read, because it is not synced.
+    /// The bytes that are written to the segments but not fsynced, which recovery would have to
+    /// read.
     fn unsynced_bytes(&self) -> u32;
-    /// Makes its segments durable, so that nothing in the journal is needed any more, and no start reads them.
+    /// Fsyncs the segments, so that the log's journaled bytes are no longer needed and recovery
+    /// need not scan them.
     fn sync_segments(self: Rc<Self>) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>>;
-    /// Closes files that it only keeps.
+    /// Closes the log's idle files.
     fn close_files(&self);
 }

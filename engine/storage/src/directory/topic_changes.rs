@@ -1,7 +1,9 @@
-//! A change of topics, from what is asked to what every shard has: nothing is changed, or all of it lasts.
+//! Applies a change of topics to the catalog and to every shard. Either nothing changes, or the
+//! whole change is durable.
 //!
-//! Directories first, then the catalog, then the shards: a topic that is known has its directories, and a topic that
-//! was deleted is known as deleted until no directory holds anything of it.
+//! The order is: partition directories, then the catalog, then the shards. A topic in the catalog
+//! therefore has its directories. A deleted topic stays in the deleted list until no directory
+//! holds any of its files.
 
 use crate::StorageError;
 use crate::directory::catalog::Catalog;
@@ -53,23 +55,23 @@ struct Sizes {
 pub type Condense = fn(Records) -> Pin<Box<dyn Future<Output = Records>>>;
 type Records = Arc<Vec<Vec<u8>>>;
 
-/// What a shard does with a change.
+/// A step that each shard performs for a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicStep {
-    /// `LogManager::make` its new partitions.
-    Make,
-    /// `LogManager::unmake` them: the change is off.
-    Unmake,
-    /// Opens what is new and removes what is gone.
+    /// Creates the directories of the new partitions with `LogManager::prepare`.
+    Prepare,
+    /// Removes them with `LogManager::roll_back`, because the change failed.
+    RollBack,
+    /// Opens the new partitions and removes the deleted ones.
     Adopt,
 }
 
-/// Why topics were not changed.
+/// The reason why the topics were not changed.
 #[derive(Debug)]
 pub enum NotChanged<E> {
-    /// Who asked does not want it any more.
+    /// The caller's function rejected the change.
     Refused(E),
-    /// The disk does not let it: the topics are as they were, and directories that failed are offline.
+    /// A disk error. The topics are unchanged, and the directories that failed are offline.
     Disk(StorageError),
 }
 
@@ -79,11 +81,13 @@ pub struct CatalogStore {
     catalog: RefCell<Catalog>,
     /// The changes that are durable, and that nothing has needed in `catalog` yet.
     appended: RefCell<Vec<CatalogChange>>,
-    /// All directories that may hold partitions were there at the start.
+    /// Whether all directories that may hold partitions were present at startup.
     is_complete: bool,
-    /// Every directory in use holds a copy of it, so that partitions may be made there.
+    /// Whether every online directory holds a copy of the catalog, which it must before it gets
+    /// partitions.
     is_everywhere: Cell<bool>,
-    /// Nothing is left anywhere of the topics known as deleted.
+    /// Whether no directory holds anything of the topics in the deleted list, so that the next
+    /// change may clear the list.
     is_swept: Cell<bool>,
     /// They are known if this process has stored the current catalog, so that all copies are durable.
     sizes: Cell<Option<Sizes>>,
@@ -94,7 +98,7 @@ pub struct CatalogStore {
 }
 
 impl CatalogStore {
-    /// Goes on with the catalog that a start found.
+    /// Continues with the catalog that recovery loaded.
     pub(crate) fn new(catalog: Catalog, is_complete: bool, is_everywhere: bool) -> Self {
         Self {
             is_swept: Cell::new(catalog.deleted.is_empty()),
@@ -127,8 +131,8 @@ impl CatalogStore {
     }
 
     /// Applies a change on all shards, at a cost that does not depend on the size of the catalog.
-    /// `homes` are the log directories, and `on_shard` performs a step on a shard. The inner error means
-    /// that the change is durable, and that a shard could not apply all of it.
+    /// `homes` are the log directories, and `on_shard` performs a step on a shard. The inner error
+    /// means that the change is durable, but that a shard could not apply all of it.
     ///
     /// # Errors
     /// Nothing was changed.
@@ -180,14 +184,14 @@ impl CatalogStore {
         catalog.deleted.extend(gone);
         catalog.deleted.sort_unstable();
         catalog.deleted.dedup();
-        catalog.forget_placement();
+        catalog.prune_placement();
         let (known, now): (BTreeSet<_>, BTreeSet<_>) =
             (before.ids().collect(), catalog.ids().collect());
         let partitions = Arc::new(PartitionChanges { new: &now - &known, gone: &known - &now });
         assert_eq!(catalog.generation, before.generation + 1, "each change is one generation");
-        assert!(catalog.deleted.is_sorted(), "as it is searched");
+        assert!(catalog.deleted.is_sorted(), "the deleted topics are sorted for binary search");
         let is_deleted = |topic: &Topic| catalog.deleted.binary_search(&topic.id).is_ok();
-        assert!(!catalog.topics.iter().any(is_deleted), "a topic is there or deleted");
+        assert!(!catalog.topics.iter().any(is_deleted), "no existing topic is listed as deleted");
         let change = Arc::new(TopicChange { catalog, partitions });
         let store = async |is_stored: &Cell<bool>| {
             let catalog = change.catalog.clone();
@@ -215,25 +219,27 @@ impl CatalogStore {
         shards: usize,
         on_shard: impl AsyncFn(usize, TopicStep) -> Result<(), StorageError>,
     ) -> Result<Result<(), StorageError>, StorageError> {
-        assert!(change.new.is_disjoint(&change.gone), "a partition comes or goes");
+        assert!(change.new.is_disjoint(&change.gone), "no partition is both added and removed");
         let is_stored = Cell::new(false);
         let made = async {
             if !change.new.is_empty() {
-                // A directory with partitions and no catalog is refused. The start could not store it.
+                // Recovery rejects a directory that has partitions but no catalog, and the catalog
+                // could not be stored at startup.
                 if !self.is_everywhere.get() {
                     self.rewrite(self.snapshot(), homes, &Cell::new(false)).await?;
                 }
                 for shard in 0..shards {
-                    on_shard(shard, TopicStep::Make).await?;
+                    on_shard(shard, TopicStep::Prepare).await?;
                 }
             }
             store(&is_stored).await
         };
         if let Err(error) = made.await {
-            // Once a copy of the catalog may have been replaced, the next start may know the topics.
+            // If any copy of the catalog may have the change, the next start may list the topics,
+            // so their directories must stay.
             if !change.new.is_empty() && !is_stored.get() {
                 for shard in 0..shards {
-                    let _ = on_shard(shard, TopicStep::Unmake).await;
+                    let _ = on_shard(shard, TopicStep::RollBack).await;
                 }
             }
             return Err(error);
@@ -299,8 +305,8 @@ impl CatalogStore {
     }
 }
 
-/// Stores the catalog in all directories in use. One is enough: another that fails holds an older one, and is offline.
-/// `is_stored` is set once a copy may have been replaced.
+/// Stores the catalog in all online directories. One success is enough: a directory that fails
+/// keeps an older catalog and goes offline. `is_stored` is set once a copy may have been replaced.
 async fn store_everywhere(
     catalog: &Catalog,
     homes: &[Rc<LogDir>],
@@ -326,7 +332,10 @@ async fn store_everywhere(
     let failed = stored?;
     is_stored.set(true);
     for (path, error) in &failed {
-        let home = online.iter().find(|home| home.path() == path).expect("stored there");
+        let home = online
+            .iter()
+            .find(|home| home.path() == path)
+            .expect("the failed directory was online");
         home.health().set_offline(error);
     }
     match failed.into_iter().next() {

@@ -16,10 +16,11 @@ pub(crate) struct JournalFiles {
     /// The length of each file when it was last opened.
     lengths: [Cell<u64>; JOURNAL_FILES as usize],
     direct: bool,
-    /// How far the space of each file was written before; all of one found at the start.
+    /// How far each file's space has been written before, so that it needs no zeroing. A file found
+    /// at startup counts as fully written.
     pub(crate) zeroed: [Cell<u64>; JOURNAL_FILES as usize],
     /// A file was resized, and its new length is not durable yet.
-    owes_sync: Cell<bool>,
+    needs_sync: Cell<bool>,
 }
 
 impl JournalFiles {
@@ -31,7 +32,7 @@ impl JournalFiles {
             lengths: Default::default(),
             direct,
             zeroed: [const { Cell::new(u64::MAX) }; JOURNAL_FILES as usize],
-            owes_sync: Cell::new(false),
+            needs_sync: Cell::new(false),
         };
         files.set_wanted_bytes(file_bytes);
         files
@@ -64,13 +65,13 @@ impl JournalFiles {
         wanted: u64,
     ) -> Result<(Rc<File>, u64, u64), StorageError> {
         let (file, zeroed, bytes) = self.open_sized(sequence, wanted, true).await?;
-        if self.owes_sync.get() {
+        if self.needs_sync.get() {
             // A frame makes itself durable, but not the length that recovery compares with it.
             let synced = file.sync(false).await;
             synced.map_err(|error| StorageError::of(&self.path(sequence), "fsync", &error))?;
-            self.owes_sync.set(false);
+            self.needs_sync.set(false);
         }
-        assert!(!self.owes_sync.get(), "frames are written only to a file of durable length");
+        assert!(!self.needs_sync.get(), "frames are written only to a file of durable length");
         assert!(bytes <= wanted, "a file that is overwritten has shrunk");
         Ok((file, zeroed, bytes))
     }
@@ -102,7 +103,7 @@ impl JournalFiles {
             file.sync(false).await.map_err(failed("fsync"))?;
         }
         if len < wanted {
-            self.owes_sync.set(self.owes_sync.get() || may_shrink);
+            self.needs_sync.set(self.needs_sync.get() || may_shrink);
             let is_usable = len >= FILE_BYTES_MIN;
             match file.allocate(len, wanted - len).await.map_err(failed("fallocate")) {
                 Ok(()) => {

@@ -1,65 +1,68 @@
-//! One frame of the journal: a checksummed head with a table of entries, then their bytes. No I/O.
+//! Encodes and decodes a journal frame: a checksummed head with a table of entries, followed by
+//! their bytes. It does no I/O.
 
 use model::limits::DISK_BLOCK_BYTES;
 use model::{Offset, PartitionIndex, TopicId, TopicPartition, crc32c};
 
 const MAGIC: &[u8; 8] = b"WEIRJRNL";
-/// The head before the table.
+/// The size of the head, which precedes the table.
 pub const HEAD_BYTES: usize = 64;
-/// One entry of the table.
+/// The size of one entry of the table.
 pub const ENTRY_BYTES: usize = 64;
-/// No frame is longer.
+/// The largest size of a frame.
 pub const FRAME_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// A place in a partition's log.
+/// A batch boundary in a partition's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
-    /// Base offset of the segment.
+    /// The base offset of the segment.
     pub segment: Offset,
-    /// Byte position in it.
+    /// The byte position in the segment.
     pub position: u32,
-    /// The offset of the batch that begins there.
+    /// The base offset of the batch that starts there.
     pub offset: Offset,
 }
 
-/// What an entry says.
+/// The meaning of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// These bytes belong at that place of the segment.
+    /// The entry's bytes belong at this position of the segment.
     Append,
-    /// Everything of the log below that place is fsynced in its segments.
+    /// The log below this position is fsynced in its segments.
     Synced,
-    /// Records below that offset are deleted.
+    /// The records below this offset are deleted.
     LogStart,
-    /// Nothing in the file before this one is needed any more.
+    /// The older journal files are obsolete.
     PreviousDone,
-    /// Records below that offset were acknowledged as durable, and a start did not find them all.
+    /// The records below this offset were durable, and a recovery did not find or restore them all.
     Missed,
-    /// A journal lost acknowledged bytes of it, nobody knows which.
+    /// A journal lost acknowledged bytes of the partition, and it is unknown which.
     Damaged,
-    /// All that a start knew stands in front of this, in this file; its offset says which start.
+    /// The snapshot in this file is complete. The offset is the number of the start that wrote it.
     SnapshotWhole,
-    /// The next file was begun, and what follows is there.
+    /// The journal continues in the next file, which must therefore exist.
     Continued,
-    /// Everything from that place on goes.
+    /// The log is being truncated to this position.
     Truncating,
-    /// It is gone.
+    /// The truncation is complete. With an all-zero position, the entry is a reset: see
+    /// `Entry::is_reset`.
     Truncated,
 }
 
 /// One entry of a frame's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// What it says.
+    /// The meaning of the entry.
     pub kind: EntryKind,
-    /// Of which partition.
+    /// The partition that it describes.
     pub partition: TopicPartition,
-    /// Where; for `LogStart` and `Missed` only the offset counts, for `PreviousDone` and `SnapshotWhole` it is the
-    /// number of the start that wrote it (0: none), for `Damaged` and `Continued` nothing counts.
+    /// The position in the log. `LogStart` and `Missed` use only the offset. For `PreviousDone` and
+    /// `SnapshotWhole`, the offset is the number of the start that wrote the entry, or 0. `Damaged`
+    /// and `Continued` do not use the position.
     pub at: LogPosition,
-    /// For `Append`: the offset behind its last record.
+    /// For `Append`: the offset after its last record.
     pub end: Offset,
-    /// For `Append`: how many bytes.
+    /// For `Append`: the number of bytes.
     pub len: u32,
     /// For `Append`: CRC-32C of the bytes.
     pub crc: u32,
@@ -79,7 +82,7 @@ impl EntryKind {
         Self::Truncated,
     ];
 
-    /// Whether it speaks of the journal, not of a partition.
+    /// Whether the entry describes the journal itself, not a partition.
     #[must_use]
     pub fn is_of_journal(self) -> bool {
         matches!(self, Self::PreviousDone | Self::SnapshotWhole | Self::Continued)
@@ -91,16 +94,16 @@ impl EntryKind {
 }
 
 impl Entry {
-    /// An entry without bytes.
+    /// Creates an entry without bytes.
     #[must_use]
     pub fn note(kind: EntryKind, partition: TopicPartition, at: LogPosition) -> Self {
         Self { kind, partition, at, end: at.offset, len: 0, crc: 0 }
     }
 
-    /// A note on the journal itself, of start number `start`.
+    /// Creates an entry about the journal itself, for start number `start`.
     #[must_use]
     pub fn of_journal(kind: EntryKind, start: u32) -> Self {
-        assert!(kind.is_of_journal(), "of the journal");
+        assert!(kind.is_of_journal(), "the kind describes the journal itself");
         let partition =
             TopicPartition { topic_id: TopicId::ZERO, partition: PartitionIndex::default() };
         let at = LogPosition { offset: Offset(i64::from(start)), ..LogPosition::default() };
@@ -113,7 +116,7 @@ impl Entry {
         self.kind == EntryKind::Truncated && self.at == LogPosition::default()
     }
 
-    /// The note that closes the file before this one.
+    /// Creates the entry that marks the older files as obsolete.
     #[must_use]
     pub fn previous_done() -> Self {
         Self::of_journal(EntryKind::PreviousDone, 0)
@@ -136,7 +139,7 @@ impl Entry {
 
     fn decode(bytes: &[u8; ENTRY_BYTES]) -> Option<Self> {
         let kind = u32_at(bytes, 0).checked_sub(1)?;
-        // A place lies in its segment.
+        // An offset is never below the base offset of its segment.
         let (segment, offset) = (u64_at(bytes, 24) as i64, u64_at(bytes, 40) as i64);
         (0 <= segment && segment <= offset).then_some(())?;
         Some(Self {
@@ -165,28 +168,31 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"))
 }
 
-/// Which frame it is.
+/// Identifies a frame, and links it to its predecessor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameId {
-    /// Of which journal: random, so that another journal's file is never taken for this one's.
+    /// The journal id. It is random, so that another journal's file is never mistaken for this
+    /// one's.
     pub journal: u64,
-    /// Counts the files that were begun.
+    /// The sequence of the file, which increases with each new file.
     pub sequence: u64,
-    /// Counts the frames of the file.
+    /// The index of the frame in its file.
     pub number: u32,
-    /// Checksum of the head of the frame before it, also across files.
+    /// The checksum of the preceding frame's head, also across files. It is 0 in the first frame of
+    /// a start.
     pub previous: u32,
-    /// Length of the file: a shorter one was cut. 0: not known.
+    /// The length of the file, or 0 if unknown. A shorter file was truncated.
     pub file_bytes: u64,
 }
 
-/// Bytes on disk of a frame with so many entries and bytes.
+/// The size on disk of a frame with this number of entries and data bytes.
 #[must_use]
 pub fn frame_bytes(entries: usize, data: usize) -> usize {
     (HEAD_BYTES + entries * ENTRY_BYTES + data).next_multiple_of(DISK_BLOCK_BYTES)
 }
 
-/// The head and table of a frame, and the checksum that the next frame names.
+/// Encodes the head and table of a frame into `out`. Returns their checksum, which the next frame
+/// records.
 pub fn encode_head(id: FrameId, entries: &[Entry], out: &mut Vec<u8>) -> u32 {
     let data: usize = entries.iter().map(|entry| entry.len as usize).sum();
     let total = frame_bytes(entries.len(), data);
@@ -202,28 +208,32 @@ pub fn encode_head(id: FrameId, entries: &[Entry], out: &mut Vec<u8>) -> u32 {
     out.extend_from_slice(&id.file_bytes.to_be_bytes());
     out.resize(HEAD_BYTES, 0);
     entries.iter().for_each(|entry| out.extend_from_slice(&entry.encode()));
-    assert_eq!(out.len(), HEAD_BYTES + entries.len() * ENTRY_BYTES, "as it is read");
+    assert_eq!(
+        out.len(),
+        HEAD_BYTES + entries.len() * ENTRY_BYTES,
+        "the encoded length matches the format"
+    );
     let crc = crc32c::checksum(out);
     out[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&crc.to_be_bytes());
     crc
 }
 
-/// A frame whose head is whole; its entries' bytes may not be.
+/// A frame with a valid head and table. The bytes of its entries may still be corrupt.
 #[derive(Debug)]
 pub struct Frame {
-    /// Which one.
+    /// The identity of the frame.
     pub id: FrameId,
-    /// Checksum of its head, which the next frame names.
+    /// The checksum of its head, which the next frame records.
     pub crc: u32,
-    /// Its entries, each with where its bytes begin in the frame.
+    /// Its entries, each with the position of its bytes in the frame.
     pub entries: Vec<(Entry, usize)>,
-    /// Bytes on disk.
+    /// Its size on disk.
     pub bytes: usize,
 }
 
 impl Frame {
-    /// Reads the frame at the front of `bytes`; `None` unless its head and table are whole and the
-    /// frame lies within `bytes`.
+    /// Decodes the frame at the start of `bytes`. Returns `None` unless its head and table are
+    /// valid and the whole frame lies within `bytes`.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let head: &[u8; HEAD_BYTES] = bytes.first_chunk()?;
@@ -264,9 +274,9 @@ impl Frame {
         Some(Self { id, crc, entries, bytes: total })
     }
 
-    /// Whether the bytes of entry number `index` are whole in `bytes`, the frame's.
+    /// Whether the data of entry `index` matches its CRC. `bytes` is the frame.
     #[must_use]
-    pub fn is_whole(&self, index: usize, bytes: &[u8]) -> bool {
+    pub fn is_intact(&self, index: usize, bytes: &[u8]) -> bool {
         let (entry, at) = &self.entries[index];
         let data = bytes.get(*at..*at + entry.len as usize);
         data.is_some_and(|data| entry.len == 0 || crc32c::checksum(data) == entry.crc)
@@ -299,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_is_not_in_its_segment_is_not_read() {
+    fn frame_with_an_offset_below_its_segment_is_rejected() {
         let of = |segment, offset| {
             let partition =
                 TopicPartition { topic_id: TopicId([9; 16]), partition: PartitionIndex(3) };
@@ -315,11 +325,11 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_reads_back_and_every_flipped_bit_is_noticed_where_it_lies() {
+    fn frame_round_trips_and_every_flipped_bit_is_detected_and_located() {
         let bytes = frame(&[b"first", b"", &[7; 5000]]);
         let read = Frame::decode(&bytes).unwrap();
         assert_eq!((read.bytes, read.entries.len()), (bytes.len(), 4));
-        assert!((0..4).all(|index| read.is_whole(index, &bytes)));
+        assert!((0..4).all(|index| read.is_intact(index, &bytes)));
         assert_eq!(
             read.id,
             FrameId { journal: 1, sequence: 2, number: 3, previous: 4, file_bytes: 5 }
@@ -331,7 +341,7 @@ mod tests {
             match Frame::decode(&damaged) {
                 None => assert!(at < head, "byte {at}"),
                 Some(read) => {
-                    let broken: Vec<_> = (0..4).filter(|i| !read.is_whole(*i, &damaged)).collect();
+                    let broken: Vec<_> = (0..4).filter(|i| !read.is_intact(*i, &damaged)).collect();
                     assert_eq!(broken, [if at < head + 5 { 0 } else { 2 }], "byte {at}");
                 }
             }

@@ -1,9 +1,9 @@
-//! The journal of a shard: many partitions' small synced writes in one write, made durable at once.
+//! A shard's journal, which makes the small appends of many partitions durable with one write.
 //!
-//! A log hands over the bytes it wants durable; everything handed over in one loop turn, or while a
-//! frame is being written, goes out as the next frame. The bytes reach their segments later, in
-//! larger writes and without a sync of their own. Files take turns: before one is written over, every
-//! log with bytes in it has synced its segments.
+//! A log submits the bytes that it wants durable. Everything submitted in one turn of the event
+//! loop, or while a frame is being written, forms the next frame. The bytes reach their segments
+//! later, in larger writes without an fsync. The files are used in rotation: before a file is
+//! overwritten, every log with bytes in it has fsynced its segments.
 
 use crate::StorageError;
 use crate::directory::tenant::Tenant;
@@ -27,33 +27,36 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-/// New space is filled with zeroes in such steps: overwriting is several times cheaper than a first
-/// write, which must also make the file system's map durable.
+/// New space is zeroed in steps of this size. Overwriting is several times cheaper than a first
+/// write, which must also make the file's extent map durable.
 const ZERO_BYTES: u64 = 1024 * 1024;
-/// What is known durable is written down this long after it became so, if nothing else is written.
-const NOTE_DELAY: Duration = Duration::from_millis(20);
-/// Kept free at the end of a file for the mark that frees the file before it, and for the one that the next is begun.
+/// Queued `Synced` entries, and the empty frame that confirms the last one, are written this long
+/// after the last frame if nothing else is.
+const IDLE_FRAME_DELAY: Duration = Duration::from_millis(20);
+/// The space reserved at the end of a file for the `PreviousDone` and `Continued` marks.
 const MARK_BYTES: u64 = 2 * DISK_BLOCK_BYTES as u64;
-/// Frames that may say where logs begin although there is no room for anything else: deleting gives space back.
+/// The most frames reserved for `LogStart` and `Truncated` entries in an otherwise full file,
+/// because deletions free space.
 const LOG_START_FRAMES_MAX: u64 = 14;
-/// A note for which there is no room is tried again so much later, and so often.
+/// The backoff and the number of attempts for an entry that finds the journal full.
 const ROOM_RETRY: Duration = Duration::from_millis(20);
 const ROOM_TRIES: usize = 100;
-/// After the disk was full, tried again this much later.
+/// The backoff after a transient error, such as a full disk.
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What became of bytes handed over.
+/// The outcome of submitting an entry.
 #[derive(Clone, Debug)]
 pub(crate) enum Journaled {
-    /// They are durable.
+    /// The entry is durable.
     Durable,
-    /// There is no room just now: the log must sync its segment instead.
+    /// The journal cannot take the entry now. For an append, the log must fsync its segment
+    /// instead.
     NoRoom,
-    /// The disk failed.
+    /// The journal has failed with this disk error.
     Failed(StorageError),
 }
 
-/// One shard's journal in one data directory.
+/// One shard's journal in one log directory.
 pub struct Journal {
     data_dir: PathBuf,
     shard: usize,
@@ -61,59 +64,65 @@ pub struct Journal {
     frame_bytes_max: Cell<usize>,
     pub(super) me: Weak<Self>,
     pub(super) work: Notify,
-    runs: Cell<bool>,
-    /// So many do not want a snapshot just now.
+    is_running: Cell<bool>,
+    /// The number of callers of `hold_snapshots` that currently block rotation.
     pub(super) holds: Cell<usize>,
     pub(super) files: JournalFiles,
-    /// Who handed over, and waits.
-    answers: Answers<Journaled>,
+    /// The submitters that wait for the outcome of their entries.
+    waiters: Answers<Journaled>,
     pub(super) state: RefCell<JournalState>,
 }
 
 pub(super) struct JournalState {
     start: JournalStart,
-    /// What is known of partitions that are not open: it goes into every snapshot.
+    /// The entries of offline partitions, which every snapshot repeats.
     pub(super) carried: BTreeMap<TopicPartition, Vec<Carried>>,
-    /// A snapshot was not written to its end: it must be before an older file is given up.
-    snapshot_owed: bool,
-    /// What was begun may take appends.
-    is_begun: bool,
+    /// Set while the current file's snapshot is incomplete. It must be completed before the older
+    /// file is marked obsolete.
+    is_snapshot_pending: bool,
+    /// Set by a successful `commit_start`. Until then, the journal accepts no entries.
+    is_started: bool,
     pub(super) logs: BTreeMap<TopicPartition, Weak<dyn Tenant>>,
-    /// Entries handed over, each with whom it answers, and their bytes in the same order.
-    gathered: VecDeque<(Entry, AnswerId)>,
-    gathered_pieces: VecDeque<SharedBytes>,
-    /// Logs whose synced position moved since it was last written down.
-    noted: Vec<Weak<dyn Tenant>>,
-    /// The last frame holds a promise and no frame is behind it: a torn end could not be told from rot.
+    /// The submitted entries that are in no frame yet, each with its waiter. Their bytes follow in
+    /// the same order.
+    queued: VecDeque<(Entry, AnswerId)>,
+    queued_pieces: VecDeque<SharedBytes>,
+    /// The logs whose synced position has moved since their last `Synced` entry.
+    newly_synced: Vec<Weak<dyn Tenant>>,
+    /// Set while the last frame has an `Append` or `LogStart` entry. Until another frame follows,
+    /// recovery would mistake corruption in it for a torn write.
     unconfirmed: bool,
     last_frame_at: Nanos,
     pub(super) current: Option<Current>,
     pub(super) retry_at: Nanos,
     failed: Option<StorageError>,
     closing: bool,
-    /// Logs with bytes in the current file.
+    /// The logs with appends in the current file.
     pub(super) users: Vec<Weak<dyn Tenant>>,
-    /// The previous file still holds bytes that are in no synced segment.
+    /// Set from a rotation until `PreviousDone` is written. Meanwhile the previous file may hold
+    /// bytes that are in no fsynced segment, so the journal cannot rotate again.
     pub(super) previous_busy: bool,
-    /// It does not any more, and that is to be written down.
+    /// Set when the segments of the previous file's logs are fsynced, and `PreviousDone` is still
+    /// to be written.
     pub(super) previous_cleaned: bool,
     /// A file is too large, so the journal rotates without waiting for the current one to fill.
     pub(super) is_rotation_due: bool,
     pool: ChunkPool,
-    /// The frame being made: its entries, their bytes, and whom it settles.
+    /// The frame being built: its entries, their bytes, and the waiters of its submitted entries.
     pub(super) entries: Vec<Entry>,
     pub(super) pieces: Vec<SharedBytes>,
-    settles: Vec<AnswerId>,
+    frame_waiters: Vec<AnswerId>,
     head: Vec<u8>,
     write: Vec<DiskRange>,
-    /// An empty chunk: what new space is filled with.
+    /// A zeroed buffer for filling new space.
     zeroes: Option<ChunkWriter>,
     pub(super) frames: u64,
 }
 
 impl JournalState {
-    /// A new file would hold less than the current one's snapshot.
-    pub(super) fn knows_less(&mut self) {
+    /// Records that a new snapshot would be smaller than the current one, so that a rotation may
+    /// gain space.
+    pub(super) fn on_snapshot_shrunk(&mut self) {
         if let Some(current) = &mut self.current {
             current.snapshot_end = 0;
         }
@@ -128,15 +137,17 @@ pub(super) struct Current {
     pub(super) position: u64,
     zeroed: u64,
     pub(super) file_bytes: u64,
-    /// Up to here it holds only the snapshot, and marks: a file after it would hold as much at once.
+    /// Up to this position, the file holds only the snapshot and marks. Rotating gains nothing
+    /// until more is written.
     pub(super) snapshot_end: u64,
 }
 
 impl Journal {
-    /// A journal that takes nothing until `begin`, of `JOURNAL_FILES` files of `file_bytes`.
+    /// Creates a journal of `JOURNAL_FILES` files of `file_bytes` each. It accepts no entries
+    /// before `begin`.
     ///
     /// # Panics
-    /// Below 64 KiB, or if not a multiple of 4 KiB.
+    /// If `file_bytes` is below 64 KiB or not a multiple of 4 KiB.
     #[must_use]
     pub fn new(
         data_dir: &Path,
@@ -151,19 +162,19 @@ impl Journal {
             frame_bytes_max: Cell::new(0),
             me: Weak::clone(me),
             work: Notify::default(),
-            runs: Cell::new(false),
+            is_running: Cell::new(false),
             holds: Cell::new(0),
             files: JournalFiles::new(data_dir, shard, file_bytes, direct),
-            answers: Answers::default(),
+            waiters: Answers::default(),
             state: RefCell::new(JournalState {
                 start,
                 carried: BTreeMap::new(),
-                snapshot_owed: false,
-                is_begun: false,
+                is_snapshot_pending: false,
+                is_started: false,
                 logs: BTreeMap::new(),
-                gathered: VecDeque::new(),
-                gathered_pieces: VecDeque::new(),
-                noted: Vec::new(),
+                queued: VecDeque::new(),
+                queued_pieces: VecDeque::new(),
+                newly_synced: Vec::new(),
                 unconfirmed: false,
                 last_frame_at: Nanos::default(),
                 current: None,
@@ -177,7 +188,7 @@ impl Journal {
                 pool: ChunkPool::new(FRAME_BYTES_MAX, 2, 0),
                 entries: Vec::new(),
                 pieces: Vec::new(),
-                settles: Vec::new(),
+                frame_waiters: Vec::new(),
                 head: Vec::new(),
                 write: Vec::new(),
                 zeroes: None,
@@ -189,104 +200,114 @@ impl Journal {
     pub(crate) fn register(&self, log: &Rc<impl Tenant + 'static>) {
         let mut state = self.state.borrow_mut();
         if state.carried.remove(&log.partition()).is_some() {
-            state.knows_less();
+            state.on_snapshot_shrunk();
         }
         let before = state.logs.insert(log.partition(), log.weak_tenant());
-        assert!(before.is_none_or(|log| log.strong_count() == 0), "one log of each partition");
+        assert!(
+            before.is_none_or(|log| log.strong_count() == 0),
+            "a partition has at most one live log"
+        );
     }
 
-    /// Keeps what is known of a partition that is not open, until its log is or it is forgotten.
+    /// Keeps the entries of an offline partition in every snapshot, until its log is registered or
+    /// `forget` is called.
     pub fn carry(&self, partition: TopicPartition, known: Vec<Carried>) {
         let is_own = |carried: &Carried| carried.entry.partition == partition;
-        assert!(known.iter().all(is_own), "what is carried is the partition's own");
+        assert!(known.iter().all(is_own), "all carried entries belong to the partition");
         let mut state = self.state.borrow_mut();
         state.logs.remove(&partition);
         state.carried.insert(partition, known);
     }
 
-    /// The partition is deleted: nothing needs to be known of it.
+    /// Omits a deleted partition from later snapshots.
     pub fn forget(&self, partition: TopicPartition) {
         let mut state = self.state.borrow_mut();
         state.logs.remove(&partition);
         state.carried.remove(&partition);
-        state.knows_less();
+        state.on_snapshot_shrunk();
     }
 
-    /// A log whose segments have all that it handed over leaves for another directory: what fails there is not ours.
-    pub(crate) fn let_go(&self, log: &impl Tenant) {
+    /// Detaches a log that is moving to another directory, so that a failure there cannot block
+    /// this journal's rotation. Its segments must hold all that it has journaled.
+    pub(crate) fn unregister(&self, log: &impl Tenant) {
         self.forget(log.partition());
         let leaves = log.weak_tenant();
         self.state.borrow_mut().users.retain(|user| !user.ptr_eq(&leaves));
     }
 
-    /// Frames written so far.
+    /// The number of frames written so far.
     #[must_use]
     pub fn frames(&self) -> u64 {
         self.state.borrow().frames
     }
 
-    /// Begins a new file, alone: `begin_start` and `commit_start`.
+    /// Runs `begin_start` and `commit_start`, without coordinating with other shards.
     ///
     /// # Errors
-    /// As these.
+    /// As those two.
     pub async fn begin(&self) -> Result<(), StorageError> {
         let begun = self.begin_start().await;
         begun.and(self.commit_start().await)
     }
 
-    /// Begins a new file with all that is known of the registered logs, which must hold everything
-    /// that older files held, and of those carried. The older files count until `commit_start`, which is for when
-    /// every shard's journal has come this far: what goes from one shard to another is then in both.
+    /// Starts a new file with a snapshot of the registered logs and the carried entries. The logs
+    /// must durably hold everything from the older files.
+    ///
+    /// The older files stay valid until `commit_start`, which must wait until every shard's journal
+    /// has done this step. A partition that changes shards is then in both an old and a new
+    /// journal.
     ///
     /// # Errors
-    /// The disk's. When it is full the journal takes nothing, and who calls this calls it again later.
+    /// An I/O error. If the disk is full, the journal accepts no entries, and the caller retries
+    /// later.
     pub async fn begin_start(&self) -> Result<(), StorageError> {
         if self.state.borrow().current.is_some() {
-            // Tried again because of another shard or directory: what this one wrote still says all.
+            // This is a retry for another shard or directory. This journal's snapshot is still
+            // complete.
             return Ok(());
         }
-        let begun = self.begin_anew().await;
+        let begun = self.create_files_and_begin().await;
         if let Err(error) = &begun {
             self.fail(error);
         }
         begun
     }
 
-    /// The older files do not count any more; from here on logs may hand over.
+    /// Marks the older files as obsolete, and starts accepting entries.
     ///
     /// # Errors
     /// As `begin_start`.
     pub async fn commit_start(&self) -> Result<(), StorageError> {
-        if self.state.borrow().is_begun {
+        if self.state.borrow().is_started {
             return Ok(());
         }
         let number = self.state.borrow().start.number;
         let is_begun = self.state.borrow().current.is_some();
         let committed =
             if is_begun { self.write_mark(EntryKind::PreviousDone, number).await } else { Ok(()) };
-        self.state.borrow_mut().is_begun = is_begun && committed.is_ok();
+        self.state.borrow_mut().is_started = is_begun && committed.is_ok();
         // An idle shard keeps no buffer of zeroes.
         self.state.borrow_mut().zeroes = None;
         if let Err(error) = &committed {
-            self.give_up_begun();
+            self.discard_start();
             self.fail(error);
         }
-        if !self.runs.replace(true) {
+        if !self.is_running.replace(true) {
             let me = self.me.upgrade().expect("alive while used");
             runtime::spawn(me.run());
         }
         committed
     }
 
-    /// Which file it is at, for the superblock; `None` if it could not be begun.
+    /// The journal's id and current file, for the superblock. Returns `None` if it has not started.
     #[must_use]
     pub fn known(&self) -> Option<KnownJournal> {
         let state = self.state.borrow();
-        let sequence = state.current.as_ref().filter(|_| state.is_begun)?.sequence;
+        let sequence = state.current.as_ref().filter(|_| state.is_started)?.sequence;
         Some(KnownJournal { shard: self.shard as u32, id: state.start.id, sequence })
     }
 
-    /// A frame of one note on the journal itself.
+    /// Writes a frame with a single entry about the journal itself.
     pub(super) async fn write_mark(&self, kind: EntryKind, start: u32) -> Result<(), StorageError> {
         assert!(self.state.borrow().entries.is_empty(), "a mark has a frame of its own");
         self.state.borrow_mut().entries.push(Entry::of_journal(kind, start));
@@ -302,15 +323,16 @@ impl Journal {
         written
     }
 
-    /// Makes all files in full, so that no later frame needs space, and begins one.
-    async fn begin_anew(&self) -> Result<(), StorageError> {
+    /// Allocates all files in full, so that no later frame needs space, and starts the first.
+    async fn create_files_and_begin(&self) -> Result<(), StorageError> {
         let dir = self.data_dir.join("journal");
         fs::create_dir_all(&dir).map_err(|error| StorageError::of(&dir, "mkdir", &error))?;
         let sequence = self.state.borrow().start.sequence;
         for file in (0..JOURNAL_FILES).rev() {
             let file = self.files.open(sequence + file).await?;
-            // A frame makes itself durable, not how long the file is, which a start holds against it. A stop may
-            // have come between making it and this.
+            // A frame makes itself durable, but not the file length that recovery compares with it.
+            // Sync even an existing file: a crash may have come between its creation and this
+            // fsync.
             let synced = file.sync(false).await;
             synced.map_err(|error| StorageError::of(&dir, "fsync", &error))?;
         }
@@ -320,18 +342,18 @@ impl Journal {
         }
         let begun = self.begin_file().await;
         if begun.is_err() {
-            self.give_up_begun();
+            self.discard_start();
         }
         begun
     }
 
-    /// Nothing was handed over yet: the next try writes over the same file, under a higher number, so that what is
-    /// left of this one is not taken for frames of it.
-    fn give_up_begun(&self) {
+    /// Discards a start that has accepted no entries. The next attempt overwrites the same file
+    /// under a higher sequence, so that leftovers of this attempt cannot pass for its frames.
+    fn discard_start(&self) {
         let mut state = self.state.borrow_mut();
-        assert!(!state.is_begun, "what has taken appends is not given up");
-        assert!(state.gathered.is_empty(), "nothing was handed over yet");
-        assert!(state.settles.is_empty(), "nobody waits for it");
+        assert!(!state.is_started, "a started journal is never discarded");
+        assert!(state.queued.is_empty(), "no entry was submitted yet");
+        assert!(state.frame_waiters.is_empty(), "the frame has no waiters");
         state.current = None;
         state.entries.clear();
         state.pieces.clear();
@@ -340,7 +362,7 @@ impl Journal {
 
     fn fail(&self, error: &StorageError) {
         let mut state = self.state.borrow_mut();
-        if error.is_passing() {
+        if error.is_transient() {
             state.retry_at = clock::now() + RETRY_DELAY;
         } else {
             state.failed = Some(error.clone());
@@ -374,18 +396,21 @@ impl Journal {
             let mut state = self.state.borrow_mut();
             assert!(state.entries.is_empty() && state.pieces.is_empty(), "the snapshot goes first");
             let before = state.current.as_ref().map(|before| before.sequence);
-            assert!(before.is_none_or(|before| before < current.sequence), "files take turns");
+            assert!(
+                before.is_none_or(|before| before < current.sequence),
+                "the file sequence increases"
+            );
             state.current = Some(current);
-            state.snapshot_owed = true;
+            state.is_snapshot_pending = true;
         }
         self.write_snapshot().await
     }
 
-    /// Writes down all that is known, and that this is all of it.
+    /// Writes the state of all partitions, followed by `SnapshotWhole`.
     async fn write_snapshot(&self) -> Result<(), StorageError> {
         let snapshot = {
             let state = self.state.borrow();
-            // What the snapshot leaves out is not known durable any more.
+            // Recovery would no longer know the durable offset of a log that the snapshot omits.
             let all_here = state.logs.values().all(|log| log.strong_count() > 0);
             assert!(all_here, "a log lives until its journal is closed, or is forgotten");
             let mut notes = Vec::new();
@@ -402,7 +427,7 @@ impl Journal {
             let mut data = 0;
             let has_room = {
                 let mut state = self.state.borrow_mut();
-                // Half of what a frame can hold: small ones are written sooner.
+                // Limit the table to half of a frame, because small frames are written sooner.
                 while let Some(next) = rest.front() {
                     let len = next.entry.len as usize;
                     let count = state.entries.len() + 1;
@@ -411,7 +436,8 @@ impl Journal {
                     if !fits && count > 1 {
                         break;
                     }
-                    let Carried { entry, bytes } = rest.pop_front().expect("looked at above");
+                    let Carried { entry, bytes } =
+                        rest.pop_front().expect("the queue is not empty");
                     data += len;
                     state.entries.push(entry);
                     state.pieces.extend(bytes);
@@ -422,14 +448,15 @@ impl Journal {
             // An entry that a larger journal of an earlier start has left may not fit into a frame of this one.
             let too_large = frame_bytes(1, data) > self.frame_bytes_max.get();
             if too_large || !has_room {
-                // Once what is refused is served again there is less to keep.
+                // Report it as transient: the snapshot shrinks once the offline partitions are
+                // opened.
                 let path = journal_path(&self.data_dir, self.shard, 0);
                 return Err(StorageError::Full { path });
             }
             self.write_frame(data).await?;
         }
         let mut state = self.state.borrow_mut();
-        state.snapshot_owed = false;
+        state.is_snapshot_pending = false;
         assert!(state.entries.is_empty(), "all of the snapshot is written");
         let current = state.current.as_mut().expect("begun");
         assert!(current.position > 0, "a snapshot has at least its mark");
@@ -437,7 +464,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Hands over an entry with its bytes; resolves once they are durable, or cannot be.
+    /// Submits an entry with its bytes. Resolves when they are durable, or when the journal cannot
+    /// make them so.
     pub(crate) async fn append(&self, entry: Entry, pieces: &mut Vec<SharedBytes>) -> Journaled {
         let place = {
             let mut state = self.state.borrow_mut();
@@ -445,25 +473,25 @@ impl Journal {
                 return Journaled::Failed(error.clone());
             }
             let too_large = frame_bytes(2, entry.len as usize) > self.frame_bytes_max.get();
-            if state.closing || too_large || !state.is_begun {
+            if state.closing || too_large || !state.is_started {
                 pieces.clear();
                 return Journaled::NoRoom;
             }
             assert_eq!(pieces.is_empty(), entry.len == 0, "an entry has its bytes");
-            let place = self.answers.open();
-            assert!(!entry.kind.is_of_journal(), "logs hand over what is theirs");
-            state.gathered.push_back((entry, place.id()));
-            state.gathered_pieces.extend(pieces.drain(..));
+            let place = self.waiters.open();
+            assert!(!entry.kind.is_of_journal(), "logs submit only partition entries");
+            state.queued.push_back((entry, place.id()));
+            state.queued_pieces.extend(pieces.drain(..));
             place
         };
         self.work.notify();
         place.await
     }
 
-    /// As `append`, of an entry without bytes. A journal that has no room has some again once its files were cleaned: that is
-    /// waited for, though not for ever.
-    pub(crate) async fn insist(&self, entry: Entry) -> Journaled {
-        assert!(entry.len == 0, "a note");
+    /// As `append`, for an entry without bytes. A full journal has room again once its previous
+    /// file is freed, so this retries a limited number of times.
+    pub(crate) async fn append_with_retries(&self, entry: Entry) -> Journaled {
+        assert!(entry.len == 0, "the entry has no bytes");
         for _ in 1..ROOM_TRIES {
             match self.append(entry, &mut Vec::new()).await {
                 Journaled::NoRoom => timer::sleep(ROOM_RETRY).await,
@@ -473,99 +501,102 @@ impl Journal {
         self.append(entry, &mut Vec::new()).await
     }
 
-    /// Nothing that was noted of a partition counts any more: another log of it begins here.
+    /// Durably voids all earlier entries of a partition in this journal, before another log of the
+    /// partition takes over.
     ///
     /// # Errors
-    /// The disk's, or there is no room.
+    /// An I/O error, or the journal is full.
     pub(crate) async fn forget_older(&self, partition: TopicPartition) -> Result<(), StorageError> {
         let is_open = self.state.borrow().logs.contains_key(&partition);
-        assert!(!is_open, "the log that was there is gone, and the next one is not there yet");
+        assert!(!is_open, "no log of the partition is registered during a reset");
         let entry = Entry::note(EntryKind::Truncated, partition, LogPosition::default());
-        match self.insist(entry).await {
+        match self.append_with_retries(entry).await {
             Journaled::Durable => Ok(()),
             Journaled::NoRoom => Err(StorageError::Full { path: self.data_dir.clone() }),
             Journaled::Failed(error) => Err(error),
         }
     }
 
-    /// The log's synced position moved: it is written down with one of the next frames.
-    pub(crate) fn note(&self, log: &impl Tenant) {
+    /// Queues a `Synced` entry for a log whose synced position has moved. One of the next frames
+    /// carries it.
+    pub(crate) fn queue_synced_entry(&self, log: &impl Tenant) {
         let mut state = self.state.borrow_mut();
-        if !log.marks().noted.replace(true) {
-            state.noted.push(log.weak_tenant());
+        if !log.marks().is_synced_entry_queued.replace(true) {
+            state.newly_synced.push(log.weak_tenant());
             drop(state);
             self.work.notify();
         }
     }
 
-    /// While held, no snapshot is written: logs are being opened, and what opening put in place is not durable yet.
+    /// Blocks or unblocks rotation while logs are being opened. A snapshot would claim that their
+    /// recovered bytes are fsynced before they are.
     pub(crate) fn hold_snapshots(&self, hold: bool) {
         let holds = self.holds.get();
-        assert!(hold || holds > 0, "what is let go was held");
+        assert!(hold || holds > 0, "each release matches a hold");
         self.holds.set(if hold { holds + 1 } else { holds - 1 });
     }
 
-    /// Writes frames until closed.
+    /// The writer task, which writes frames until the journal is closed.
     async fn run(self: Rc<Self>) {
         loop {
             let lazy = {
                 let state = self.state.borrow();
-                let owed = !state.noted.is_empty() || state.unconfirmed;
-                (owed && state.failed.is_none() && state.is_begun)
-                    .then(|| state.last_frame_at + NOTE_DELAY)
+                let needs_frame = !state.newly_synced.is_empty() || state.unconfirmed;
+                (needs_frame && state.failed.is_none() && state.is_started)
+                    .then(|| state.last_frame_at + IDLE_FRAME_DELAY)
             };
             let work = self.work.until(|| {
                 let state = self.state.borrow();
                 let notes = lazy.is_none()
                     && state.failed.is_none()
-                    && state.is_begun
-                    && !state.noted.is_empty();
-                let wakes = notes || state.previous_cleaned || !state.gathered.is_empty();
+                    && state.is_started
+                    && !state.newly_synced.is_empty();
+                let wakes = notes || state.previous_cleaned || !state.queued.is_empty();
                 (wakes || state.is_rotation_due || state.closing).then_some(())
             });
             let due = timer::before(lazy, work).await.is_none();
             let (gathered, closing) = {
                 let state = self.state.borrow();
-                (!state.gathered.is_empty() || state.previous_cleaned, state.closing)
+                (!state.queued.is_empty() || state.previous_cleaned, state.closing)
             };
             if gathered || due && !closing {
-                // Whoever is ready in this turn joins: one group, one write.
+                // Yield, so that all tasks that are ready in this turn join the same frame.
                 runtime::yield_now().await;
                 self.commit().await;
             } else if closing {
-                self.runs.set(false);
+                self.is_running.set(false);
                 self.work.notify();
                 return;
             }
             if std::mem::take(&mut self.state.borrow_mut().is_rotation_due) && self.may_rotate() {
                 // A failure is recorded, and the next frame reports it.
-                let _ = self.turn_over().await;
+                let _ = self.rotate().await;
             }
         }
     }
 
     fn may_rotate(&self) -> bool {
         let state = self.state.borrow();
-        state.is_begun && !state.closing && state.failed.is_none() && !state.snapshot_owed
+        state.is_started && !state.closing && state.failed.is_none() && !state.is_snapshot_pending
     }
 
-    /// Writes one frame of what has gathered, and settles it.
+    /// Writes one frame of queued entries, and reports the outcome to their waiters.
     async fn commit(&self) {
         let failed = self.state.borrow().failed.clone();
         if let Some(error) = failed {
-            // Never tried again: nothing is known of what a failed write left.
+            // A failed write is never retried, because the state of the file is unknown.
             self.state.borrow_mut().previous_cleaned = false;
-            self.refuse_all(&error);
+            self.fail_all(&error);
             return;
         }
-        if !self.state.borrow().is_begun {
-            self.refuse_all(&StorageError::Full { path: self.data_dir.clone() });
+        if !self.state.borrow().is_started {
+            self.fail_all(&StorageError::Full { path: self.data_dir.clone() });
             return;
         }
         if std::mem::take(&mut self.state.borrow_mut().previous_cleaned) {
-            if let Err(error) = self.give_up_previous().await {
-                self.refuse_all(&error);
-                // Still to be written down.
+            if let Err(error) = self.release_previous().await {
+                self.fail_all(&error);
+                // `PreviousDone` is still to be written, so retry later.
                 let me = self.me.upgrade().expect("alive while used");
                 runtime::spawn(async move {
                     timer::sleep(RETRY_DELAY).await;
@@ -580,11 +611,12 @@ impl Journal {
         self.state.borrow_mut().last_frame_at = clock::now();
         let is_empty = self.state.borrow().entries.is_empty() && !self.state.borrow().unconfirmed;
         if is_empty {
-            // It was only about the file before this one. (An empty frame behind promises says that those are whole.)
+            // Only `PreviousDone` was due. (An empty frame is written only to confirm that the
+            // preceding one was complete.)
             return;
         }
-        let turned = if self.has_room(data) { Ok(()) } else { self.turn_over().await };
-        // What is known may fill the new file, too.
+        let turned = if self.has_room(data) { Ok(()) } else { self.rotate().await };
+        // The snapshot may fill the new file, too.
         let outcome = match turned
             .and_then(|()| self.has_room(data).then_some(()).ok_or(Journaled::NoRoom))
         {
@@ -592,38 +624,41 @@ impl Journal {
                 Ok(()) => Journaled::Durable,
                 Err(error) => self.outcome_of(error),
             },
-            Err(Journaled::NoRoom) if self.keeps_log_starts() => match self.write_frame(0).await {
-                Ok(()) => Journaled::Durable,
-                Err(error) => self.outcome_of(error),
-            },
+            Err(Journaled::NoRoom) if self.retain_priority_entries() => {
+                match self.write_frame(0).await {
+                    Ok(()) => Journaled::Durable,
+                    Err(error) => self.outcome_of(error),
+                }
+            }
             Err(outcome) => outcome,
         };
-        self.settle(&outcome);
+        self.complete_frame(&outcome);
     }
 
-    /// Whether the frame being made, of `data` bytes beside its table, fits into the file.
+    /// Whether the frame being built, with `data` bytes after its table, fits into the file.
     fn has_room(&self, data: usize) -> bool {
         let state = self.state.borrow();
         state.current.as_ref().expect("begun").has_room(frame_bytes(state.entries.len(), data))
     }
 
-    /// Writes down that the file before this one is not needed any more.
-    async fn give_up_previous(&self) -> Result<(), StorageError> {
-        if self.state.borrow().snapshot_owed {
+    /// Writes `PreviousDone`, after completing the snapshot if necessary.
+    async fn release_previous(&self) -> Result<(), StorageError> {
+        if self.state.borrow().is_snapshot_pending {
             self.write_snapshot().await?;
         }
         self.write_mark(EntryKind::PreviousDone, 0).await
     }
 
-    /// Leaves of the frame being made only where logs begin or were cut, if there is a place for that; the rest is told
-    /// that there is no room.
-    fn keeps_log_starts(&self) -> bool {
+    /// Reduces the frame being built to its `LogStart` and `Truncated` entries, which may use the
+    /// reserved blocks. The waiters of the other entries get `NoRoom`. Returns false, without any
+    /// change, if there is no such entry or no room for them.
+    fn retain_priority_entries(&self) -> bool {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let kinds: Vec<EntryKind> = state.entries.iter().map(|entry| entry.kind).collect();
         let keeps =
             |index: usize| matches!(kinds[index], EntryKind::LogStart | EntryKind::Truncated);
-        let kept = (0..state.settles.len()).filter(|index| keeps(*index)).count();
+        let kept = (0..state.frame_waiters.len()).filter(|index| keeps(*index)).count();
         let bytes = frame_bytes(2 * kept, 0) as u64;
         let Current { position, file_bytes, .. } = *state.current.as_ref().expect("begun");
         if kept == 0 || position + bytes > file_bytes - MARK_BYTES {
@@ -631,68 +666,77 @@ impl Journal {
         }
         let (mut entries, mut settles) = (Vec::new(), Vec::new());
         for (index, entry) in state.entries.drain(..).enumerate() {
-            match state.settles.get(index).copied() {
+            match state.frame_waiters.get(index).copied() {
                 Some(id) if keeps(index) => {
                     entries.push(entry);
                     settles.push(id);
                 }
-                Some(id) => drop(self.answers.give(id, Journaled::NoRoom)),
-                // A log's note: it stays owed.
+                Some(id) => drop(self.waiters.deliver(id, Journaled::NoRoom)),
+                // A `Synced` entry without a waiter: queue it again.
                 None => {
                     if let Some(log) = state.logs.get(&entry.partition)
-                        && log.upgrade().is_some_and(|log| !log.marks().noted.replace(true))
+                        && log
+                            .upgrade()
+                            .is_some_and(|log| !log.marks().is_synced_entry_queued.replace(true))
                     {
-                        state.noted.push(Weak::clone(log));
+                        state.newly_synced.push(Weak::clone(log));
                     }
                 }
             }
         }
         state.pieces.clear();
-        // Together with how far each is synced: what is deleted must not be looked for.
+        // Add each log's synced position, so that recovery does not look for segments that are
+        // deleted.
         let synced =
             |entry: &Entry| Some(state.logs.get(&entry.partition)?.upgrade()?.synced_entry());
         let synced: Vec<Entry> = entries.iter().filter_map(synced).collect();
         entries.extend(synced);
-        assert_eq!(settles.len(), kept, "whoever is kept is told");
-        (state.entries, state.settles) = (entries, settles);
+        assert_eq!(settles.len(), kept, "each retained entry has a waiter");
+        (state.entries, state.frame_waiters) = (entries, settles);
         true
     }
 
     pub(super) fn outcome_of(&self, error: StorageError) -> Journaled {
         self.fail(&error);
-        if error.is_passing() { Journaled::NoRoom } else { Journaled::Failed(error) }
+        if error.is_transient() { Journaled::NoRoom } else { Journaled::Failed(error) }
     }
 
-    /// Moves what has gathered into the next frame, as much as fits; returns its bytes.
+    /// Moves as many queued entries as fit into the next frame. Returns the number of their data
+    /// bytes.
     fn take_group(&self) -> usize {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let mut data = 0;
-        while let Some((entry, _)) = state.gathered.front() {
+        while let Some((entry, _)) = state.queued.front() {
             let len = entry.len as usize;
             // The first entry may have been accepted for a larger file.
             let bytes = frame_bytes(state.entries.len() + 1, data + len);
             if bytes > self.frame_bytes_max.get() && !state.entries.is_empty() {
                 break;
             }
-            let (entry, id) = state.gathered.pop_front().expect("looked at above");
+            let (entry, id) = state.queued.pop_front().expect("the queue is not empty");
             state.entries.push(entry);
-            state.settles.push(id);
+            state.frame_waiters.push(id);
             let until = data + len;
             while data < until {
-                let piece = state.gathered_pieces.pop_front().expect("an entry has its bytes");
+                let piece = state.queued_pieces.pop_front().expect("an entry has its bytes");
                 data += piece.len();
                 state.pieces.push(piece);
             }
             assert_eq!(data, until, "an entry's pieces are its bytes");
         }
-        assert_eq!(state.entries.len(), state.settles.len(), "each entry is somebody's");
+        assert_eq!(
+            state.entries.len(),
+            state.frame_waiters.len(),
+            "each submitted entry has a waiter"
+        );
         let used = HEAD_BYTES + state.entries.len() * ENTRY_BYTES + data;
         let room = self.frame_bytes_max.get().saturating_sub(used) / ENTRY_BYTES;
-        for noted in state.noted.drain(..room.min(state.noted.len())) {
+        for noted in state.newly_synced.drain(..room.min(state.newly_synced.len())) {
             let Some(log) = noted.upgrade() else { continue };
-            log.marks().noted.set(false);
-            // One that is gone has nothing to say: its partition may have come back with another log.
+            log.marks().is_synced_entry_queued.set(false);
+            // Skip a log that is no longer registered: its partition may have been created again
+            // with another log.
             if state.logs.get(&log.partition()).is_some_and(|known| known.ptr_eq(&noted)) {
                 state.entries.push(log.synced_entry());
             }
@@ -700,39 +744,41 @@ impl Journal {
         data
     }
 
-    /// Tells everyone in the frame what became of it.
-    fn settle(&self, outcome: &Journaled) {
+    /// Reports the outcome to all waiters of the frame, and clears the frame.
+    fn complete_frame(&self, outcome: &Journaled) {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         for entry in state.entries.drain(..).filter(|entry| entry.kind == EntryKind::Synced) {
-            // Not written down: it stays owed.
+            // This `Synced` entry was not written, so queue it again.
             if let Some(log) = state.logs.get(&entry.partition)
-                && log.upgrade().is_some_and(|log| !log.marks().noted.replace(true))
+                && log
+                    .upgrade()
+                    .is_some_and(|log| !log.marks().is_synced_entry_queued.replace(true))
             {
-                state.noted.push(Weak::clone(log));
+                state.newly_synced.push(Weak::clone(log));
             }
         }
         state.pieces.clear();
-        assert!(state.entries.is_empty(), "what was in the frame is settled");
-        for id in state.settles.drain(..) {
-            // Whoever handed over may have gone meanwhile.
-            self.answers.give(id, outcome.clone());
+        assert!(state.entries.is_empty(), "a completed frame has no entries left");
+        for id in state.frame_waiters.drain(..) {
+            // The waiter may have been dropped meanwhile.
+            self.waiters.deliver(id, outcome.clone());
         }
     }
 
-    fn refuse_all(&self, error: &StorageError) {
+    fn fail_all(&self, error: &StorageError) {
         let outcome = self.outcome_of(error.clone());
-        self.settle(&outcome);
-        while !self.state.borrow().gathered.is_empty() {
+        self.complete_frame(&outcome);
+        while !self.state.borrow().queued.is_empty() {
             self.take_group();
-            self.settle(&outcome);
+            self.complete_frame(&outcome);
         }
         let state = self.state.borrow();
-        assert!(state.gathered_pieces.is_empty(), "bytes go with their entries");
-        assert!(state.settles.is_empty(), "everybody was told");
+        assert!(state.queued_pieces.is_empty(), "bytes go with their entries");
+        assert!(state.frame_waiters.is_empty(), "every waiter has its outcome");
     }
 
-    /// Writes the frame being made, of `data` bytes beside its table, durably.
+    /// Durably writes the frame being built, which has `data` bytes after its table.
     async fn write_frame(&self, data: usize) -> Result<(), StorageError> {
         let (file, position, bytes) = {
             let state = self.state.borrow();
@@ -743,7 +789,7 @@ impl Journal {
         };
         assert!(position.is_multiple_of(DISK_BLOCK_BYTES as u64), "frames begin at blocks");
         self.zero_ahead(&file, position + bytes).await?;
-        let (writer, crc) = self.make_frame(bytes);
+        let (writer, crc) = self.encode_frame(bytes);
         let mut pieces = std::mem::take(&mut self.state.borrow_mut().write);
         let written = file.write_at(&mut pieces, position, true).await;
         let mut state = self.state.borrow_mut();
@@ -760,10 +806,11 @@ impl Journal {
         current.position += bytes;
         state.frames += 1;
         state.last_frame_at = clock::now();
-        // Of what was acknowledged nothing else speaks: records, and that records are deleted.
-        let is_promised =
+        // Only the journal records these acknowledged facts: appended records and deletions.
+        // Another frame must confirm them.
+        let needs_confirmation =
             |entry: &Entry| matches!(entry.kind, EntryKind::Append | EntryKind::LogStart);
-        state.unconfirmed = state.entries.iter().any(is_promised);
+        state.unconfirmed = state.entries.iter().any(needs_confirmation);
         let sequence = current.sequence;
         for entry in state.entries.drain(..).filter(|entry| entry.kind == EntryKind::Append) {
             let Some(log) = state.logs.get(&entry.partition) else { continue };
@@ -777,8 +824,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Makes the frame of what is to be written, which takes so many bytes; returns its memory and checksum.
-    fn make_frame(&self, bytes: u64) -> (ChunkWriter, u32) {
+    /// Encodes the frame being built, of `bytes` on disk. Returns its buffer and its checksum.
+    fn encode_frame(&self, bytes: u64) -> (ChunkWriter, u32) {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let current = state.current.as_ref().expect("begun");
@@ -792,7 +839,7 @@ impl Journal {
             }
             entry.crc = if entry.len > 0 { crc.finish() } else { 0 };
         }
-        assert!(pieces.next().is_none(), "all bytes are an entry's");
+        assert!(pieces.next().is_none(), "every piece belongs to an entry");
         let id = FrameId {
             journal: state.start.id,
             sequence: current.sequence,
@@ -806,7 +853,7 @@ impl Journal {
         state.pieces.drain(..).for_each(|piece| {
             writer.append(&piece);
         });
-        assert!(writer.filled() as u64 <= bytes, "a frame is as large as was reckoned");
+        assert!(writer.filled() as u64 <= bytes, "a frame fits its computed size");
         assert!(state.write.is_empty(), "one frame is written at a time");
         state.write.push(writer.disk_range(0..bytes as usize));
         (writer, crc)
@@ -845,27 +892,28 @@ impl Journal {
         Ok(())
     }
 
-    /// Stops taking bytes, and writes nothing once this has returned: its logs may go. The next start reads it as after a kill.
+    /// Stops accepting entries. Nothing is written after this returns, so the logs may be dropped.
+    /// The next start recovers as after a crash.
     pub async fn stop(&self) {
         self.state.borrow_mut().closing = true;
         self.work.notify();
-        self.work.until(|| (!self.runs.get()).then_some(())).await;
+        self.work.until(|| (!self.is_running.get()).then_some(())).await;
     }
 
-    /// Stops taking bytes and writes the snapshot that the next start reads. Every log must have
-    /// been closed.
+    /// Stops accepting entries, and writes the snapshot that the next start reads. Every log must
+    /// be closed.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn close(&self) -> Result<(), StorageError> {
         self.stop().await;
         if let Some(error) = &self.state.borrow().failed {
             return Err(error.clone());
         }
-        if !self.state.borrow().is_begun {
+        if !self.state.borrow().is_started {
             return Ok(());
         }
-        let left = self.state.borrow().current.as_ref().map(Current::again);
+        let left = self.state.borrow().current.as_ref().map(Current::duplicate);
         self.begin_file().await?;
         self.mark_continued(left).await?;
         self.write_mark(EntryKind::PreviousDone, 0).await
@@ -877,12 +925,12 @@ impl Current {
     fn has_room(&self, bytes: usize) -> bool {
         let blocks = self.file_bytes / DISK_BLOCK_BYTES as u64;
         let reserved = MARK_BYTES + LOG_START_FRAMES_MAX.min(blocks / 8) * DISK_BLOCK_BYTES as u64;
-        assert!(reserved < self.file_bytes, "a file takes more than its marks");
+        assert!(reserved < self.file_bytes, "a file is larger than its reserved blocks");
         self.position + bytes as u64 <= self.file_bytes - reserved
     }
 
-    /// The same place of the same file.
-    pub(super) fn again(&self) -> Self {
+    /// A copy that refers to the same position of the same file.
+    pub(super) fn duplicate(&self) -> Self {
         Self { file: Rc::clone(&self.file), ..*self }
     }
 }

@@ -1,60 +1,62 @@
-//! What is known of a journal besides its frames: its files, how it goes on, what it carries for others.
+//! The types and limits that describe a journal apart from its frames: its files, where it
+//! continues after a start, and the entries of offline partitions.
 
 use crate::journal::frame::Entry;
 use runtime::buffer::SharedBytes;
 use std::path::{Path, PathBuf};
 
-/// Files that take turns: the current one, the one before it that may still be needed, and one to
-/// begin anew in after a start, while both of those still count.
+/// The number of files in rotation: the current one, the previous one, which may still be needed,
+/// and one that a start can write while both of those are valid.
 pub const JOURNAL_FILES: u64 = 3;
 /// The smallest size of a journal file.
 pub const FILE_BYTES_MIN: u64 = 64 * 1024;
-/// A log with more than this to make durable writes its segment instead.
+/// A flush of more bytes than this bypasses the journal, and is synced in the segment.
 pub const BULK_BYTES: u32 = 64 * 1024;
 
-/// Where the journal files of a shard are.
+/// The path of the journal file of a shard for sequence `file`.
 #[must_use]
 pub fn journal_path(data_dir: &Path, shard: usize, file: u64) -> PathBuf {
     data_dir.join("journal").join(format!("{shard}.{}", file % JOURNAL_FILES))
 }
 
-/// How a journal goes on after a start.
+/// Where a journal continues after a start.
 #[derive(Clone, Debug, Default)]
 pub struct JournalStart {
-    /// Names the journal in each of its frames.
+    /// The journal id, which each frame carries.
     pub id: u64,
-    /// The file to begin; above every one found.
+    /// The sequence of the first file to write. It is above that of every file found.
     pub sequence: u64,
-    /// Which start of the broker it is; 0: journals of other shards do not count on it.
+    /// The number of this start of the broker, or 0 if the journals of other shards do not depend
+    /// on this one.
     pub number: u32,
 }
 
-/// What a journal says of a partition that is not open.
+/// A journal entry of an offline partition, which every snapshot repeats.
 #[derive(Clone)]
 pub struct Carried {
-    /// What it says.
+    /// The entry to repeat.
     pub entry: Entry,
     /// The bytes of an `Append`.
     pub bytes: Option<SharedBytes>,
 }
 
-/// The journals that a directory's superblock knows.
+/// The journals that a directory's superblock lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownJournals {
-    /// The start that noted them; 0: none did. What is left of journals of earlier starts that are not among these
-    /// says nothing: they were about to be removed.
+    /// The number of the start that wrote the list, or 0 if none did. Recovery ignores older files
+    /// of unlisted journals, because they were about to be removed.
     pub start: u32,
-    /// Those that must be there.
+    /// The journals that recovery must find.
     pub journals: Vec<KnownJournal>,
 }
 
-/// A journal that a directory's superblock knows: a file of it with this sequence, or a later one, is there.
+/// A journal that a superblock lists. It must have a file with at least this sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownJournal {
-    /// Whose.
+    /// The shard that owns the journal.
     pub shard: u32,
-    /// Its id.
+    /// The journal id.
     pub id: u64,
-    /// A file that was begun.
+    /// The sequence of its current file when the list was written.
     pub sequence: u64,
 }

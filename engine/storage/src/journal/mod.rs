@@ -6,7 +6,7 @@
 
 mod files;
 pub mod frame;
-// The room is named as the type that it is about.
+// The module has the name of its main type.
 #[allow(clippy::module_inception)]
 pub mod journal;
 pub mod known;

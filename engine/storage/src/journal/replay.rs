@@ -1,7 +1,8 @@
-//! Reads the journals of a data directory after a start: what each partition is owed.
+//! Reads the journals of a log directory at startup, and derives what recovery must restore for
+//! each partition.
 //!
-//! A frame is written only once the one before it is durable. So a bad frame with a good one behind
-//! it was durable and has rotted; a bad frame with none behind it was being written and is torn.
+//! A frame is written only after its predecessor is durable. So a bad frame that a valid one
+//! follows was once durable, and is corrupt. A bad last frame was still being written, and is torn.
 
 use crate::StorageError;
 use crate::journal::frame::{Entry, EntryKind, Frame, LogPosition};
@@ -15,38 +16,42 @@ use runtime::{fs, random};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Bytes that belong in a segment and may not be there yet.
+/// Journaled bytes that belong in a segment, which may not have them yet.
 #[derive(Clone)]
 pub struct JournaledAppend {
-    /// Where they belong.
+    /// Their position in the log.
     pub at: LogPosition,
-    /// The offset behind their last record.
+    /// The offset after their last record.
     pub end: Offset,
-    /// The bytes: whole batches.
+    /// Whole record batches.
     pub bytes: SharedBytes,
 }
 
-/// What the journals know of one partition.
+/// The state of one partition that the journals record.
 #[derive(Clone, Default)]
 pub struct PartitionNotes {
-    /// Everything below is fsynced in its segments.
+    /// The log below this position is fsynced in its segments.
     pub synced: Option<LogPosition>,
-    /// Records below are deleted.
+    /// The log start offset. The records below it are deleted.
     pub log_start: Option<Offset>,
-    /// Records below were acknowledged as durable, says an earlier start that missed some.
+    /// The records below this offset were durable, according to an earlier start that could not
+    /// open the log.
     pub missed_below: Option<Offset>,
-    /// What was journaled, in order.
+    /// The journaled appends, in order.
     pub appends: Vec<JournaledAppend>,
-    /// What only memory held, of a process that was killed: no journal says it.
+    /// The slabs that a crashed process left in the shared-memory tail cache. They do not come from
+    /// a journal.
     pub kept: Vec<KeptSlab>,
-    /// Everything from there on is to go: a cut that was begun, and of which nothing says that it was done.
-    pub cut: Option<LogPosition>,
-    /// Where acknowledged bytes of it have rotted in a journal.
-    pub damage: Option<StorageError>,
+    /// The position of a truncation that was started and not recorded as complete. Recovery must
+    /// finish it.
+    pub pending_truncation: Option<LogPosition>,
+    /// Set if a journal may have lost acknowledged bytes of the partition, which then stays
+    /// offline.
+    pub corruption: Option<StorageError>,
 }
 
 impl PartitionNotes {
-    /// The offset below which every record was durable before the stop.
+    /// The offset below which every record was durable before the broker stopped.
     #[must_use]
     pub fn durable(&self) -> Offset {
         let journaled = self.appends.last().map_or(Offset::ZERO, |append| append.end);
@@ -54,8 +59,8 @@ impl PartitionNotes {
         synced.max(journaled).max(self.missed_below.unwrap_or_default())
     }
 
-    /// What the journal that follows must say of a partition that is not open: all of this, its bytes too, for
-    /// nobody knows how far they were put in place.
+    /// The entries that the next journal must repeat while the partition is offline. They include
+    /// the journaled bytes, because it is unknown how many of those reached the segment.
     #[must_use]
     pub fn carried(&self, partition: TopicPartition) -> Vec<Carried> {
         let offset_note = |kind, offset| {
@@ -70,26 +75,30 @@ impl PartitionNotes {
         out.extend(synced.map(|entry| Carried { entry, bytes: None }));
         out.extend(self.log_start.map(|offset| offset_note(EntryKind::LogStart, offset)));
         let damaged = offset_note(EntryKind::Damaged, Offset::ZERO);
-        out.extend(self.damage.as_ref().map(|_| damaged));
+        out.extend(self.corruption.as_ref().map(|_| damaged));
         let synced = self.synced.map_or(Offset::ZERO, |at| at.offset);
         for append in self.appends.iter().filter(|append| append.end > synced) {
             let (kind, len) = (EntryKind::Append, append.bytes.len() as u32);
             let entry = Entry { kind, partition, at: append.at, end: append.end, len, crc: 0 };
             out.push(Carried { entry, bytes: Some(append.bytes.clone()) });
         }
-        // Last: what stands before it counts only up to there.
-        let cut = self.cut.map(|at| Entry::note(EntryKind::Truncating, partition, at));
+        // `Truncating` comes last, because it limits the entries before it.
+        let cut =
+            self.pending_truncation.map(|at| Entry::note(EntryKind::Truncating, partition, at));
         out.extend(cut.map(|entry| Carried { entry, bytes: None }));
-        assert!(out.iter().all(|known| known.entry.partition == partition), "what is its own");
+        assert!(
+            out.iter().all(|known| known.entry.partition == partition),
+            "all carried entries belong to the partition"
+        );
         out
     }
 
-    /// Takes in an entry of a journal; its bytes are whole, or have rotted there.
+    /// Applies one journal entry. `bytes` is its data, or an error if the data is corrupt.
     fn on_entry(
         &mut self,
         entry: &Entry,
         bytes: Result<SharedBytes, StorageError>,
-        damage: impl FnOnce() -> StorageError,
+        data_lost: impl FnOnce() -> StorageError,
     ) {
         let offset = Some(entry.at.offset);
         match entry.kind {
@@ -97,7 +106,7 @@ impl PartitionNotes {
                 Ok(bytes) => {
                     self.appends.push(JournaledAppend { at: entry.at, end: entry.end, bytes });
                 }
-                Err(rotten) => self.damage = Some(rotten),
+                Err(error) => self.corruption = Some(error),
             },
             EntryKind::Synced => self.on_synced(entry.at),
             EntryKind::Truncating => self.on_truncating(entry.at),
@@ -105,72 +114,75 @@ impl PartitionNotes {
             EntryKind::Truncated if entry.is_reset() => self.on_synced(entry.at),
             EntryKind::Truncated => {
                 self.on_truncating(entry.at);
-                self.cut = None;
+                self.pending_truncation = None;
             }
             EntryKind::LogStart => self.log_start = self.log_start.max(offset),
             EntryKind::Missed => self.missed_below = self.missed_below.max(offset),
-            EntryKind::Damaged => self.damage = Some(damage()),
+            EntryKind::Damaged => self.corruption = Some(data_lost()),
             EntryKind::PreviousDone | EntryKind::SnapshotWhole | EntryKind::Continued => {
                 unreachable!("entries of the journal itself are not of a partition")
             }
         }
     }
 
-    /// A cut was begun: of what was known before nothing counts behind its place.
+    /// Applies the start of a truncation, which voids all earlier state beyond `to`.
     fn on_truncating(&mut self, to: LogPosition) {
         self.appends.retain(|append| append.at.offset < to.offset);
         for append in self.appends.iter_mut().filter(|append| append.end > to.offset) {
-            // The place is the beginning of a batch, and these are whole batches.
+            // `to` is a batch boundary, so the part that remains is whole batches.
             let kept = to.position.saturating_sub(append.at.position) as usize;
             append.bytes = append.bytes.slice(0..kept.min(append.bytes.len()));
             append.end = to.offset;
         }
         assert!(
             self.appends.iter().all(|append| append.end <= to.offset),
-            "nothing lies behind a cut"
+            "no append extends past the truncation point"
         );
-        self.cut = Some(to);
+        self.pending_truncation = Some(to);
         self.on_synced(self.synced.unwrap_or(to));
         self.missed_below = self.missed_below.map(|below| below.min(to.offset));
     }
 
-    /// Everything below is synced; while a cut is under way no more than up to there.
+    /// Advances the synced position to `at`. During a truncation, it is capped at the truncation
+    /// point.
     fn on_synced(&mut self, at: LogPosition) {
-        let at = match self.cut {
+        let at = match self.pending_truncation {
             Some(cut) if at.offset > cut.offset => cut,
             _ => at,
         };
-        let known =
-            self.synced.filter(|known| self.cut.is_none_or(|cut| known.offset <= cut.offset));
+        let known = self
+            .synced
+            .filter(|known| self.pending_truncation.is_none_or(|cut| known.offset <= cut.offset));
         if known.is_none_or(|known| known.offset <= at.offset) {
             self.synced = Some(at);
         }
-        let (synced, cut) = (self.synced.unwrap_or_default(), self.cut.unwrap_or(at));
+        let (synced, cut) =
+            (self.synced.unwrap_or_default(), self.pending_truncation.unwrap_or(at));
         assert!(
-            self.cut.is_none() || synced.offset <= cut.offset,
-            "nothing is synced behind a cut"
+            self.pending_truncation.is_none() || synced.offset <= cut.offset,
+            "the synced position is not past the truncation point"
         );
     }
 }
 
-/// What the journals of a directory say.
+/// The replayed contents of all journals of a log directory.
 #[derive(Clone, Default)]
 pub struct Replay {
-    /// By partition.
+    /// The state of each partition.
     pub partitions: BTreeMap<TopicPartition, PartitionNotes>,
-    /// How each shard's journal goes on, by shard.
+    /// Where each shard's journal continues.
     pub shards: BTreeMap<usize, JournalStart>,
-    /// Bytes of all journal files read.
+    /// The total size of the journal files that were read.
     pub bytes: u64,
-    /// The last stop was none: what was written and not made durable may be there in part.
-    pub was_cut_short: bool,
-    /// A journal that must be there is not, or not all of it: acknowledged bytes of any partition of the
-    /// directory may have been in it.
+    /// Whether the last shutdown was unclean, so that unsynced writes may have survived in part.
+    pub was_unclean: bool,
+    /// Set if a required journal file is missing, truncated or outdated. It may have held
+    /// acknowledged bytes of any partition of the directory.
     pub lost: Option<StorageError>,
 }
 
 impl Replay {
-    /// How the journal of a shard goes on.
+    /// Where a shard's journal continues. A shard without a journal gets a new id.
     #[must_use]
     pub fn start_of(&self, shard: usize) -> JournalStart {
         self.shards.get(&shard).cloned().unwrap_or_else(|| JournalStart {
@@ -180,33 +192,35 @@ impl Replay {
         })
     }
 
-    /// What is known of a partition whose log is in this directory.
+    /// The state of a partition whose log is in this directory. It is marked corrupt if `lost` is
+    /// set.
     #[must_use]
     pub fn notes_of(&self, partition: TopicPartition) -> PartitionNotes {
         let mut notes = self.partitions.get(&partition).cloned().unwrap_or_default();
         if let Some(lost) = &self.lost {
-            notes.damage.get_or_insert_with(|| lost.clone());
+            notes.corruption.get_or_insert_with(|| lost.clone());
         }
         notes
     }
 }
 
-/// The frames of one file.
+/// The frames of one journal file.
 #[derive(Default)]
 pub struct Scan {
-    /// Which journal, and which of its files.
+    /// The journal id.
     pub journal: u64,
-    /// See `journal`.
+    /// The sequence of the file.
     pub sequence: u64,
-    /// The good frames, each with its position.
+    /// The frames with a valid head, each with its position.
     pub frames: Vec<(usize, Frame)>,
-    /// Positions at which a frame has rotted.
-    pub rotten: Vec<usize>,
-    /// Where the frames end.
+    /// The positions of corrupt frames: unreadable ones that a valid frame follows.
+    pub corrupt: Vec<usize>,
+    /// The position after the last valid frame.
     pub end: usize,
-    /// How long the file was when its first good frame was written; 0: not known.
+    /// The length of the file when its first valid frame was written, or 0 if unknown.
     pub file_bytes: u64,
-    /// An older file is not needed, for a reason that does not stand in this one.
+    /// Set if any shard wrote `PreviousDone` for the start that began this file, which makes the
+    /// older files obsolete.
     is_committed: bool,
 }
 
@@ -219,8 +233,8 @@ impl Scan {
         self.is_committed || self.entries().any(|entry| entry.kind == EntryKind::PreviousDone)
     }
 
-    /// The newest start that says here, by a note of this kind, how far it came; 0 if none does.
-    fn start_noted(&self, kind: EntryKind) -> i64 {
+    /// The highest start number among this file's entries of this kind, or 0 if there is none.
+    fn latest_start_of(&self, kind: EntryKind) -> i64 {
         let starts = self.entries().filter(|entry| entry.kind == kind);
         starts.map(|entry| entry.at.offset.0).max().unwrap_or(0)
     }
@@ -229,7 +243,8 @@ impl Scan {
         self.entries().any(|entry| entry.kind == EntryKind::Continued)
     }
 
-    /// Checksum of the last frame that the next file can name.
+    /// The checksum that the next file must record: that of the last frame that is not a
+    /// `Continued` mark.
     fn last_crc(&self) -> Option<u32> {
         let is_mark = |frame: &Frame| {
             frame.entries.iter().any(|(entry, _)| entry.kind == EntryKind::Continued)
@@ -238,20 +253,21 @@ impl Scan {
         frames.into_iter().find(|frame| !is_mark(frame)).map(|frame| frame.crc)
     }
 
-    /// Whether it is the first file of a start, which names no frame before it.
-    fn begins_anew(&self) -> bool {
+    /// Whether this is the first file of a start, whose first frame has no predecessor.
+    fn is_first_of_start(&self) -> bool {
         self.frames.first().is_some_and(|(_, frame)| frame.id.number == 0 && frame.id.previous == 0)
     }
 }
 
-/// Finds the frames of a journal file's bytes. Any bytes are allowed.
+/// Finds the frames of a journal file. Accepts arbitrary bytes.
 #[must_use]
 pub fn scan(bytes: &[u8]) -> Scan {
     let later = |from: usize| {
         let blocks = (from..bytes.len()).step_by(DISK_BLOCK_BYTES);
         blocks.filter_map(|at| Frame::decode(&bytes[at..]).map(|frame| (at, frame)))
     };
-    // The file is named by its first frame; if that one has rotted, by the newest frame in it.
+    // The first frame identifies the file. If that is corrupt, the frame with the highest sequence
+    // does.
     let newest = || later(0).map(|(_, frame)| frame.id).max_by_key(|id| id.sequence);
     let Some(file) = Frame::decode(bytes).map(|frame| frame.id).or_else(newest) else {
         return Scan::default();
@@ -279,7 +295,7 @@ pub fn scan(bytes: &[u8]) -> Scan {
                 let Some(next) = later(at + DISK_BLOCK_BYTES).find(|(_, frame)| same(frame)) else {
                     break;
                 };
-                scan.rotten.push(at);
+                scan.corrupt.push(at);
                 next
             }
         };
@@ -288,8 +304,8 @@ pub fn scan(bytes: &[u8]) -> Scan {
         scan.frames.push((found, frame));
     }
     scan.end = at;
-    assert!(scan.frames.is_sorted_by_key(|(at, _)| *at), "frames as they lie in the file");
-    assert!(scan.rotten.len() <= scan.frames.len(), "behind what has rotted a frame follows");
+    assert!(scan.frames.is_sorted_by_key(|(at, _)| *at), "frames are in file order");
+    assert!(scan.corrupt.len() <= scan.frames.len(), "a valid frame follows each corrupt one");
     scan
 }
 
@@ -301,10 +317,11 @@ pub async fn replay(data_dir: &Path) -> Result<Replay, StorageError> {
     replay_known(data_dir, &KnownJournals::default()).await
 }
 
-/// Reads every journal under `data_dir`; those in `known` must be there.
+/// Reads every journal under `data_dir`. Those in `known` must exist.
 ///
 /// # Errors
-/// The disk's. Damage is no error: it is told per partition, or of the whole directory in `lost`.
+/// An I/O error. Corruption is not an error: it is reported for each partition, or for the whole
+/// directory in `lost`.
 pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Replay, StorageError> {
     replay_within(data_dir, known, u64::MAX).await
 }
@@ -337,10 +354,10 @@ pub async fn replay_within(
     for &shard in &shards {
         found.insert(shard, read_files(&dir, &names, shard, known, bytes_max, &mut replay).await?);
     }
-    // A start whose end one shard noted had a whole snapshot in all of them.
+    // If any shard committed a start, all shards had written a complete snapshot for it.
     let scans = || found.values().flatten().map(|(_, scan, _)| scan);
     let committed =
-        scans().map(|scan| scan.start_noted(EntryKind::PreviousDone)).max().unwrap_or(0);
+        scans().map(|scan| scan.latest_start_of(EntryKind::PreviousDone)).max().unwrap_or(0);
     for (shard, mut files) in found {
         let is_known = known.journals.iter().any(|known| known.shard as usize == shard);
         if !is_known && let Some(start) = drop_retired(&mut files, known.start) {
@@ -377,7 +394,7 @@ pub async fn replay_within(
 /// A journal file as it was found, with its bytes unless they were released to save memory.
 type FoundFile = (PathBuf, Scan, Option<SharedBytes>);
 
-/// The files of a shard that hold anything, oldest first.
+/// Reads the files of a shard that have frames, oldest first.
 async fn read_files(
     dir: &Path,
     names: &[String],
@@ -406,7 +423,7 @@ async fn read_files(
     }
     files.retain(|(_, scan, _)| !scan.frames.is_empty());
     files.sort_by_key(|(_, scan, _)| scan.sequence);
-    assert!(files.len() as u64 <= JOURNAL_FILES, "each file once");
+    assert!(files.len() as u64 <= JOURNAL_FILES, "each file is read once");
     Ok(files)
 }
 
@@ -415,7 +432,7 @@ async fn read_files(
 /// later start may have added a file to them. Returns the next journal's start if none remains.
 fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<JournalStart> {
     let is_current = |(_, scan, _): &FoundFile| {
-        scan.start_noted(EntryKind::SnapshotWhole) >= listed_start.into()
+        scan.latest_start_of(EntryKind::SnapshotWhole) >= listed_start.into()
     };
     if listed_start == 0 {
         return None;
@@ -430,24 +447,26 @@ fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<Journal
     Some(JournalStart { id, sequence: sequence + 1, number: 0 })
 }
 
-/// Where the shard's next journal begins. A snapshot that was never finished says nothing that its sources do not: it is
-/// written over, and the files before it still count. Behind a rotten frame anything may follow.
+/// Returns where the shard's journal continues, and drops the snapshot of a start that was never
+/// committed. Such a snapshot adds nothing to the older files, which stay valid, so it is
+/// overwritten. A file with a corrupt frame is kept, because that frame may have been the commit.
 fn drop_unfinished(files: &mut Vec<FoundFile>, committed: i64) -> Option<JournalStart> {
     let (_, newest, _) = files.last_mut()?;
     newest.is_committed = committed > 0
-        && newest.start_noted(EntryKind::SnapshotWhole) == committed
-        && newest.begins_anew();
-    let unfinished = newest.begins_anew() && !newest.has_done_mark() && newest.rotten.is_empty();
+        && newest.latest_start_of(EntryKind::SnapshotWhole) == committed
+        && newest.is_first_of_start();
+    let unfinished =
+        newest.is_first_of_start() && !newest.has_done_mark() && newest.corrupt.is_empty();
     let step = if unfinished { JOURNAL_FILES } else { 1 };
     let start = JournalStart { id: newest.journal, sequence: newest.sequence + step, number: 0 };
-    assert!(newest.sequence < start.sequence, "no file is written under a number that was used");
+    assert!(newest.sequence < start.sequence, "a file sequence is never reused");
     if unfinished {
         files.pop();
     }
     Some(start)
 }
 
-/// What is said of every partition of the directory then.
+/// The error that every partition of the directory gets if a journal file is missing.
 fn missing(path: &Path) -> StorageError {
     StorageError::Corrupt {
         path: path.to_owned(),
@@ -462,8 +481,8 @@ async fn read_whole(path: &Path) -> Result<SharedBytes, StorageError> {
     let file = File::open(path, options).map_err(|error| StorageError::of(path, "open", &error))?;
     let len = file.len().map_err(|error| StorageError::of(path, "stat", &error))?;
     let len = usize::try_from(len).unwrap_or(usize::MAX).min(u32::MAX as usize);
-    // The last frame of a process that was killed may be there and not last. A start removes files because of what it
-    // says: what is read must be durable.
+    // The last frame of a killed process may be visible without being durable. Recovery removes
+    // files because of what it reads, so fsync first.
     let synced = file.sync(true).await;
     synced.map_err(|error| StorageError::of(path, "fdatasync", &error))?;
     let (read, writer) = file.read_at(ChunkWriter::to_fill(len.max(1)), 0, len).await;
@@ -506,7 +525,7 @@ fn release_files(partitions: &mut BTreeMap<TopicPartition, PartitionNotes>) {
 }
 
 /// The error for a corrupt frame at this position of a file.
-fn rot(path: &Path, position: usize) -> StorageError {
+fn corrupt_frame(path: &Path, position: usize) -> StorageError {
     assert!(path.file_name().is_some(), "the error names a journal file");
     StorageError::Corrupt {
         path: path.to_owned(),
@@ -536,38 +555,38 @@ async fn replay_shard(
 ) -> Result<(), StorageError> {
     let mut lost: Option<StorageError> = None;
     let done = files.iter().rposition(|(_, scan, _)| scan.has_done_mark());
-    // A snapshot that has rotted is made up for by the files before it, which are still there: what
-    // they say of any partition holds, and all of them are suspect.
-    let is_whole = |number: &usize| files[*number].1.rotten.is_empty();
+    // If the file with the last `PreviousDone` has a corrupt frame, its snapshot may be incomplete,
+    // so the older files are replayed too. All partitions in any of them are then marked corrupt.
+    let is_whole = |number: &usize| files[*number].1.corrupt.is_empty();
     let used = &files[done.filter(is_whole).unwrap_or(0)..];
     let Some((path, first, _)) = used.first() else { return Ok(()) };
-    if done.is_none() && !first.begins_anew() {
-        lost.get_or_insert(rot(path, 0));
+    if done.is_none() && !first.is_first_of_start() {
+        lost.get_or_insert(corrupt_frame(path, 0));
     }
     for pair in used.windows(2) {
         let last = pair[0].1.last_crc();
         let (_, next) = &pair[1].1.frames[0];
         if next.id.number == 0 && last != Some(next.id.previous) {
-            lost.get_or_insert(rot(&pair[0].0, pair[0].1.end));
+            lost.get_or_insert(corrupt_frame(&pair[0].0, pair[0].1.end));
         }
     }
     let (mut seen, resets) = (Vec::new(), last_resets(used));
     for (number, file @ (path, scan, kept)) in used.iter().enumerate() {
         let bytes = bytes_of(file).await?;
         assert!(!scan.frames.is_empty(), "files without frames were left out");
-        if let Some(at) = scan.rotten.first() {
-            lost.get_or_insert(rot(path, *at));
+        if let Some(at) = scan.corrupt.first() {
+            lost.get_or_insert(corrupt_frame(path, *at));
         }
-        if number > 0 && scan.begins_anew() {
-            // A start has finished what was begun before it, or says of whom it has not.
+        if number > 0 && scan.is_first_of_start() {
+            // A later start has finished the earlier truncations, or repeats them in its snapshot.
             for partition in &seen {
-                partitions.entry(*partition).or_default().cut = None;
+                partitions.entry(*partition).or_default().pending_truncation = None;
             }
         }
         for (index, (at, frame)) in scan.frames.iter().enumerate() {
             let frame_bytes = bytes.slice(*at..*at + frame.bytes);
             let is_last = number + 1 == used.len() && index + 1 == scan.frames.len();
-            let whole = |index| frame.is_whole(index, &frame_bytes);
+            let whole = |index| frame.is_intact(index, &frame_bytes);
             if is_last && !(0..frame.entries.len()).all(whole) {
                 break;
             }
@@ -582,8 +601,8 @@ async fn replay_shard(
                 let notes = partitions.entry(entry.partition).or_default();
                 let bytes = whole(index)
                     .then(|| frame_bytes.slice(*data..*data + entry.len as usize))
-                    .ok_or_else(|| rot(path, *at + *data));
-                notes.on_entry(entry, bytes, || rot(path, *at));
+                    .ok_or_else(|| corrupt_frame(path, *at + *data));
+                notes.on_entry(entry, bytes, || corrupt_frame(path, *at));
             }
         }
         if kept.is_none() {
@@ -591,10 +610,10 @@ async fn replay_shard(
         }
     }
     if let Some(lost) = lost {
-        // Which partitions the lost frame held is not known: any of this journal's.
+        // The lost frame may have held any partition of this journal.
         for partition in seen {
             let notes = partitions.entry(partition).or_default();
-            notes.damage.get_or_insert(lost.clone());
+            notes.corruption.get_or_insert(lost.clone());
         }
     }
     Ok(())

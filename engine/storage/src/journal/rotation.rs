@@ -10,7 +10,7 @@ use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
-/// Segments synced at a time when a file is to be reused.
+/// The number of logs that are fsynced concurrently to free a journal file.
 const CLEANERS: usize = 16;
 
 impl Journal {
@@ -28,7 +28,7 @@ impl Journal {
             && self.files.largest_bytes() > self.next_file_bytes()
         {
             let mut state = self.state.borrow_mut();
-            state.knows_less();
+            state.on_snapshot_shrunk();
             state.is_rotation_due = true;
             self.work.notify();
         }
@@ -46,8 +46,9 @@ impl Journal {
         self.files.wanted_bytes().max(needed.min(current))
     }
 
-    /// Begins the next file, if nothing before the current one is needed any more.
-    pub(super) async fn turn_over(&self) -> Result<(), Journaled> {
+    /// Switches to the next file. Returns `NoRoom` if the previous file is still needed, if
+    /// snapshots are on hold, during a backoff, or if the switch would gain no space.
+    pub(super) async fn rotate(&self) -> Result<(), Journaled> {
         let (entries, pieces, users) = {
             let mut state = self.state.borrow_mut();
             let is_full_of_snapshot = state
@@ -61,15 +62,15 @@ impl Journal {
             {
                 return Err(Journaled::NoRoom);
             }
-            assert!(!state.previous_cleaned, "the file before is done with");
+            assert!(!state.previous_cleaned, "no PreviousDone is pending");
             state.previous_busy = true;
-            // The group waits: the snapshot goes first.
+            // Set the frame being built aside, because the snapshot goes first.
             let state = &mut *state;
             let entries = std::mem::take(&mut state.entries);
             let pieces = std::mem::take(&mut state.pieces);
             (entries, pieces, std::mem::take(&mut state.users))
         };
-        let left = self.state.borrow().current.as_ref().map(Current::again);
+        let left = self.state.borrow().current.as_ref().map(Current::duplicate);
         let sequence = left.as_ref().map(|left| left.sequence);
         let begun = match self.begin_file().await {
             Ok(()) => self.mark_continued(left).await,
@@ -85,15 +86,15 @@ impl Journal {
             moved
         };
         if moved {
-            // Also after a failure half-way: what the file before this one holds is then freed all the same,
-            // and the rest of the snapshot written first.
+            // Free the previous file even if the snapshot failed part-way. The snapshot is then
+            // written again before `PreviousDone`.
             runtime::spawn(self.me.upgrade().expect("alive while used").clean_previous(users));
         }
         begun.map_err(|error| self.outcome_of(error))
     }
 
-    /// Notes in the file that was left that the next one was begun, before anything counts on that one: if it is
-    /// gone at a start, something is missing.
+    /// Writes `Continued` to the file that was left, before any acknowledged entry goes into the
+    /// next. Recovery can then detect that the next file is missing.
     pub(super) async fn mark_continued(&self, left: Option<Current>) -> Result<(), StorageError> {
         let Some(left) = left else { return Ok(()) };
         let next = self.state.borrow_mut().current.replace(left);
@@ -104,7 +105,8 @@ impl Journal {
         written
     }
 
-    /// Syncs the segments of every log with bytes in the previous file, then frees that file.
+    /// Fsyncs the segments of every log with appends in the previous file, and then has the writer
+    /// task free that file. After a permanent failure, the file is never freed.
     async fn clean_previous(self: Rc<Self>, users: Vec<Weak<dyn Tenant>>) {
         let queue = Rc::new(RefCell::new(users));
         let (running, done) = (Rc::new(Cell::new(0)), Rc::new(Notify::default()));
@@ -120,7 +122,7 @@ impl Journal {
                     while let Some(log) = log.upgrade() {
                         match log.sync_segments().await {
                             Ok(()) => break,
-                            Err(error) if error.is_passing() => timer::sleep(RETRY_DELAY).await,
+                            Err(error) if error.is_transient() => timer::sleep(RETRY_DELAY).await,
                             Err(_) => {
                                 failed.set(true);
                                 break;
@@ -133,7 +135,7 @@ impl Journal {
             });
         }
         done.until(|| (running.get() == 0).then_some(())).await;
-        assert!(self.state.borrow().previous_busy, "only what is busy is cleaned");
+        assert!(self.state.borrow().previous_busy, "the previous file is busy while it is cleaned");
         if failed.get() {
             return;
         }

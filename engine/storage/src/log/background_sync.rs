@@ -50,7 +50,7 @@ impl Log {
         }
         self.write_up_to(on_disk).await?;
         let file = self.file_for_writing(index).await?;
-        self.store_names().await?;
+        self.sync_metadata().await?;
         assert!(on_disk.offset <= self.state.borrow().written.offset, "the segment has it all");
         self.background_sync.set(BackgroundSync::Running);
         Ok(Some((file, self.state.borrow().written)))

@@ -1,12 +1,13 @@
-//! Compaction: of each key only the newest record stays (`cleanup.policy=compact`).
+//! Log compaction (`cleanup.policy=compact`), which keeps only the newest record of each key.
 //!
-//! Two passes over closed segments. The first notes the newest offset of each key in the part that was
-//! not compacted yet; the second writes all segments anew without what is superseded. Offsets never
-//! change. Both go in slices between which the shard does everything else. Memory is the key map's;
-//! if keys do not fit, this pass goes as far as they do and the next one goes on from there.
+//! It makes two passes over the closed segments. The first maps each key of the dirty part to its
+//! newest offset. The second rewrites all segments without the superseded records. Offsets never
+//! change. Both passes run in slices, between which the shard does its other work. The key map
+//! bounds the memory: if the keys do not fit, this run cleans as far as they do, and the next one
+//! continues from there.
 //!
-//! A new segment counts from its rename on (`segment_files.rs`). What was begun and not finished is
-//! removed at the next start, and begun again.
+//! A rename commits each new segment (`segment_files.rs`). Recovery removes unfinished output, and
+//! compaction repeats that work.
 
 use crate::StorageError;
 use crate::journal::journal::Journaled;
@@ -25,74 +26,77 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// So much is read at once.
+/// The size of one read.
 const WINDOW_BYTES: usize = 256 * 1024;
-/// So much is done between two turns of the ring, in which everything else comes: a request waits
-/// for a few of them.
+/// Compaction yields to the event loop after this many bytes. A request waits for a few such
+/// slices.
 const SLICE_BYTES: u32 = 32 * 1024;
-/// So much is written at once.
+/// The size of one write.
 const WRITE_BYTES: usize = 512 * 1024;
 const ALLOCATE_BYTES: u64 = 16 * 1024 * 1024;
-/// Beside the segments: up to where they were compacted.
+/// The side file with the offset up to which the log is compacted.
 pub(super) const CLEANED_FILE: &str = "cleaned";
 const CLEANED_MAGIC: &[u8; 8] = b"WEIRCLND";
 
-/// A transaction whose records nobody may read.
+/// The offsets of an aborted transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct AbortedSpan {
-    /// Whose.
+    /// The producer of the transaction.
     pub producer: ProducerId,
-    /// Its first record.
+    /// The offset of its first record.
     pub first: Offset,
-    /// Its marker.
+    /// The offset of its abort marker.
     pub last: Offset,
 }
 
-/// What a compaction is to do.
+/// The parameters of one compaction run.
 pub struct CompactionPlan<'a> {
-    /// Nothing from here on is looked at: the last stable offset.
+    /// Only segments below this offset, the last stable offset, are compacted.
     pub below: Offset,
-    /// ms since the Unix epoch.
+    /// The current time, in milliseconds since the Unix epoch.
     pub now_ms: i64,
-    /// What was written later than so long ago is left alone (`min.compaction.lag.ms`).
+    /// Segments that were written more recently than this are skipped (`min.compaction.lag.ms`).
     pub min_lag_ms: i64,
-    /// How long tombstones and markers stay once nothing else is left (`delete.retention.ms`).
+    /// How long tombstones, and markers without remaining records, are retained
+    /// (`delete.retention.ms`).
     pub delete_retention_ms: i64,
-    /// And so much longer this time, for a replica that may lack them.
+    /// Extra retention for tombstones and markers in this run, for a replica that may not have them
+    /// yet.
     pub grace_ms: i64,
-    /// Memory for the keys.
+    /// The memory for the key map.
     pub map_bytes: usize,
-    /// The last batch of each producer, which says how its sequence goes on.
+    /// The last offset of each producer's last batch. That batch is kept, even if empty, to
+    /// preserve the sequence number.
     pub last_batches: BTreeMap<ProducerId, Offset>,
-    /// Aborted transactions that have records or a marker left, by marker.
+    /// The aborted transactions that still have records or a marker, sorted by marker offset.
     pub aborted: Vec<AbortedSpan>,
-    /// Whether to give up.
-    pub stops: &'a dyn Fn() -> bool,
-    /// How long to rest after a slice: longer while others want the core.
-    pub rest: &'a dyn Fn() -> Duration,
+    /// Returns true if the run is to be cancelled.
+    pub is_cancelled: &'a dyn Fn() -> bool,
+    /// Returns the pause after each slice, which is longer while the shard is busy.
+    pub pause: &'a dyn Fn() -> Duration,
 }
 
-/// How much of a log compaction could get at.
+/// The clean and dirty sizes of the part of a log that may be compacted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dirt {
-    /// Bytes compacted before.
+pub struct DirtyStats {
+    /// The bytes that were compacted before.
     pub clean_bytes: u64,
-    /// Bytes not looked at yet.
+    /// The bytes that were not compacted yet.
     pub dirty_bytes: u64,
-    /// When the oldest of those was written, ms since the Unix epoch.
+    /// The time of the oldest dirty segment, in milliseconds since the Unix epoch.
     pub dirty_since_ms: Option<i64>,
 }
 
-/// What a compaction did.
+/// The result of a compaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionDone {
-    /// Bytes of segments before.
+    /// The size of the replaced segments.
     pub bytes_before: u64,
-    /// Bytes of the same range after.
+    /// The size of the segments that replaced them.
     pub bytes_after: u64,
-    /// Everything below is compacted.
+    /// The log is compacted below this offset.
     pub cleaned_to: Offset,
-    /// Whether it was given up on the way: what is done stays done.
+    /// Whether the run was cancelled. The segments that it had replaced stay replaced.
     pub stopped: bool,
 }
 
@@ -101,7 +105,7 @@ pub struct CompactionDone {
 struct Source {
     base: Offset,
     compacted: Option<Compacted>,
-    /// Where the next one begins.
+    /// The base offset of the next segment.
     end: Offset,
     bytes: u32,
     appended_ms: Option<i64>,
@@ -117,20 +121,21 @@ pub trait CleanedBatches {
     fn set_tail(&mut self, tail: Option<(Vec<u8>, Option<Offset>)>);
 }
 
-/// A segment being written, and what it replaces.
+/// A compacted segment that is being written, and the segments that it will replace.
 struct Output {
     base: Offset,
     path: PathBuf,
     file: File,
-    /// Not written yet.
+    /// The bytes that are not written yet.
     buffer: Vec<u8>,
     written: u64,
     allocated: u64,
     index: SegmentIndex,
     sources: Vec<Source>,
-    /// What stands for the end of the last source if nothing of it is left, and the marker if it is one.
+    /// The last batch if it was removed, with its offset if it is a marker. An output that ends
+    /// here must append it.
     tail: Option<(Vec<u8>, Option<Offset>)>,
-    /// Markers that are left out.
+    /// The offsets of the removed transaction markers.
     markers: Vec<Offset>,
 }
 
@@ -155,7 +160,8 @@ impl Output {
         self.written + self.buffer.len() as u64
     }
 
-    /// Writes what is there in whole blocks; with `all`, the rest too.
+    /// Writes the buffer's whole blocks once they reach `WRITE_BYTES`. With `all`, writes
+    /// everything.
     async fn write(&mut self, all: bool) -> Result<(), StorageError> {
         let whole = self.buffer.len() / DISK_BLOCK_BYTES * DISK_BLOCK_BYTES;
         let take = if all { self.buffer.len() } else { whole };
@@ -165,7 +171,7 @@ impl Output {
         let padded = take.next_multiple_of(DISK_BLOCK_BYTES);
         assert!(
             self.written.is_multiple_of(DISK_BLOCK_BYTES as u64),
-            "nothing follows a last block"
+            "no write follows a partial block"
         );
         let failed = |what| move |error: std::io::Error| (what, error);
         let result = async {
@@ -184,35 +190,35 @@ impl Output {
         };
         result.await.map_err(|(what, error)| StorageError::of(&self.path, what, &error))?;
         self.buffer.drain(..take);
-        assert!(!all || self.buffer.is_empty(), "all of it is written");
+        assert!(!all || self.buffer.is_empty(), "the final write empties the buffer");
         self.written += take as u64;
         assert!(self.written <= self.allocated, "no write grows a file");
         Ok(())
     }
 }
 
-/// Where a scan of a segment is.
+/// The position of a scan in a source segment.
 struct Scan {
     source: Source,
     position: u32,
-    /// The next batch's offset, or the least it can be.
+    /// The expected base offset of the next batch. In a compacted segment, it is a lower bound.
     next: Offset,
     window: usize,
-    /// The position at which everything else has its turn.
-    turn_at: u32,
+    /// The position at which the scan next yields.
+    yield_at: u32,
 }
 
 impl Scan {
     fn of(source: Source) -> Self {
-        Self { source, position: 0, next: source.base, window: WINDOW_BYTES, turn_at: SLICE_BYTES }
+        Self { source, position: 0, next: source.base, window: WINDOW_BYTES, yield_at: SLICE_BYTES }
     }
 }
 
-/// Why a compaction does not go on.
+/// The reason why a compaction run ends early.
 enum Stop {
     Failed(StorageError),
-    /// Someone else changed the log, or it is to be given up.
-    GivenUp,
+    /// The run was cancelled, or another operation changed the log.
+    Cancelled,
 }
 
 impl From<StorageError> for Stop {
@@ -225,13 +231,14 @@ impl From<StorageError> for Stop {
 pub struct Cleaning<'p> {
     plan: &'p CompactionPlan<'p>,
     map: &'p KeyMap,
-    /// Everything below was looked at for its keys.
+    /// The keys below this offset were mapped or cleaned before. Later batches are copied
+    /// unchanged.
     end: Offset,
     /// Tombstones and markers from this offset on stay even after their horizon.
     pub expires_below: Offset,
     filter: BatchFilter,
     scratch: Vec<u8>,
-    /// Producers with records left since their last marker.
+    /// The producers that have retained records since their last marker.
     pub with_data: BTreeSet<ProducerId>,
 }
 
@@ -244,7 +251,8 @@ impl<'p> Cleaning<'p> {
         Self { plan, map, end, expires_below: Offset(i64::MAX), filter, scratch, with_data }
     }
 
-    /// Puts what is left of a batch into the output; one that cannot be read, as its client sent it, whole.
+    /// Appends the retained records of a batch to the output. A batch whose records cannot be
+    /// decoded, as its client sent it, is kept whole.
     pub async fn clean(&mut self, batch: RecordBatch<'_>, out: &mut impl CleanedBatches) {
         out.set_tail(None);
         if batch.base_offset() >= self.end {
@@ -260,7 +268,7 @@ impl<'p> Cleaning<'p> {
         }
         let (plan, mut slice) = (self.plan, Slice::begin());
         let mut rest = async || plan.end_slice(&mut slice).await;
-        if batch.readable_resting(&mut self.scratch, &mut rest).await.is_none() {
+        if batch.readable_yielding(&mut self.scratch, &mut rest).await.is_none() {
             out.push(batch);
             return;
         }
@@ -276,7 +284,7 @@ impl<'p> Cleaning<'p> {
             let is_newest = map.get(key).is_none_or(|newest| newest <= offset);
             !is_aborted && is_newest && !(old && record.value.is_none())
         };
-        let filtered = self.filter.filter_resting(batch, horizon, keep, &mut rest).await;
+        let filtered = self.filter.filter_yielding(batch, horizon, keep, &mut rest).await;
         let Ok(filtered) = filtered else {
             out.push(batch);
             return;
@@ -294,7 +302,7 @@ impl<'p> Cleaning<'p> {
                 let is_last =
                     producer.is_some_and(|id| self.plan.last_batches.get(&id) == Some(&last));
                 let empty = self.filter.emptied(batch);
-                assert_eq!(empty.last_offset(), last, "an empty batch keeps its place");
+                assert_eq!(empty.last_offset(), last, "an emptied batch keeps its last offset");
                 if is_last {
                     out.push(empty);
                 } else {
@@ -308,8 +316,8 @@ impl<'p> Cleaning<'p> {
         }
     }
 
-    /// A marker stays while records of its transaction are left, and a while longer, so that whoever
-    /// has read some of them finds it.
+    /// Keeps a marker while its transaction has records, and for `delete.retention.ms` after that,
+    /// so that a consumer that has read some of the records still finds the marker.
     fn clean_marker(&mut self, batch: RecordBatch<'_>, out: &mut impl CleanedBatches) {
         let Some(marker) = Marker::read(batch) else {
             out.push(batch);
@@ -330,18 +338,19 @@ impl<'p> Cleaning<'p> {
 }
 
 impl CompactionPlan<'_> {
-    /// Lets everything else have its turn: a turn of the ring, not only of the tasks that are ready.
-    async fn take_turn(&self) {
-        match (self.rest)() {
+    /// Yields for a full turn of the event loop, including I/O, or sleeps for the configured pause.
+    async fn yield_or_pause(&self) {
+        match (self.pause)() {
             Duration::ZERO => timer::next_turn().await,
             rest => timer::sleep(rest).await,
         }
     }
 
-    /// The same inside a batch, if the slice is over: of few bytes there can be millions of records.
+    /// Yields inside a batch if the time slice is over. A small compressed batch can hold millions
+    /// of records.
     pub async fn end_slice(&self, slice: &mut Slice) {
         if slice.is_over() {
-            self.take_turn().await;
+            self.yield_or_pause().await;
             *slice = Slice::begin();
         }
     }
@@ -355,37 +364,39 @@ impl CompactionPlan<'_> {
     pub fn aborted_span(&self, batch: RecordBatch<'_>) -> Option<AbortedSpan> {
         let producer = batch.producer().filter(|_| batch.is_transactional())?;
         let base = batch.base_offset();
-        // By marker: the first one of this producer behind the batch is the only one that can hold it.
+        // The spans are sorted by marker, and only this producer's first marker after the batch can
+        // end its transaction.
         let from = self.aborted.partition_point(|span| span.last < base);
         let own = self.aborted[from..].iter().find(|span| span.producer == producer.id);
         own.filter(|span| span.first <= base).copied()
     }
 }
 
-/// Keeps a log from being cut.
+/// A guard for a running compaction. It blocks truncation.
 struct Compacting<'a>(&'a Log);
 
 impl Drop for Compacting<'_> {
     fn drop(&mut self) {
-        assert!(self.0.compacting.get(), "a compaction ends that was begun");
+        assert!(self.0.compacting.get(), "the log is marked as compacting");
         self.0.compacting.set(false);
         self.0.idle.notify();
     }
 }
 
-/// Keeps a log from being compacted.
-pub(super) struct Cutting<'a>(&'a Log);
+/// A guard for a truncation, or for the last step of a move. It blocks compaction and deletion.
+pub(super) struct TruncationGuard<'a>(&'a Log);
 
-impl Drop for Cutting<'_> {
+impl Drop for TruncationGuard<'_> {
     fn drop(&mut self) {
-        assert!(self.0.cuts.get() > 0, "a cut ends that was begun");
-        self.0.cuts.set(self.0.cuts.get() - 1);
+        assert!(self.0.truncations.get() > 0, "the count of truncation guards is positive");
+        self.0.truncations.set(self.0.truncations.get() - 1);
         self.0.idle.notify();
     }
 }
 
 impl Log {
-    /// Closed segments below `below` that were not written since `min_lag_ms`.
+    /// The closed segments below `below`, up to the first uncompacted one that was written within
+    /// `min_lag_ms`.
     fn sources(&self, below: Offset, now_ms: i64, min_lag_ms: i64) -> Vec<Source> {
         let candidates: Vec<Source> = {
             let state = self.state.borrow();
@@ -413,10 +424,11 @@ impl Log {
             .collect()
     }
 
-    /// The offset below which records may have been removed by compaction, or have replaced others.
+    /// The offset below which compaction may have removed records, or used records to supersede
+    /// others.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn compacted_end(&self) -> Result<Offset, StorageError> {
         let cleaned_to = self.cleaned_to().await?;
         let state = self.state.borrow();
@@ -425,10 +437,10 @@ impl Log {
         Ok(last.map_or(cleaned_to, |pair| pair[1].base.max(cleaned_to)))
     }
 
-    /// Up to where it was compacted.
+    /// The offset up to which the log is compacted, from the checkpoint.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     async fn cleaned_to(&self) -> Result<Offset, StorageError> {
         if let Some(known) = self.cleaned_to.get() {
             return Ok(known);
@@ -438,27 +450,28 @@ impl Log {
             let offset = body.strip_prefix(CLEANED_MAGIC)?;
             let whole = u32::from_be_bytes(*crc) == crc32c::checksum(body);
             let offset = Offset(i64::from_be_bytes(offset.try_into().ok()?));
-            // A repair may have cut the log.
+            // A repair may have truncated the log below the checkpoint.
             (whole && offset <= self.log_end()).then_some(offset)
         };
-        // What is not known is compacted once more: that changes nothing.
-        let stored = self.load_beside(CLEANED_FILE).await?.and_then(read).unwrap_or(Offset::ZERO);
+        // Without a valid checkpoint the whole log is compacted again, which is harmless.
+        let stored =
+            self.load_side_file(CLEANED_FILE).await?.and_then(read).unwrap_or(Offset::ZERO);
         self.cleaned_to.set(Some(stored));
         Ok(stored)
     }
 
-    /// How much of the log a compaction with these bounds could get at.
+    /// Measures the part of the log that a compaction with these bounds may clean.
     ///
     /// # Errors
-    /// The disk's.
-    pub async fn dirt(
+    /// An I/O error.
+    pub async fn dirty_stats(
         &self,
         below: Offset,
         now_ms: i64,
         min_lag_ms: i64,
-    ) -> Result<Dirt, StorageError> {
+    ) -> Result<DirtyStats, StorageError> {
         let cleaned_to = self.cleaned_to().await?;
-        let mut dirt = Dirt::default();
+        let mut dirt = DirtyStats::default();
         for (index, source) in self.sources(below, now_ms, min_lag_ms).into_iter().enumerate() {
             if source.end <= cleaned_to {
                 dirt.clean_bytes += u64::from(source.bytes);
@@ -473,11 +486,13 @@ impl Log {
         Ok(dirt)
     }
 
-    /// Compacts closed segments. `forget` is told of markers that are about to go: when it returns
-    /// their transactions must be known to have ended, and forgotten if they were aborted, for good.
+    /// Compacts closed segments. `forget` is called with the offsets of markers that are about to
+    /// be removed. Before it returns, it must durably record that their transactions have ended,
+    /// and drop the aborted ones.
     ///
     /// # Errors
-    /// The disk's, or damage that was met; the log is as it was or partly compacted, and whole.
+    /// An I/O error, or a corrupt batch. The log stays consistent, and is unchanged or partly
+    /// compacted.
     pub async fn compact(
         &self,
         plan: &CompactionPlan<'_>,
@@ -492,7 +507,7 @@ impl Log {
         let sources = self.sources(plan.below, plan.now_ms, plan.min_lag_ms);
         match self.compact_sources(plan, &sources, &forget, &mut done).await {
             Ok(()) => {}
-            Err(Stop::GivenUp) => done.stopped = true,
+            Err(Stop::Cancelled) => done.stopped = true,
             Err(Stop::Failed(_)) if self.is_deleted() => done.stopped = true,
             Err(Stop::Failed(error)) => return Err(error),
         }
@@ -508,19 +523,19 @@ impl Log {
     ) -> Result<(), Stop> {
         let Some(last) = sources.last() else { return Ok(()) };
         assert!(sources.windows(2).all(|pair| pair[0].end == pair[1].base), "sources are adjacent");
-        assert!(last.end <= plan.below, "only what is decided is compacted");
+        assert!(last.end <= plan.below, "compaction stays below the last stable offset");
         let from = done.cleaned_to.max(sources[0].base);
         let (map, end) = self.map_keys(plan, sources, from).await?;
         let mut cleaning = Cleaning::new(plan, &map, end);
         let mut output: Option<Output> = None;
         let segment_bytes = u64::from(self.settings().segment_bytes);
         for source in sources {
-            if self.cuts.get() > 0 {
+            if self.truncations.get() > 0 {
                 output.into_iter().for_each(|out| drop(fs::remove_file(&out.path)));
-                return Err(Stop::GivenUp);
+                return Err(Stop::Cancelled);
             }
             if output.is_none() && source.end <= self.log_start() {
-                // Deleted meanwhile.
+                // The segment was deleted meanwhile.
                 continue;
             }
             let fits = |out: &Output| {
@@ -528,7 +543,7 @@ impl Log {
                     && source.end.since(out.base) <= i64::from(i32::MAX)
             };
             if output.as_ref().is_some_and(|out| !fits(out)) {
-                let full = output.take().expect("looked at just now");
+                let full = output.take().expect("the output exists");
                 self.install(full, forget, done).await?;
             }
             let out = match &mut output {
@@ -547,35 +562,42 @@ impl Log {
         if let Some(out) = output {
             self.install(out, forget, done).await?;
         }
-        // The keys of everything up to here were looked at; what does not fit is for the next time.
-        assert!(from <= end, "keys are looked at from there on");
+        // All keys below `end` were mapped. The next run handles those that did not fit.
+        assert!(from <= end, "the mapped range does not end before it starts");
         done.cleaned_to = end.min(last.end);
         let mut bytes = CLEANED_MAGIC.to_vec();
         bytes.extend_from_slice(&done.cleaned_to.0.to_be_bytes());
         let crc = crc32c::checksum(&bytes);
         bytes.extend_from_slice(&crc.to_be_bytes());
-        self.store_beside(CLEANED_FILE, &bytes).await?;
+        self.store_side_file(CLEANED_FILE, &bytes).await?;
         self.cleaned_to.set(Some(done.cleaned_to));
         Ok(())
     }
 
-    /// Nothing is cut from the log until the guard is dropped; `None` while something is.
+    /// Blocks truncation until the guard is dropped. Returns `None` during a truncation, a move or
+    /// another compaction.
     fn begin_compaction(&self) -> Option<Compacting<'_>> {
-        let may = self.cuts.get() == 0 && !self.is_moving.get() && !self.compacting.replace(true);
+        let may =
+            self.truncations.get() == 0 && !self.is_moving.get() && !self.compacting.replace(true);
         may.then(|| Compacting(self))
     }
 
-    /// Waits until nothing is compacted and nothing deleted from its start; nothing will be until the guard is dropped.
-    pub(super) async fn exclude_others(&self) -> Cutting<'_> {
-        self.cuts.set(self.cuts.get() + 1);
-        let cutting = Cutting(self);
+    /// Waits until no compaction and no deletion is running, and blocks both until the guard is
+    /// dropped.
+    pub(super) async fn block_cleanup(&self) -> TruncationGuard<'_> {
+        self.truncations.set(self.truncations.get() + 1);
+        let cutting = TruncationGuard(self);
         let is_alone = || !self.compacting.get() && self.deletes.get() == 0;
         self.idle.until(|| is_alone().then_some(())).await;
-        assert!(self.cuts.get() > 0 && is_alone(), "one excludes the other");
+        assert!(
+            self.truncations.get() > 0 && is_alone(),
+            "truncation excludes compaction and deletion"
+        );
         cutting
     }
 
-    /// The first pass: the newest offset of each key from `from` on, as far as memory goes.
+    /// The first pass: maps each key from offset `from` on to its newest offset, until the map is
+    /// full. Also returns the offset that it reached.
     async fn map_keys(
         &self,
         plan: &CompactionPlan<'_>,
@@ -584,8 +606,11 @@ impl Log {
     ) -> Result<(KeyMap, Offset), Stop> {
         let secret = (random::seed(), random::seed());
         let dirty: usize = sources.iter().filter(|s| s.end > from).map(|s| s.bytes as usize).sum();
-        // No more than the keys there can be, unless they are compressed.
-        assert!(sources.first().is_some_and(|first| first.base <= from), "keys of what there is");
+        // The map is sized for at most the keys that the dirty bytes can hold without compression.
+        assert!(
+            sources.first().is_some_and(|first| first.base <= from),
+            "mapping starts at or after the first segment"
+        );
         let mut map = KeyMap::new(plan.map_bytes.min(dirty.saturating_mul(2)), secret);
         let (mut end, mut scratch, mut slice) = (from, Vec::new(), Slice::begin());
         let mut pause = async || plan.end_slice(&mut slice).await;
@@ -595,7 +620,8 @@ impl Log {
                 let mut rest = &bytes[..];
                 while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
                     self.check(batch, &mut scan)?;
-                    // What cannot be read, as its client sent it, has no keys and stays as it is.
+                    // A batch that cannot be decoded, as its client sent it, contributes no keys
+                    // and stays unchanged.
                     let counts = batch.last_offset() >= from
                         && !batch.is_control()
                         && !plan.is_aborted(batch);
@@ -607,7 +633,7 @@ impl Log {
                         return Ok((map, end));
                     }
                     scan.position += batch.bytes().len() as u32;
-                    self.take_turns(&mut scan, plan).await;
+                    self.yield_if_due(&mut scan, plan).await;
                     end = end.max(batch.last_offset().plus(1));
                     rest = tail;
                 }
@@ -634,7 +660,7 @@ impl Log {
                 }
                 cleaning.clean(batch, out).await;
                 scan.position += batch.bytes().len() as u32;
-                self.take_turns(&mut scan, cleaning.plan).await;
+                self.yield_if_due(&mut scan, cleaning.plan).await;
                 rest = tail;
             }
             self.home().pacer().paced(out.write(false)).await?;
@@ -642,20 +668,21 @@ impl Log {
         Ok(())
     }
 
-    /// What was rotten before must not look whole after.
+    /// Verifies a batch's offsets and CRC. Rewriting a corrupt batch would give it a valid
+    /// checksum.
     fn check(&self, batch: RecordBatch<'_>, scan: &mut Scan) -> Result<(), Stop> {
         let (base, last) = (batch.base_offset(), batch.last_offset());
         let follows = base == scan.next || scan.source.compacted.is_some() && base > scan.next;
         let fits = follows && base <= last && last < scan.source.end;
         if !fits || !batch.crc_matches() {
-            return Err(self.damaged_source(scan).into());
+            return Err(self.corrupt_source(scan).into());
         }
         scan.next = last.plus(1);
         Ok(())
     }
 
-    fn damaged_source(&self, scan: &Scan) -> StorageError {
-        self.home().rot.borrow_mut().insert(self.id, (scan.source.base, 0..=scan.position));
+    fn corrupt_source(&self, scan: &Scan) -> StorageError {
+        self.home().corruptions.borrow_mut().insert(self.id, (scan.source.base, 0..=scan.position));
         let mut segment = LogSegment::new(scan.source.base);
         segment.compacted = scan.source.compacted;
         StorageError::Corrupt {
@@ -665,19 +692,20 @@ impl Log {
         }
     }
 
-    /// The next whole batches of a segment; `None` at its end.
+    /// Reads the next part of a segment, which starts with at least one whole batch. Returns `None`
+    /// at its end.
     async fn next_window(
         &self,
         scan: &mut Scan,
         plan: &CompactionPlan<'_>,
     ) -> Result<Option<SharedBytes>, Stop> {
-        if (plan.stops)() || self.is_moving.get() {
-            return Err(Stop::GivenUp);
+        if (plan.is_cancelled)() || self.is_moving.get() {
+            return Err(Stop::Cancelled);
         }
         assert!(scan.position <= scan.source.bytes, "a scan ends with its segment");
         let left = (scan.source.bytes - scan.position) as usize;
         if left == 0 {
-            // Files of closed segments stay open only as long as they are of use.
+            // Close the file of a closed segment as soon as the scan is done with it.
             if let Some(index) = self.index_of(scan.source) {
                 self.state.borrow_mut().segments[index].file = None;
             }
@@ -686,34 +714,34 @@ impl Log {
         loop {
             let read = async {
                 let _reading = Reading::begin(self).await;
-                let index = self.index_of(scan.source).ok_or(Stop::GivenUp)?;
+                let index = self.index_of(scan.source).ok_or(Stop::Cancelled)?;
                 Ok::<_, Stop>(self.read_window(index, scan.position, scan.window.min(left)).await?)
             };
             let bytes = self.home().pacer().paced(read).await?;
             let first = RecordBatch::total_bytes(&bytes).unwrap_or(0);
             if (1..=bytes.len()).contains(&first) {
                 if RecordBatch::split_first(&bytes).is_err() {
-                    return Err(self.damaged_source(scan).into());
+                    return Err(self.corrupt_source(scan).into());
                 }
                 scan.window = WINDOW_BYTES;
                 return Ok(Some(bytes));
             }
             if scan.window >= left {
-                return Err(self.damaged_source(scan).into());
+                return Err(self.corrupt_source(scan).into());
             }
             scan.window = (scan.window * 2).max(first);
         }
     }
 
-    /// Lets everything else have its turn, if it is time.
-    async fn take_turns(&self, scan: &mut Scan, plan: &CompactionPlan<'_>) {
-        if scan.position >= scan.turn_at {
-            scan.turn_at = scan.position + SLICE_BYTES;
-            plan.take_turn().await;
+    /// Yields if the scan has advanced by `SLICE_BYTES` since it last did.
+    async fn yield_if_due(&self, scan: &mut Scan, plan: &CompactionPlan<'_>) {
+        if scan.position >= scan.yield_at {
+            scan.yield_at = scan.position + SLICE_BYTES;
+            plan.yield_or_pause().await;
         }
     }
 
-    /// Where a segment is, if it is still there as it was.
+    /// The index of a source segment, unless it was deleted or replaced.
     fn index_of(&self, source: Source) -> Option<usize> {
         let state = self.state.borrow();
         let index = state.segments.binary_search_by_key(&source.base, |s| s.base).ok()?;
@@ -741,16 +769,17 @@ impl Log {
         })
     }
 
-    /// Puts a segment in the place of those it was made from.
+    /// Commits the output, and removes the segments that it replaces.
     async fn install(
         &self,
         mut out: Output,
         forget: &impl AsyncFn(&[Offset]) -> Result<(), StorageError>,
         done: &mut CompactionDone,
     ) -> Result<(), Stop> {
-        // Every segment ends with a batch that says so, else what follows would seem to be missing.
+        // A segment must end with a batch that covers its last offset. Otherwise the offsets up to
+        // the next segment would seem lost.
         if let Some((bytes, _)) = out.tail.take() {
-            let (batch, _) = RecordBatch::split_first(&bytes).expect("a batch was put there");
+            let (batch, _) = RecordBatch::split_first(&bytes).expect("the tail is a whole batch");
             out.push(batch);
         }
         let last = *out.sources.last().expect("an output has a source");
@@ -766,8 +795,8 @@ impl Log {
             return Err(stop);
         }
         let bytes = out.end();
-        assert!(out.buffer.is_empty() && out.tail.is_none(), "all of it is written");
-        assert!(out.base < last.end, "a segment stands for something");
+        assert!(out.buffer.is_empty() && out.tail.is_none(), "the output is completely written");
+        assert!(out.base < last.end, "a compacted segment covers at least one offset");
         segment.end = bytes as u32;
         segment.allocated = bytes;
         segment.boundary = segment.end;
@@ -778,13 +807,14 @@ impl Log {
         done.bytes_before += out.sources.iter().map(|s| u64::from(s.bytes)).sum::<u64>();
         done.bytes_after += bytes;
         let Some(replaced) = self.replace(&out.sources, segment).await else {
-            // Someone deleted records meanwhile: what they kept counts.
+            // Records were deleted meanwhile, so the remaining source segments stay and the output
+            // is discarded.
             let _ = fs::remove_file(&path);
-            return Err(Stop::GivenUp);
+            return Err(Stop::Cancelled);
         };
         for segment in replaced {
             for path in [segment.index_path(&self.dir()), segment.log_path(&self.dir())] {
-                // What stays is removed at the next start.
+                // Recovery removes any file that remains.
                 let _ = fs::remove_large_file(&path).await;
             }
             segment.retire_slabs(&self.home().cache);
@@ -792,7 +822,7 @@ impl Log {
         Ok(())
     }
 
-    /// Makes a segment durable under its name.
+    /// Makes the output durable and renames it to the segment's name, which commits it.
     async fn store_output(
         &self,
         out: &mut Output,
@@ -810,25 +840,27 @@ impl Log {
         let stored = fs::replace(&index_path, &out.index.encode(out.written)).await;
         stored.map_err(|error| StorageError::of(&index_path, "replace", &error))?;
         if !out.markers.is_empty() {
-            // Before the markers go: else a later transaction of the same producer would seem
-            // aborted to its readers, or a start would take one for open that has ended.
+            // This must precede the removal of the markers. Otherwise a later transaction of the
+            // same producer would seem aborted to consumers, or recovery would treat an ended
+            // transaction as open.
             forget(&out.markers).await?;
         }
-        // The journal must know, durably, that what is replaced is closed: a start must not look
-        // for it, nor put journaled bytes there.
+        // The journal must durably record that the replaced segments are closed. Otherwise recovery
+        // would look for them, or write journaled bytes into them.
         if let Some(journal) = &self.home().journal {
             match journal.append(self.synced_entry(), &mut Vec::new()).await {
                 Journaled::Durable => {}
-                Journaled::NoRoom => return Err(Stop::GivenUp),
+                Journaled::NoRoom => return Err(Stop::Cancelled),
                 Journaled::Failed(error) => return Err(error.into()),
             }
         }
         let path = segment.log_path(&self.dir());
-        fs::put_in_place(&out.path, &path).await.map_err(failed("rename"))?;
+        fs::rename_async(&out.path, &path).await.map_err(failed("rename"))?;
         if let Err(error) = fs::sync_dir(&self.dir()).await {
             let failure = StorageError::of(&self.dir(), "sync", &error);
             if !self.is_deleted() {
-                // Which of them counts after a stop is not known any more.
+                // It is now unknown whether the old segments or the new one would be valid after a
+                // crash.
                 self.state.borrow_mut().offline = true;
                 self.home().health.set_offline(&failure);
             }
@@ -837,8 +869,8 @@ impl Log {
         Ok(())
     }
 
-    /// Takes segments out of the list and puts another in their place; `None` if they are not there
-    /// any more.
+    /// Replaces the source segments with `segment` in the log's list, and returns them. Returns
+    /// `None` if any of them is gone.
     async fn replace(&self, sources: &[Source], segment: LogSegment) -> Option<Vec<LogSegment>> {
         self.begin_removing().await;
         let first = self.index_of(sources[0]);
@@ -855,7 +887,8 @@ impl Log {
             let shift = |reached: &mut Reached| reached.segment -= fewer;
             shift(&mut state.written);
             shift(&mut state.synced);
-            // Of use only beyond what is written.
+            // These positions may be stale, because they matter only while they are ahead of the
+            // segments.
             for reached in [&mut state.journaled, &mut state.kept] {
                 reached.segment = reached.segment.saturating_sub(fewer);
             }

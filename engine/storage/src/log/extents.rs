@@ -14,11 +14,11 @@ impl Log {
         self.state.borrow().segments.last().map_or(Offset::ZERO, |active| active.base)
     }
 
-    /// The bytes of the batches from an offset on. The result is never too high, and too low by at most
-    /// one interval of the index.
+    /// The size of the batches from an offset on. The result is never too high, and too low by at
+    /// most one index interval.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn bytes_from(&self, offset: Offset) -> Result<u64, StorageError> {
         let _reading = Reading::begin(self).await;
         if offset >= self.log_end() {
@@ -52,14 +52,18 @@ impl Log {
 
     /// As `end_of_epoch`, for a partition whose records from `start` on exist, also outside this log.
     #[must_use]
-    pub fn end_of_epoch_from(&self, asked: LeaderEpoch, start: Offset) -> (LeaderEpoch, Offset) {
+    pub fn end_of_epoch_from(
+        &self,
+        requested: LeaderEpoch,
+        start: Offset,
+    ) -> (LeaderEpoch, Offset) {
         let state = self.state.borrow();
-        state.epochs.end_of(asked, start.min(state.log_end), state.log_end)
+        state.epochs.end_of(requested, start.min(state.log_end), state.log_end)
     }
 
-    /// Whether `load_beside` may find each of these files.
+    /// Whether `load_side_file` may find each of these files.
     #[must_use]
-    pub fn has_beside<const N: usize>(&self, wanted: [&str; N]) -> [bool; N] {
+    pub fn has_side_files<const N: usize>(&self, wanted: [&str; N]) -> [bool; N] {
         let names = fs::list(&self.dir()).ok();
         wanted.map(|name| names.as_ref().is_none_or(|names| names.iter().any(|one| one == name)))
     }

@@ -1,7 +1,8 @@
-//! How a log gets to disk: small amounts through the journal, large ones and seals in the segment.
+//! Flushes a log to disk. Small durable appends go through the journal, and everything else goes
+//! directly to the segment. This module also seals full segments and stores a log's side files.
 
 use crate::directory::open_file::OpenFile;
-use crate::error::{Concern, StorageError};
+use crate::error::{ErrorScope, StorageError};
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::journal::{Journal, Journaled};
 use crate::journal::known::BULK_BYTES;
@@ -19,26 +20,28 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Slabs in one write operation: 8 MiB of large ones.
+/// The most slabs in one write operation, which is 8 MiB of large slabs.
 const WRITE_PIECES_MAX: usize = 64;
-/// After a full disk refused journaled bytes their segment, or written ones a sync, tried again this much later.
+/// The backoff after a full disk has prevented writing safe bytes to their segment, or syncing
+/// written ones.
 const LAG_RETRY: Duration = Duration::from_secs(1);
 
-/// A file beside the segments is read or replaced: the log stays in its directory meanwhile.
-struct Beside<'a>(&'a Log);
+/// A guard for reading or replacing a side file, a small file next to the segments. It keeps the
+/// log from changing directories.
+struct SideFileGuard<'a>(&'a Log);
 
-impl<'a> Beside<'a> {
+impl<'a> SideFileGuard<'a> {
     async fn begin(log: &'a Log) -> Self {
         log.idle.until(|| (!log.is_leaving.get()).then_some(())).await;
-        log.beside.set(log.beside.get() + 1);
+        log.side_file_users.set(log.side_file_users.get() + 1);
         Self(log)
     }
 }
 
-impl Drop for Beside<'_> {
+impl Drop for SideFileGuard<'_> {
     fn drop(&mut self) {
-        assert!(self.0.beside.get() > 0, "what ends was begun");
-        self.0.beside.set(self.0.beside.get() - 1);
+        assert!(self.0.side_file_users.get() > 0, "the count of open side files is positive");
+        self.0.side_file_users.set(self.0.side_file_users.get() - 1);
         if self.0.is_leaving.get() || self.0.is_deleted() {
             self.0.idle.notify();
         }
@@ -46,12 +49,12 @@ impl Drop for Beside<'_> {
 }
 
 impl Log {
-    /// Makes everything appended so far survive the end of the process, or with `durable` a power
-    /// cut. May stop at the end of a segment: go on while `is_dirty`.
+    /// Makes everything appended so far survive a process crash or, with `durable`, a power loss.
+    /// It may stop at the end of a segment, so call it again while `is_dirty`.
     ///
     /// # Errors
-    /// One that passes, as `Full`: everything that was not safe yet was dropped and the log goes on from
-    /// there. Any other: the log, or all of its directory, is offline from now on.
+    /// After a transient error such as `Full`, the log discards the appends that were not safe yet
+    /// and stays online. After any other error, the log or its whole directory is offline.
     pub async fn flush(&self, durable: bool) -> Result<Flushed, StorageError> {
         let home = self.home();
         let _flushing = durable.then(|| home.pacer().flushing());
@@ -61,11 +64,12 @@ impl Log {
             Box::pin(self.reclaim_space()).await;
             result = Box::pin(self.flush_group(durable)).await;
         }
-        if result.as_ref().is_err_and(StorageError::is_passing) {
+        if result.as_ref().is_err_and(StorageError::is_transient) {
             let mut state = self.state.borrow_mut();
             let reached = if durable { state.durable() } else { state.safe() };
             if reached.offset == state.log_end {
-                // Only journaled bytes were to be moved on: nobody waits for that, and nothing is lost.
+                // All records are already as safe as requested. Only moving them to the segment
+                // failed, and no request waits for that.
                 state.lag_retry_at = clock::now() + LAG_RETRY;
                 result = Ok(());
             } else {
@@ -78,7 +82,8 @@ impl Log {
         self.end_flush(result).map(|()| self.flushed())
     }
 
-    /// Woken after each append, flush and failure of this log, by whomever.
+    /// Notified after each flush or failure of this log. The owner of the log also notifies it
+    /// after appends.
     #[must_use]
     pub fn changed(&self) -> &Notify {
         &self.idle
@@ -98,7 +103,7 @@ impl Log {
 
     pub(crate) fn end_flush(&self, result: Result<(), StorageError>) -> Result<(), StorageError> {
         let mut state = self.state.borrow_mut();
-        assert!(state.flushing, "a flush ends that was begun");
+        assert!(state.flushing, "end_flush follows begin_flush");
         state.flushing = false;
         state.flush_serving += 1;
         state.check();
@@ -106,15 +111,15 @@ impl Log {
         if let Err(error) = &result
             && !self.is_deleted()
         {
-            let concern = error.concern();
-            match concern {
-                Concern::Nobody => state.lag_retry_at = clock::now() + LAG_RETRY,
-                Concern::Partition | Concern::Directory => {
+            let scope = error.scope();
+            match scope {
+                ErrorScope::Transient => state.lag_retry_at = clock::now() + LAG_RETRY,
+                ErrorScope::Partition | ErrorScope::Directory => {
                     state.offline = true;
                     if !matches!(error, StorageError::Offline) {
                         self.failure.borrow_mut().get_or_insert_with(|| Box::new(error.clone()));
                     }
-                    failed = (concern == Concern::Directory).then_some(error);
+                    failed = (scope == ErrorScope::Directory).then_some(error);
                 }
             }
         }
@@ -127,7 +132,7 @@ impl Log {
         result
     }
 
-    /// What took this log offline, told once.
+    /// Returns the error that took this log offline, once.
     pub fn take_failure(&self) -> Option<StorageError> {
         self.failure.borrow_mut().take().map(|error| *error)
     }
@@ -136,7 +141,8 @@ impl Log {
         if self.is_offline() {
             return Err(StorageError::Offline);
         }
-        // Appends go on during the awaits below: the group is what is here now, end and offset.
+        // Appends continue during the awaits below, so the group is fixed now, by its end position
+        // and offset.
         let journal = if durable { self.home().journal.clone() } else { None };
         if let Some(journal) = journal
             && let Some((entry, to, behind, bytes)) = self.journal_step()
@@ -147,34 +153,34 @@ impl Log {
         self.flush_segment(durable).await
     }
 
-    /// Replaces a small file beside the segments; durable when it returns.
+    /// Atomically and durably replaces a side file, a small file next to the segments.
     ///
     /// # Errors
-    /// The disk's: the old one is as it was.
-    pub async fn store_beside(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
-        let _beside = Beside::begin(self).await;
+    /// An I/O error, or the log is deleted.
+    pub async fn store_side_file(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
+        let _guard = SideFileGuard::begin(self).await;
         if self.is_deleted() {
-            // Another log may have its directory's name by now.
+            // A new log of the same partition may own the directory by now.
             return Err(StorageError::Offline);
         }
-        self.replace_beside(name, bytes).await
+        self.replace_side_file(name, bytes).await
     }
 
-    /// Removes a file beside the segments durably, if it exists.
+    /// Durably removes a side file, if it exists.
     ///
     /// # Errors
-    /// The disk's.
-    pub async fn remove_beside(&self, name: &str) -> Result<(), StorageError> {
-        assert!(!name.ends_with(".log"), "a segment is not beside the log");
-        let _beside = Beside::begin(self).await;
+    /// An I/O error, or the log is deleted.
+    pub async fn remove_side_file(&self, name: &str) -> Result<(), StorageError> {
+        assert!(!name.ends_with(".log"), "a segment is not a side file");
+        let _guard = SideFileGuard::begin(self).await;
         if self.is_deleted() {
             return Err(StorageError::Offline);
         }
         crate::directory::notes::remove(&self.dir(), name).await
     }
 
-    /// As `store_beside`, for whoever flushes.
-    pub(super) async fn replace_beside(
+    /// As `store_side_file`, for a caller that holds the flush lock.
+    pub(super) async fn replace_side_file(
         &self,
         name: &str,
         bytes: &[u8],
@@ -184,12 +190,12 @@ impl Log {
         stored.map_err(|error| StorageError::of(&path, "replace", &error))
     }
 
-    /// Reads what `store_beside` wrote, if it ever did.
+    /// Reads a side file. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// The disk's.
-    pub async fn load_beside(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        let _beside = Beside::begin(self).await;
+    /// An I/O error.
+    pub async fn load_side_file(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
+        let _guard = SideFileGuard::begin(self).await;
         let path = self.dir().join(name);
         match fs::read(&path).await {
             Ok(bytes) => Ok(Some(bytes)),
@@ -198,41 +204,46 @@ impl Log {
         }
     }
 
-    /// Makes durable what must be before records of a segment are known to be: where each epoch began, and
-    /// the names of new files. A start reads everything else again, and finds both there: so nothing that is
-    /// only written, or only journaled, waits for it, as the first records of 10,000 partitions otherwise do.
-    pub(super) async fn store_names(&self) -> Result<(), StorageError> {
+    /// Makes the leader epoch checkpoint and the directory entries of new segments durable. That
+    /// must happen before any of their records are marked as synced.
+    ///
+    /// Recovery rebuilds both from the records after the synced position. So appends that are only
+    /// written or journaled do not wait for this, which would delay the first records of 10,000
+    /// partitions.
+    pub(super) async fn sync_metadata(&self) -> Result<(), StorageError> {
         let stored = {
             let state = self.state.borrow();
             state.epochs_stored && state.names_synced
         };
-        if stored { Ok(()) } else { Box::pin(self.store_names_now()).await }
+        if stored { Ok(()) } else { Box::pin(self.sync_metadata_now()).await }
     }
 
-    async fn store_names_now(&self) -> Result<(), StorageError> {
+    async fn sync_metadata_now(&self) -> Result<(), StorageError> {
         let (epochs_stored, names_synced, bytes) = {
             let state = self.state.borrow();
             (state.epochs_stored, state.names_synced, state.epochs.encode())
         };
         if !epochs_stored {
-            // This syncs the names as well.
-            self.replace_beside("epochs", &bytes).await?;
+            // Replacing the file also fsyncs the directory.
+            self.replace_side_file("epochs", &bytes).await?;
         } else if !names_synced {
             let synced = fs::sync_dir(&self.dir()).await;
             synced.map_err(|error| StorageError::of(&self.dir(), "sync", &error))?;
         }
         let mut state = self.state.borrow_mut();
-        // Appends went on meanwhile.
+        // An append may have started a new epoch meanwhile.
         (state.epochs_stored, state.names_synced) = (state.epochs.encode() == bytes, true);
         Ok(())
     }
 
-    /// What goes to the journal now: `None` if the segment is the better place.
+    /// Prepares the journal append for this flush: the entry, the position after it, the position
+    /// up to which earlier journaled bytes are due for their segment, and the bytes. Returns `None`
+    /// if the flush must go to the segment.
     fn journal_step(&self) -> Option<(Entry, Reached, Option<Reached>, Vec<SharedBytes>)> {
         let state = self.state.borrow();
         let (index, from) = (state.segments.len() - 1, state.durable());
         let segment = &state.segments[index];
-        assert!(from.offset <= state.log_end, "what is durable was appended");
+        assert!(from.offset <= state.log_end, "the durable offset is at most the log end offset");
         let len = segment.end.checked_sub(from.position)?;
         let fits = from.segment == index && state.written.segment == index;
         if !fits || len == 0 || len > BULK_BYTES || from.position < segment.cached_from() {
@@ -245,14 +256,15 @@ impl Log {
         let entry = Entry { kind, partition, at, end, len, crc: 0 };
         let mut bytes = self.home().shared_lists.borrow_mut().pop().unwrap_or_default();
         segment.share_cached(from.position, segment.end, &mut bytes);
-        let behind = state.lags(self.gathers(&state)).then_some(from);
+        let behind = state.lags(self.write_factor(&state)).then_some(from);
         assert!(to.offset > from.offset, "bytes that are journaled hold records");
         let bytes_are_all = || bytes.iter().map(|piece| piece.len()).sum::<usize>() == len as usize;
         assert!(bytes.len() > 8 || bytes_are_all(), "an entry's pieces are its bytes");
         Some((entry, to, behind, bytes))
     }
 
-    /// True once the bytes are durable; false if the journal has no room.
+    /// Returns true once the bytes are durable, and false if the journal has no room. Concurrently
+    /// writes the earlier journaled bytes up to `behind` to their segment.
     async fn flush_to_journal(
         &self,
         journal: &Journal,
@@ -268,18 +280,24 @@ impl Log {
             match journaled {
                 Journaled::Durable => {
                     let mut state = self.state.borrow_mut();
-                    assert!(state.durable().offset <= to.offset, "the journal goes forward");
+                    assert!(
+                        state.durable().offset <= to.offset,
+                        "the journaled offset never decreases"
+                    );
                     assert_eq!(
                         to.segment, state.written.segment,
-                        "journaled beside what is written"
+                        "journaled bytes belong to the segment being written"
                     );
-                    assert!(to.offset <= state.log_end, "what is journaled was appended");
+                    assert!(
+                        to.offset <= state.log_end,
+                        "the journaled offset is at most the log end offset"
+                    );
                     state.journaled = to;
                     Ok(true)
                 }
                 Journaled::NoRoom => Ok(false),
                 Journaled::Failed(error) => {
-                    // All partitions of the directory depend on it.
+                    // All partitions of the directory depend on the journal.
                     self.home().health.set_offline(&error);
                     Err(error)
                 }
@@ -288,7 +306,8 @@ impl Log {
         let Some(behind) = behind else { return handed.await };
         let index = behind.segment;
         let from = self.state.borrow().written.position;
-        // Once in 64 KiB of the log at most: not in the flush's own state, of which every log has one.
+        // This runs at most once per 64 KiB of the log. It is boxed to keep the flush future small,
+        // because every log has one.
         let moved_on = Box::pin(async {
             let file = self.file_for_writing(index).await?;
             self.make_room(index, &file, behind.position).await?;
@@ -296,7 +315,7 @@ impl Log {
         });
         let (handed, moved_on) = runtime::both(handed, moved_on).await;
         match moved_on {
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 self.state.borrow_mut().lag_retry_at = clock::now() + LAG_RETRY;
             }
             other => other?,
@@ -304,7 +323,7 @@ impl Log {
         handed
     }
 
-    /// Writes everything appended so far to the segment being written, and seals it if it has a
+    /// Writes all appended bytes of the segment being written, and seals the segment if it has a
     /// successor.
     pub(crate) async fn flush_segment(&self, durable: bool) -> Result<(), StorageError> {
         let (index, from, end, ends_at, sealing) = {
@@ -315,16 +334,17 @@ impl Log {
             let end = state.segments[index].end;
             (index, state.written.position, end, ends_at, successor.is_some())
         };
-        assert!(from <= end, "no more is written than there is");
+        assert!(from <= end, "the written position is within the segment");
         if from < end {
             let file = self.file_for_writing(index).await?;
             self.make_room(index, &file, end).await?;
             if durable {
-                self.store_names().await?;
+                self.sync_metadata().await?;
             }
             self.write_range(index, &file, from, end, ends_at, durable).await?;
         } else if durable && self.state.borrow().synced != self.state.borrow().written {
-            // Boxed as `seal` below: what is rare is not in the state of every log's flush.
+            // Boxed, as `seal` is below, so that rare paths do not enlarge every log's flush
+            // future.
             Box::pin(self.sync_written(index)).await?;
         }
         if sealing {
@@ -335,21 +355,22 @@ impl Log {
         Ok(())
     }
 
-    /// What has an index in memory, if the one on the disk lacks much of it.
+    /// Returns the segment if its index is loaded and intact, and the stored index is too far
+    /// behind.
     fn index_to_store(&self, index: usize) -> Option<Ref<'_, LogSegment>> {
         let unindexed_bytes_max = self.home().sync_behind.unindexed_bytes_max();
         Ref::filter_map(self.state.borrow(), |state| {
             let segment = &state.segments[index];
-            assert_eq!(state.synced, state.written, "an index is of what is synced");
+            assert_eq!(state.synced, state.written, "a stored index covers only synced bytes");
             let unindexed = state.synced.position - segment.index_length.unwrap_or(0);
-            let is_whole = segment.index.is_some() && segment.damaged_at.is_none();
+            let is_whole = segment.index.is_some() && segment.corrupt_at.is_none();
             (is_whole && u64::from(unindexed) > unindexed_bytes_max).then_some(segment)
         })
         .ok()
     }
 
-    /// Stores the index of a segment that is still written, so that a start need not read all of it. One that a power
-    /// cut leaves damaged is none.
+    /// Stores the index of the active segment, so that recovery need not read the whole segment.
+    /// The file is not fsynced: if a power loss tears it, it is ignored.
     async fn store_index_so_far(&self, index: usize) {
         let end = self.state.borrow().synced.position;
         let stored = {
@@ -363,11 +384,11 @@ impl Log {
         }
     }
 
-    /// Syncs what is written already.
+    /// Fsyncs the bytes that are already written.
     async fn sync_written(&self, index: usize) -> Result<(), StorageError> {
         let written = self.state.borrow().written;
         let file = self.file_for_writing(index).await?;
-        self.store_names().await?;
+        self.sync_metadata().await?;
         self.sync_file(index, &file).await?;
         self.on_synced(written);
         Ok(())
@@ -375,20 +396,23 @@ impl Log {
 
     pub(super) fn on_synced(&self, reached: Reached) {
         let mut state = self.state.borrow_mut();
-        assert!(state.synced.offset <= reached.offset, "syncing goes forward");
-        assert!(reached.offset <= state.written.offset, "what is synced is written");
+        assert!(state.synced.offset <= reached.offset, "the synced offset never decreases");
+        assert!(
+            reached.offset <= state.written.offset,
+            "the synced offset is at most the written offset"
+        );
         state.synced = reached;
         drop(state);
         if let Some(journal) = &self.home().journal {
-            journal.note(self);
+            journal.queue_synced_entry(self);
         }
     }
 
-    /// Syncs in its segments everything that they and the journal hold by now: the journal may forget it then, and a
-    /// start need not read it.
+    /// Fsyncs, in the segments, everything that they or the journal hold now. The journal may then
+    /// discard those bytes, and recovery need not read them.
     ///
     /// # Errors
-    /// As `flush`, but nothing is dropped.
+    /// As `flush`, but no append is discarded.
     pub(crate) async fn sync_segments(&self) -> Result<(), StorageError> {
         let wanted = self.state.borrow().on_disk().offset;
         self.sync_segments_to(wanted).await
@@ -398,7 +422,7 @@ impl Log {
     pub(super) async fn sync_segments_to(&self, wanted: Offset) -> Result<(), StorageError> {
         loop {
             self.begin_flush().await;
-            // It may have been cut meanwhile.
+            // The log may have been truncated meanwhile.
             let reached = {
                 let state = self.state.borrow();
                 state.synced.offset >= wanted.min(state.log_end)
@@ -407,7 +431,8 @@ impl Log {
                 return self.end_flush(Ok(()));
             }
             if self.is_offline() {
-                // The journal holds what this segment may not have: it must not forget it.
+                // The journal holds bytes that the segment may lack, so this error must keep it
+                // from discarding them.
                 return self.end_flush(Err(StorageError::Offline));
             }
             let result = self.flush_segment(true).await;
@@ -418,8 +443,9 @@ impl Log {
         }
     }
 
-    /// Writes to their segment the bytes, safe elsewhere, that keep memory from being used again. Called
-    /// when memory is short; at most one at a time.
+    /// Writes bytes that are safe elsewhere to their segment in the background, so that their slabs
+    /// can be evicted. The tail cache calls this when memory is short. At most one such write runs
+    /// per log.
     pub(crate) fn write_behind(self: Rc<Self>) {
         if self.writes_behind.replace(true) {
             return;
@@ -428,7 +454,7 @@ impl Log {
             self.begin_flush().await;
             let safe = self.state.borrow().safe();
             let result = if self.is_offline() { Ok(()) } else { self.write_up_to(safe).await };
-            // A failure is told by the directory's health, or by the log's next flush.
+            // A failure is reported by the directory's health, or by the log's next flush.
             let _ = self.end_flush(result);
             self.writes_behind.set(false);
         });
@@ -440,21 +466,21 @@ impl Log {
         if from.offset >= to.offset {
             return Ok(());
         }
-        assert_eq!(from.segment, to.segment, "safe elsewhere beside what is written");
+        assert_eq!(from.segment, to.segment, "safe bytes belong to the segment being written");
         assert!(from.position < to.position, "records take bytes");
         let file = self.file_for_writing(from.segment).await?;
         self.make_room(from.segment, &file, to.position).await?;
         self.write_range(from.segment, &file, from.position, to.position, to.offset, false).await
     }
 
-    /// Opens or makes the file of a segment that is about to be written.
+    /// Opens or creates the file of a segment that is about to be written.
     pub(super) async fn file_for_writing(
         &self,
         index: usize,
     ) -> Result<Rc<OpenFile>, StorageError> {
         let open = {
             let state = self.state.borrow();
-            assert!(index < state.segments.len(), "a segment of this log");
+            assert!(index < state.segments.len(), "the segment index is in range");
             state.segments[index].file.clone()
         };
         match open {
@@ -464,29 +490,30 @@ impl Log {
     }
 
     async fn open_for_writing(&self, index: usize) -> Result<Rc<OpenFile>, StorageError> {
-        let place = self.home().place_for_file(self).await;
+        let permit = self.home().acquire_file_permit(self).await;
         let path = self.state.borrow().segments[index].log_path(&self.dir());
-        // To ask that a file be made waits for the disk, also if it is there.
+        // Opening with O_CREAT can wait for the disk, even if the file exists.
         let is_there = self.state.borrow().segments[index].allocated > 0;
         let file = match is_there {
             true => open_file(&path, self.home().direct, false)?,
             false => create_file(&path, self.home().direct).await?,
         };
         let mut state = self.state.borrow_mut();
-        // A new one, if it has no space yet.
+        // A file without allocated space is new, so its directory entry is not durable yet.
         state.names_synced &= state.segments[index].allocated > 0;
         drop(state);
-        Ok(self.keep_open(index, file, place))
+        Ok(self.keep_open(index, file, permit))
     }
 
-    pub(crate) fn keep_open(&self, index: usize, file: File, place: Held) -> Rc<OpenFile> {
-        let file = OpenFile::new(file, place);
+    pub(crate) fn keep_open(&self, index: usize, file: File, permit: Held) -> Rc<OpenFile> {
+        let file = OpenFile::new(file, permit);
         let kept = self.home().may_keep_open(self).then(|| Rc::clone(&file));
         self.state.borrow_mut().segments[index].file = kept;
         file
     }
 
-    /// Closes its files, to be opened again when needed; those in use once they are not any more.
+    /// Closes the log's files, which are reopened on demand. A file that is in use closes when that
+    /// use ends.
     pub(crate) fn close_files(&self) {
         if let Ok(mut state) = self.state.try_borrow_mut() {
             state.segments.iter_mut().for_each(LogSegment::close_files);
@@ -502,16 +529,16 @@ impl Log {
         ends_at: Offset,
         durable: bool,
     ) -> Result<(), StorageError> {
-        assert!(from <= end, "what is written begins before it ends");
-        // A dsync write makes only itself durable: what was written before must be synced in this
-        // segment already, or a sync of the whole file must follow.
+        assert!(from <= end, "the range starts at or before its end");
+        // A dsync write makes only itself durable. It suffices if all earlier writes are synced;
+        // otherwise an fsync of the whole file must follow.
         let dsync = durable && {
             let state = self.state.borrow();
             state.synced == state.written
         };
-        // A block that was written before goes in an operation of its own, beside the rest: ext4
-        // hands a direct write that spans written and unwritten extents to a worker thread. Not so
-        // with dsync: two device flushes cost more than the worker.
+        // Write a partly written block in a separate, concurrent operation, because ext4 hands a
+        // direct write that spans written and unwritten extents to a worker thread. With dsync, do
+        // not split: two device flushes cost more than the worker.
         let start = block_floor(from);
         let rest = if from == start || dsync { start } else { start + DISK_BLOCK_BYTES as u32 };
         let head = async {
@@ -535,12 +562,12 @@ impl Log {
         let reached = Reached { segment: index, position: end, offset: ends_at };
         {
             let mut state = self.state.borrow_mut();
-            assert!(end <= state.segments[index].end, "no more is written than there is");
+            assert!(end <= state.segments[index].end, "the write ends within the segment");
             assert_eq!(state.written.position, from, "writes continue each other");
-            assert!(state.written.offset <= ends_at, "writing goes forward");
+            assert!(state.written.offset <= ends_at, "the written offset never decreases");
             assert!(u64::from(end) <= state.segments[index].allocated, "no write grows a file");
             state.segments[index].index_written(from, end);
-            state.segments[index].untell(end);
+            state.segments[index].unpublish(end);
             state.written = reached;
             state.recent_bytes += u64::from(end - from);
             state.kept_since = clock::now();
@@ -556,8 +583,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the blocks that hold positions `start` (a block's) to `end`, as far as one operation goes; returns
-    /// where the next one starts.
+    /// Writes the blocks from the block-aligned position `start` towards `end`, as far as one
+    /// operation can. Returns the position at which the next operation starts.
     async fn write_once(
         &self,
         index: usize,
@@ -568,20 +595,21 @@ impl Log {
     ) -> io::Result<u32> {
         assert_eq!(start, block_floor(start), "a write begins at a block");
         let mut pieces = self.home().piece_lists.borrow_mut().pop().unwrap_or_default();
-        assert!(pieces.is_empty(), "a list comes empty");
+        assert!(pieces.is_empty(), "a pooled list is empty");
         let (next, block) = self.pieces_of(index, start, end, &mut pieces);
         let written = file.write_at(&mut pieces, u64::from(start), dsync).await;
         self.home().piece_lists.borrow_mut().push(pieces);
         if let Some(block) = block {
             self.home().blocks.borrow_mut().retire(block);
         }
-        assert!(next > start, "each write goes on");
+        assert!(next > start, "each write makes progress");
         written.map(|()| next)
     }
 
-    /// Collects the blocks that hold positions `start` (a block's) to `end` for one operation;
-    /// returns where the next one starts. A last block that is not full is copied: appends go on
-    /// in the slab while the kernel, or a checksumming layer below it, reads the copy.
+    /// Collects the blocks from the block-aligned position `start` towards `end` for one operation.
+    /// Returns the position at which the next operation starts. A partial last block is copied,
+    /// because appends continue in the slab while the kernel, or a checksumming layer below it,
+    /// reads the block.
     fn pieces_of(
         &self,
         index: usize,
@@ -633,11 +661,11 @@ impl Log {
         })
     }
 
-    /// Closes a fully written segment for good, before its successor gets a file.
+    /// Seals a fully written segment. That must happen before its successor gets a file.
     async fn seal(&self, index: usize) -> Result<(), StorageError> {
         {
             let state = self.state.borrow();
-            assert_eq!(index, state.written.segment, "the segment that is written is closed");
+            assert_eq!(index, state.written.segment, "only the segment being written is sealed");
             assert!(index + 1 < state.segments.len(), "a closed segment has a successor");
             if state.written.position < state.segments[index].end {
                 return Ok(());
@@ -646,7 +674,7 @@ impl Log {
         self.store_index(index).await?;
         let mut state = self.state.borrow_mut();
         let next = state.segments[index + 1].base;
-        assert_eq!(state.written.offset, next, "the next segment goes on where this one ends");
+        assert_eq!(state.written.offset, next, "the next segment starts where this one ends");
         let reached = Reached { segment: index + 1, position: 0, offset: state.written.offset };
         state.written = reached;
         drop(state);
@@ -654,10 +682,10 @@ impl Log {
         Ok(())
     }
 
-    /// Cuts a segment's file to its batches, syncs it, and writes its index.
+    /// Truncates a segment's file to its last batch, fsyncs it, and stores its index.
     async fn store_index(&self, index: usize) -> Result<(), StorageError> {
         let file = self.file_for_writing(index).await?;
-        self.store_names().await?;
+        self.sync_metadata().await?;
         let (path, index_path, end, bytes) = {
             let state = self.state.borrow();
             let segment = &state.segments[index];
@@ -678,8 +706,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes and syncs everything in its segments and stores the index, so that the next open need
-    /// not look.
+    /// Writes and fsyncs all records in the segments and stores the index, so that the next start
+    /// need not scan the log.
     ///
     /// # Errors
     /// As `flush`.
@@ -691,7 +719,7 @@ impl Log {
             self.begin_flush().await;
             let is_done = {
                 let state = self.state.borrow();
-                state.synced.offset == state.log_end && state.lags_nothing()
+                state.synced.offset == state.log_end && state.is_segment_caught_up()
             };
             if is_done {
                 break;
@@ -716,8 +744,11 @@ impl Log {
 }
 
 impl LogState {
-    pub(super) fn lags_nothing(&self) -> bool {
-        assert!(self.written.segment < self.segments.len(), "what is written is in a segment");
+    pub(super) fn is_segment_caught_up(&self) -> bool {
+        assert!(
+            self.written.segment < self.segments.len(),
+            "the written position is in an existing segment"
+        );
         self.synced.offset >= self.journaled.offset
             && self.written.segment + 1 == self.segments.len()
     }
@@ -738,7 +769,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_log_that_failed_never_lets_the_journal_forget_its_bytes() {
+    fn failed_log_never_lets_the_journal_discard_its_bytes() {
         let disk = Disk::default();
         let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
         let body = async {
@@ -762,7 +793,7 @@ mod tests {
             disk.set_failing(Some(5));
             log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
             assert!(log.flush(true).await.is_err());
-            // The disk answers again, and the segment still lacks what the journal holds.
+            // The disk works again, but the segment still lacks the journaled bytes.
             disk.set_failing(None);
             assert!(matches!(log.sync_segments().await, Err(StorageError::Offline)));
             assert_eq!(log.state.borrow().synced.offset, Offset(0));
@@ -771,7 +802,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_full_disk_does_not_let_be_synced_is_not_tried_without_end() {
+    fn sync_on_a_full_disk_is_retried_after_a_backoff() {
         let disk = Disk::default();
         let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
         let body = async {
@@ -788,15 +819,15 @@ mod tests {
             let batch = RecordBatch::validate_produced(&bytes, 1 << 20).unwrap();
             log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
             log.flush(false).await.unwrap();
-            // There is no place for where its epoch began.
+            // There is no space for the leader epoch checkpoint.
             disk.set_capacity(Some(0));
             assert!(log.is_dirty(true));
             assert!(log.flush(true).await.is_err_and(|error| error.is_full()));
-            assert_eq!(log.flushed().written, Offset(1), "it stays written");
-            assert!(!log.is_dirty(true), "it rests");
-            let retry_at = log.sync_retry_at().expect("it is tried again");
+            assert_eq!(log.flushed().written, Offset(1), "the record stays written");
+            assert!(!log.is_dirty(true), "the sync backs off");
+            let retry_at = log.sync_retry_at().expect("a retry is scheduled");
             log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
-            assert!(log.is_dirty(true), "what is new is told at once");
+            assert!(log.is_dirty(true), "a new append is flushed without backoff");
             assert!(log.flush(true).await.is_err());
             disk.set_capacity(None);
             runtime::timer::sleep(Duration::from_millis(1_500)).await;
@@ -807,13 +838,13 @@ mod tests {
     }
 
     #[test]
-    fn the_index_of_a_segment_that_grows_is_on_the_disk() {
+    fn active_segment_index_is_stored_as_the_segment_grows() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let data = Path::new("/d");
             fs::create_dir_all(&data.join("partitions")).unwrap();
             let home = LogDir::new(data, true, &TailCache::new(8 << 20), None, Arc::default());
-            home.leave_unsynced(400_000);
+            home.set_unsynced_bytes_max(400_000);
             let partition =
                 TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
             let log = Log::create(&home, partition, LogSettings::default()).unwrap();
@@ -837,7 +868,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_finds_no_space_is_not_tried_again() {
+    fn fsync_that_fails_with_enospc_is_never_retried() {
         let disk = Disk::default();
         let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
         let body = async {
@@ -859,7 +890,8 @@ mod tests {
             for _ in 0..2 {
                 log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
                 log.flush(true).await.unwrap();
-                // Names and epochs are on the disk before the disk says that it is full.
+                // Make the directory entry and the epochs durable before the disk reports that it
+                // is full.
                 if log.log_end() == Offset(1) {
                     log.sync_segments().await.unwrap();
                 }
@@ -875,7 +907,8 @@ mod tests {
             disk.set_failing(Some(ENOSPC));
             assert!(log.sync_segments().await.is_err());
             disk.set_failing(None);
-            // As the journal's cleaner would: it must not forget what the kernel has dropped.
+            // Retry as a journal rotation would. The journal must not discard bytes that the kernel
+            // has dropped.
             assert!(log.sync_segments().await.is_err());
             assert_eq!(log.state.borrow().synced.offset, Offset(1));
             assert!(home.health().failure().is_some());

@@ -60,7 +60,7 @@ impl ClosedSegment {
             first_timestamp: segment.first_timestamp,
             appended_ms: segment.appended_ms,
             index_length: segment.index_length,
-            damaged_at: segment.damaged_at,
+            damaged_at: segment.corrupt_at,
             page_cache_end: segment.page_cache_end,
             max_timestamp: segment.max_timestamp,
         }
@@ -85,7 +85,7 @@ impl ClosedSegment {
             first_timestamp: self.first_timestamp,
             appended_ms: self.appended_ms,
             index_length: self.index_length,
-            damaged_at: self.damaged_at,
+            corrupt_at: self.damaged_at,
             max_timestamp: self.max_timestamp,
         }
     }
@@ -95,7 +95,7 @@ impl Log {
     /// Whether a long operation or a fault will prevent a handover for some time.
     #[must_use]
     pub fn is_tied_to_shard(&self) -> bool {
-        let is_corrupt = self.home().rot.borrow().contains_key(&self.id);
+        let is_corrupt = self.home().corruptions.borrow().contains_key(&self.id);
         self.compacting.get() || self.is_moving.get() || self.is_offline() || is_corrupt
     }
 
@@ -103,7 +103,7 @@ impl Log {
     fn is_synced_for_handover(&self) -> bool {
         let state = self.state.borrow();
         let is_synced = state.synced.offset == state.log_end;
-        is_synced && state.lags_nothing() && self.stored_start.get() == state.log_start
+        is_synced && state.is_segment_caught_up() && self.stored_start.get() == state.log_start
     }
 
     /// Fsyncs the records that were appended so far, and stores the log start offset.
@@ -126,7 +126,9 @@ impl Log {
     pub fn can_be_handed_over(self: &Rc<Self>) -> bool {
         let is_idle = {
             let state = self.state.borrow();
-            state.flush_serving == state.flush_next && state.readers == 0 && self.beside.get() == 0
+            state.flush_serving == state.flush_next
+                && state.readers == 0
+                && self.side_file_users.get() == 0
         };
         Rc::strong_count(self) == 1
             && is_idle
@@ -137,7 +139,7 @@ impl Log {
     /// Takes the state out of this log, which counts as deleted from then on.
     pub(crate) fn hand_over(self: &Rc<Self>, dir: usize) -> LogHandover {
         assert!(
-            self.cuts.get() + self.deletes.get() == 0,
+            self.truncations.get() + self.deletes.get() == 0,
             "no truncation or deletion is in progress"
         );
         assert!(self.can_be_handed_over(), "a log is handed over when it is idle and fsynced");
@@ -149,7 +151,7 @@ impl Log {
             !self.is_behind(),
             "neither the journal nor shared memory holds more than the files"
         );
-        home.journal().inspect(|journal| journal.let_go(&**self));
+        home.journal().inspect(|journal| journal.unregister(&**self));
         self.forget();
         let mut state = self.state.borrow_mut();
         assert_eq!(state.removing, 0, "no segment is being removed");
@@ -185,7 +187,7 @@ impl LogHandover {
         assert!(!log.caches_slabs(), "its cache starts empty");
         log.cleaned_to.set(self.cleaned_to);
         log.stored_start.set(log_start);
-        home.journal().inspect(|journal| journal.note(&*log));
+        home.journal().inspect(|journal| journal.queue_synced_entry(&*log));
         log
     }
 }

@@ -1,4 +1,5 @@
-//! The sparse index of a segment: offset, position, timestamp and header chain in 24 bytes.
+//! The sparse index of a segment. Each 24-byte entry has an offset, a position, a timestamp and a
+//! header chain.
 
 use model::crc32c;
 use model::limits::INDEX_INTERVAL_BYTES;
@@ -8,16 +9,17 @@ const MAGIC: &[u8; 8] = b"WEIRIDX1";
 const HEADER_BYTES: usize = 20;
 const ENTRY_BYTES: usize = 24;
 
-/// Points at one batch.
+/// An index entry, which points at one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexEntry {
-    /// Offset of the batch less the segment's base offset.
+    /// The base offset of the batch, relative to that of the segment.
     pub relative_offset: u32,
-    /// Where the batch begins, in bytes from the segment's start.
+    /// The byte position of the batch in the segment.
     pub position: u32,
-    /// Largest timestamp of the batches in front of it, ms since the Unix epoch; -1 if none.
+    /// The largest timestamp of all earlier batches in the segment, in milliseconds since the Unix
+    /// epoch, or -1.
     pub max_timestamp_before: i64,
-    /// CRC-32C over the headers of the batches from the previous entry up to this one.
+    /// The CRC-32C of the batch headers from the previous entry up to, and excluding, this batch.
     pub header_chain: u32,
 }
 
@@ -36,7 +38,7 @@ impl SegmentIndex {
         Self { entries: Vec::new(), max_timestamp: -1, chain: crc32c::Digest::default() }
     }
 
-    /// Counts in a batch that begins at `position` and has this stored header.
+    /// Adds the batch that starts at `position` and has this stored header.
     pub fn on_batch(
         &mut self,
         base: Offset,
@@ -45,11 +47,16 @@ impl SegmentIndex {
         header: &[u8],
         max_timestamp: i64,
     ) {
-        assert_eq!(header.len(), model::limits::BATCH_HEADER_BYTES, "the header as it is stored");
+        assert_eq!(
+            header.len(),
+            model::limits::BATCH_HEADER_BYTES,
+            "the header has the length of a batch header"
+        );
         let goes_on = self.entries.last().is_none_or(|last| last.position <= position);
         assert!(goes_on, "batches come in the order of their positions");
         let due = self.entries.last().is_none_or(|e| position - e.position >= INDEX_INTERVAL_BYTES);
-        // No segment that is written today goes so far; of one that does, the rest is walked.
+        // Current segments roll before a relative offset overflows. In an older one, reads scan on
+        // from the last entry.
         let relative = u32::try_from(batch_base.since(base)).ok();
         if let Some(relative_offset) = relative.filter(|_| due) {
             self.entries.push(IndexEntry {
@@ -64,39 +71,39 @@ impl SegmentIndex {
         self.max_timestamp = self.max_timestamp.max(max_timestamp);
     }
 
-    /// The last entry at or before an offset, less the segment's base; the segment's start if there is none.
+    /// The position of the last entry at or before a relative offset, or 0 if there is none.
     #[must_use]
     pub fn floor(&self, relative: i64) -> u32 {
         self.entry_before(relative).map_or(0, |entry| entry.position)
     }
 
-    /// The last entry at or before an offset, less the segment's base.
+    /// The last entry at or before a relative offset.
     #[must_use]
     pub fn entry_before(&self, relative: i64) -> Option<&IndexEntry> {
         let after = self.entries.partition_point(|e| i64::from(e.relative_offset) <= relative);
         after.checked_sub(1).map(|index| &self.entries[index])
     }
 
-    /// Where to start looking for the first batch that reaches `timestamp`.
+    /// The position from which to scan for the first batch that reaches `timestamp`.
     #[must_use]
     pub fn floor_timestamp(&self, timestamp: i64) -> u32 {
         let after = self.entries.partition_point(|e| e.max_timestamp_before < timestamp);
         after.checked_sub(1).map_or(0, |index| self.entries[index].position)
     }
 
-    /// Largest timestamp of the whole segment; -1 when empty.
+    /// The largest timestamp of the indexed batches, or -1 if there is none.
     #[must_use]
     pub fn max_timestamp(&self) -> i64 {
         self.max_timestamp
     }
 
-    /// Its entries.
+    /// The entries, in ascending order.
     #[must_use]
     pub fn entries(&self) -> &[IndexEntry] {
         &self.entries
     }
 
-    /// Whether its entries are the first ones of another index of the same segment.
+    /// Whether these entries are a prefix of those of `whole`, another index of the same segment.
     #[must_use]
     pub fn agrees_with(&self, whole: &Self) -> bool {
         whole.entries.starts_with(&self.entries)
@@ -108,7 +115,7 @@ impl SegmentIndex {
         self.entries.last().copied()
     }
 
-    /// The file's bytes, for a log of `log_bytes`.
+    /// Encodes the index file for a segment of `log_bytes`.
     #[must_use]
     pub fn encode(&self, log_bytes: u64) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEADER_BYTES + self.entries.len() * ENTRY_BYTES + 12);
@@ -122,7 +129,11 @@ impl SegmentIndex {
             out.extend_from_slice(&entry.header_chain.to_be_bytes());
             out.extend_from_slice(&[0; 4]);
         }
-        assert_eq!(out.len(), HEADER_BYTES + self.entries.len() * ENTRY_BYTES, "as it is read");
+        assert_eq!(
+            out.len(),
+            HEADER_BYTES + self.entries.len() * ENTRY_BYTES,
+            "the encoded length matches the format"
+        );
         let ends = self.entries.last().is_none_or(|last| u64::from(last.position) < log_bytes);
         assert!(ends, "entries point into the log");
         let crc = crc32c::checksum(&out);
@@ -130,8 +141,8 @@ impl SegmentIndex {
         out
     }
 
-    /// Reads a file's bytes; `None` unless they are whole and of a log of `log_bytes` or of its
-    /// beginning. The caller replays the batches from the last entry on to complete the index.
+    /// Decodes an index file. Returns `None` unless it is intact and covers at most `log_bytes`.
+    /// The caller completes the index by replaying the batches from the last entry on.
     #[must_use]
     pub fn decode(bytes: &[u8], log_bytes: u64) -> Option<Self> {
         let (body, crc) = bytes.split_last_chunk::<4>()?;
@@ -149,7 +160,7 @@ impl SegmentIndex {
             header_chain: u32::from_be_bytes(bytes[16..20].try_into().expect("4 bytes")),
         };
         let entries: Vec<_> = entries.chunks_exact(ENTRY_BYTES).map(entry).collect();
-        // Whoever made it: what does not ascend, or points behind its log, is no index of it.
+        // Even with a valid checksum, reject entries that do not ascend or that point past the log.
         let ascend = |pair: &[IndexEntry]| {
             pair[0].position < pair[1].position && pair[0].relative_offset < pair[1].relative_offset
         };
@@ -162,7 +173,7 @@ impl SegmentIndex {
     }
 }
 
-/// The header bytes of a batch, as the chain covers them.
+/// The header bytes of a batch, which the header chain covers.
 #[must_use]
 pub fn header_of<'a>(batch: RecordBatch<'a>) -> &'a [u8] {
     &batch.bytes()[..model::limits::BATCH_HEADER_BYTES]

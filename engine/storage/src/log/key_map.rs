@@ -1,17 +1,18 @@
-//! The newest offset of each key, in a fixed amount of memory: 24 bytes a key.
+//! Maps each key to its newest offset for compaction, in a fixed amount of memory: 24 bytes per
+//! bucket.
 //!
-//! Keys are known by a 128-bit hash with a secret of its own: nobody can make two of them meet, which
-//! would lose one, and by chance it does not happen.
+//! A key is represented by a 128-bit hash with a random secret. A collision would lose a record,
+//! but a client cannot construct one, and the chance of one is negligible.
 
-use crate::log::read::RECORDS_A_LOOK;
+use crate::log::read::CLOCK_CHECK_RECORDS;
 use model::{Offset, RecordBatch};
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::Hasher;
 
 const BUCKET_BYTES: usize = size_of::<Bucket>();
 
-/// Two halves of a hash, and the offset plus one: 0 is free. Plain numbers, so that a new map is
-/// memory the system has zeroed, which costs nothing before it is used.
+/// The two halves of the hash, and the offset plus one, where 0 marks a free bucket. These are
+/// plain integers, so that a new map is zeroed memory, which costs nothing until it is used.
 type Bucket = [u64; 3];
 const OFFSET: usize = 2;
 
@@ -23,28 +24,28 @@ pub struct KeyMap {
 }
 
 impl KeyMap {
-    /// A map that takes about so many bytes; `secret` must be random.
+    /// Creates a map of about `bytes`. `secret` must be random.
     #[must_use]
     pub fn new(bytes: usize, secret: (u64, u64)) -> Self {
         let buckets = (bytes / BUCKET_BYTES).max(64);
-        assert!(buckets >= 4, "a part of it stays free");
+        assert!(buckets >= 4, "the map is large enough to keep a bucket free");
         Self { buckets: vec![[0; 3]; buckets], used: 0, secret }
     }
 
-    /// How many keys more it takes: three quarters of its buckets are used at most.
+    /// The number of further keys that fit. At most three quarters of the buckets are used.
     pub(crate) fn room(&self) -> usize {
         assert!(self.used < self.buckets.len(), "a search ends at a free bucket");
         (self.buckets.len() / 4 * 3).saturating_sub(self.used)
     }
 
-    /// Makes it twice as large.
+    /// Doubles the number of buckets.
     pub(crate) fn grow(&mut self) {
         let fresh = Self::new(self.buckets.len() * 2 * BUCKET_BYTES, self.secret);
         let before = std::mem::replace(self, fresh);
-        assert!(before.buckets.len() < self.buckets.len(), "it grows");
+        assert!(before.buckets.len() < self.buckets.len(), "the new map is larger");
         for &bucket in before.buckets.iter().filter(|bucket| bucket[OFFSET] != 0) {
             let at = self.free_for([bucket[0], bucket[1]]);
-            assert_eq!(self.buckets[at][OFFSET], 0, "each key once");
+            assert_eq!(self.buckets[at][OFFSET], 0, "each key has one bucket");
             self.buckets[at] = bucket;
             self.used += 1;
         }
@@ -60,7 +61,8 @@ impl KeyMap {
     }
 
     fn free_for(&self, hash: [u64; 2]) -> usize {
-        // The bucket a hash belongs to, by its upper bits; the next free or equal one is its own.
+        // The upper bits of the hash choose the first bucket. Probe linearly for a free or matching
+        // one.
         let length = self.buckets.len() as u128;
         let mut at = ((u128::from(hash[0]) * length) >> 64) as usize;
         while self.buckets[at][OFFSET] != 0 && self.buckets[at][..OFFSET] != hash {
@@ -69,11 +71,11 @@ impl KeyMap {
         at
     }
 
-    /// Notes a key at an offset; the largest one counts.
+    /// Records a key at an offset, keeping the largest offset.
     pub(crate) fn insert(&mut self, key: &[u8], offset: Offset) {
         let (at, hash) = self.place(key);
         self.used += usize::from(self.buckets[at][OFFSET] == 0);
-        assert!(self.used < self.buckets.len(), "the caller asks for room first");
+        assert!(self.used < self.buckets.len(), "the caller checks for room first");
         assert!(offset >= Offset::ZERO, "offsets begin at 0");
         let newest = self.buckets[at][OFFSET].max(offset.0 as u64 + 1);
         self.buckets[at] = [hash[0], hash[1], newest];
@@ -90,9 +92,9 @@ impl KeyMap {
         pause: &mut impl AsyncFnMut(),
     ) -> bool {
         assert!(!batch.is_control(), "the keys of markers replace no record");
-        let Some(records) = batch.readable_resting(scratch, pause).await else { return true };
+        let Some(records) = batch.readable_yielding(scratch, pause).await else { return true };
         for (number, record) in records.map_while(Result::ok).enumerate() {
-            if number % RECORDS_A_LOOK == RECORDS_A_LOOK - 1 {
+            if number % CLOCK_CHECK_RECORDS == CLOCK_CHECK_RECORDS - 1 {
                 pause().await;
             }
             let offset = batch.base_offset().plus(i64::from(record.offset_delta));
@@ -108,7 +110,7 @@ impl KeyMap {
         true
     }
 
-    /// The largest offset noted for a key.
+    /// The largest offset recorded for a key.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let bucket = self.buckets[self.place(key).0];
         bucket[OFFSET].checked_sub(1).map(|offset| Offset(offset as i64))
@@ -120,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_offset_of_each_key_counts_until_it_is_full() {
+    fn key_map_keeps_the_largest_offset_of_each_key_and_grows() {
         let mut map = KeyMap::new(24 * 1000, (3, 4));
         assert_eq!(map.room(), 750);
         for n in 0..750u32 {

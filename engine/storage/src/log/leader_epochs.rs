@@ -1,49 +1,50 @@
-//! Where each leader epoch of a partition began (KIP-101).
+//! A partition's leader epoch cache: the start offset of each leader epoch (KIP-101).
 
 use model::{LeaderEpoch, Offset, crc32c};
 
 const MAGIC: &[u8; 8] = b"WEIREPOC";
 
-/// Epochs with their first offsets. Invariant: both ascend.
+/// Leader epochs with their start offsets. Invariant: both ascend.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochs {
     starts: Vec<(LeaderEpoch, Offset)>,
 }
 
 impl LeaderEpochs {
-    /// Notes that `epoch` appends at `offset`; true if the epoch is new.
+    /// Records an append of `epoch` at `offset`. Returns true if the epoch is new.
     pub fn on_append(&mut self, epoch: LeaderEpoch, offset: Offset) -> bool {
         if self.latest().is_some_and(|latest| latest >= epoch) {
             return false;
         }
         let follows = self.starts.last().is_none_or(|(_, start)| *start < offset);
-        assert!(follows, "each epoch begins behind the one before it");
+        assert!(follows, "each epoch starts after its predecessor");
         self.starts.push((epoch, offset));
         true
     }
 
-    /// The newest epoch that appended anything.
+    /// The newest epoch that has appended records.
     #[must_use]
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.starts.last().map(|(epoch, _)| *epoch)
     }
 
-    /// The largest epoch at or below `asked` of which records are left, and where it ended (KIP-279). One from before
-    /// all that is left ended where that begins: whoever has read that far goes on there.
+    /// The largest epoch at or below `requested` that still has records, and its end offset
+    /// (KIP-279). An epoch older than all remaining records ends where those start, so a client
+    /// that has read that far continues there.
     #[must_use]
     pub fn end_of(
         &self,
-        asked: LeaderEpoch,
+        requested: LeaderEpoch,
         log_start: Offset,
         log_end: Offset,
     ) -> (LeaderEpoch, Offset) {
-        assert!(log_start <= log_end, "a log begins before it ends");
+        assert!(log_start <= log_end, "the log start offset is at most the log end offset");
         let first = self.starts.partition_point(|(_, start)| *start <= log_start).saturating_sub(1);
         let left = &self.starts[first..];
-        let after = left.partition_point(|(epoch, _)| *epoch <= asked);
+        let after = left.partition_point(|(epoch, _)| *epoch <= requested);
         let end = left.get(after).map_or(log_end, |(_, start)| (*start).max(log_start));
-        let epoch = after.checked_sub(1).map_or(asked, |at| left[at].0);
-        assert!(log_start <= end, "an epoch ends where there are records, or where they begin");
+        let epoch = after.checked_sub(1).map_or(requested, |at| left[at].0);
+        assert!(log_start <= end, "an epoch's end offset is at least the log start offset");
         (epoch, end)
     }
 
@@ -54,16 +55,16 @@ impl LeaderEpochs {
         Some(self.starts.get(after.checked_sub(1)?)?.0)
     }
 
-    /// Forgets epochs that began at or behind `log_end`.
+    /// Removes the epochs that start at or after `log_end`.
     pub fn truncate(&mut self, log_end: Offset) {
         self.starts.retain(|(_, start)| *start < log_end);
         assert!(
             self.starts.iter().all(|(_, start)| *start < log_end),
-            "nothing begins behind the end"
+            "every epoch starts below the log end offset"
         );
     }
 
-    /// Each epoch with its first offset.
+    /// Each epoch with its start offset.
     #[must_use]
     pub fn starts(&self) -> &[(LeaderEpoch, Offset)] {
         &self.starts
@@ -81,7 +82,7 @@ impl LeaderEpochs {
         out
     }
 
-    /// Reads a file's bytes; any bytes are allowed.
+    /// Decodes the `epochs` file. Accepts arbitrary bytes.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, crc) = bytes.split_last_chunk::<4>()?;
@@ -109,7 +110,7 @@ mod tests {
         assert!(!epochs.on_append(LeaderEpoch(2), Offset(5)));
         assert!(epochs.on_append(LeaderEpoch(5), Offset(10)));
         let end = |epoch| epochs.end_of(LeaderEpoch(epoch), Offset(0), Offset(20));
-        assert_eq!(end(1), (LeaderEpoch(1), Offset(0)), "from before all that is known");
+        assert_eq!(end(1), (LeaderEpoch(1), Offset(0)), "an epoch older than all known ones");
         assert_eq!(end(2), (LeaderEpoch(2), Offset(10)));
         assert_eq!(end(4), (LeaderEpoch(2), Offset(10)));
         assert_eq!(end(9), (LeaderEpoch(5), Offset(20)));
@@ -117,9 +118,10 @@ mod tests {
         assert_eq!(LeaderEpochs::decode(&epochs.encode()), Some(epochs));
     }
 
-    /// As Apache Kafka 4.1 answers them, of epochs 0, 2 and 4 from 0, 10 and 20 on.
+    /// The expected values are Apache Kafka 4.1's responses for epochs 0, 2 and 4, which start at
+    /// offsets 0, 10 and 20.
     #[test]
-    fn epochs_whose_records_are_deleted_end_where_what_is_left_begins() {
+    fn epoch_with_deleted_records_ends_at_the_log_start_offset() {
         let mut epochs = LeaderEpochs::default();
         for (epoch, start) in [(0, 0), (2, 10), (4, 20)] {
             epochs.on_append(LeaderEpoch(epoch), Offset(start));

@@ -1,13 +1,13 @@
-//! What logs had only in memory when their process was killed: found by the next one, put behind what their segments
-//! have.
+//! Finds the records that a crashed process left in the shared-memory tail cache, so that recovery
+//! can append them to their segments.
 //!
-//! A slab in memory that outlives the process says in its label where it belongs. Nothing of it is believed that does
-//! not follow on the log's end: batch by batch, by offset, epoch and checksum.
+//! Each slab in shared memory has a label that says where its bytes belong. Recovery accepts only
+//! batches that continue the log, and checks the offset, leader epoch and CRC of each.
 
 use crate::directory::data_dir::DataDir;
 use model::{LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition, crc32c};
-use runtime::lasting::{LABEL_BYTES, LeftChunk};
-use runtime::left_memory::{LeftMemory, Run};
+use runtime::lasting::{LABEL_BYTES, RecoveredChunk};
+use runtime::left_memory::{OrphanedMemory, Run};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -16,22 +16,28 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Memory of a broker whose directory is gone, and not only away for a while, as a disk may be.
+/// The age after which shared memory counts as abandoned. Before that, its log directory may just
+/// be unmounted.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// In a data directory: where the broker has such memory. The next start may have other settings.
-const WHERE_FILE: &str = "memory";
-/// Where it had it before: the start with other settings may have failed before it took that over.
-const WHERE_BEFORE_FILE: &str = "memory-before";
-/// The runs of the broker whose memory is this directory's. A copy of it has the same id, and other runs from then on.
+/// The file in a log directory that has the path of the shared memory, because the next start may
+/// have other settings.
+const LOCATION_FILE: &str = "memory";
+/// The file with the previous path. A start with new settings may have failed before it recovered
+/// the old memory.
+const PREVIOUS_LOCATION_FILE: &str = "memory-before";
+/// The file that lists the runs whose shared memory belongs to this directory. A clone of the
+/// directory has the same id, but different later runs.
 const RUNS_FILE: &str = "memory-runs";
-/// So many of the latest are listed though nothing of them is seen: their file system may be away.
+/// This many recent runs stay listed even if none of their files is found, because their file
+/// system may be unmounted.
 const RUNS_UNSEEN_MAX: usize = 8;
 /// The last line of `RUNS_FILE` when the latest run kept no records in shared memory.
 const NO_RUN: &str = "none";
-/// Behind it stands its checksum.
+/// The position of a label's checksum, which covers the bytes before it.
 const CRC_AT: usize = 48;
 
-/// What a slab's label says: directory, partition, the segment's base offset, the position in it.
+/// Encodes a slab's label: the directory id, the partition, the segment's base offset and the
+/// position in the segment.
 pub(crate) fn label(
     directory: TopicId,
     partition: TopicPartition,
@@ -46,29 +52,29 @@ pub(crate) fn label(
     label[44..CRC_AT].copy_from_slice(&position.to_be_bytes());
     let crc = crc32c::checksum(&label[..CRC_AT]);
     label[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
-    assert!(label[CRC_AT + 4..].iter().all(|byte| *byte == 0), "its end is free");
+    assert!(label[CRC_AT + 4..].iter().all(|byte| *byte == 0), "the rest of the label is zero");
     label
 }
 
-/// Whether these bytes are a slab's label.
+/// Whether a label has a valid checksum.
 pub(crate) fn is_label(label: &[u8; LABEL_BYTES]) -> bool {
     label[CRC_AT..CRC_AT + 4] == crc32c::checksum(&label[..CRC_AT]).to_be_bytes()
 }
 
-/// Bytes that a segment may lack.
+/// The bytes of a slab in shared memory, which its segment may lack.
 #[derive(Clone)]
 pub struct KeptSlab {
     /// The base offset of the segment.
     pub segment: Offset,
-    /// Where they belong in it.
+    /// The position of the bytes in the segment.
     pub position: u32,
-    /// They.
+    /// The slab's valid bytes.
     pub bytes: Arc<[u8]>,
 }
 
 impl KeptSlab {
-    /// Reads a label; any bytes are allowed.
-    pub(crate) fn of(chunk: &LeftChunk) -> Option<(TopicId, TopicPartition, Self)> {
+    /// Decodes a chunk's label into its directory id, partition and slab. Accepts arbitrary bytes.
+    pub(crate) fn of(chunk: &RecoveredChunk) -> Option<(TopicId, TopicPartition, Self)> {
         let label = &chunk.label;
         if !is_label(label) {
             return None;
@@ -87,9 +93,9 @@ impl KeptSlab {
     }
 }
 
-/// The whole batches that go on where a segment ends: at `position`, with `offset`. And whether a whole one is behind them that
-/// does not.
-pub(crate) fn behind(
+/// Returns the valid batches in `slabs` that continue a segment at `position` with `offset`. Also
+/// returns whether a complete batch follows them that is corrupt or out of sequence.
+pub(crate) fn continuing_batches(
     slabs: &[KeptSlab],
     segment: Offset,
     position: u32,
@@ -115,30 +121,32 @@ pub(crate) fn behind(
         (next, last_epoch) = (batch.last_offset().plus(1), batch.leader_epoch());
         end += batch.bytes().len();
     }
-    assert!(end <= bytes.len(), "whole batches are a part of it");
+    assert!(end <= bytes.len(), "the valid batches are within the collected bytes");
     assert!(end == 0 || next > offset, "batches have records");
     let has_more = RecordBatch::split_first(&bytes[end..]).is_ok();
     bytes.truncate(end);
     (bytes, has_more)
 }
 
-/// What the last process of a node left in memory.
+/// The shared-memory tail caches that earlier processes of a node left behind.
 #[derive(Default)]
 pub struct LeftTails {
-    memories: Vec<LeftMemory>,
-    /// Memories that hold something of a directory that is not here, as while its disk is away.
+    memories: Vec<OrphanedMemory>,
+    /// The indexes of the files that must be kept because they also hold slabs of an absent
+    /// directory, such as an unmounted disk.
     held: Vec<usize>,
-    /// Chunks by partition, each with the number of its memory.
-    slabs: BTreeMap<TopicPartition, Vec<(usize, LeftChunk, KeptSlab)>>,
-    /// Slabs of this broker that do not say any more where they belong.
-    pub damaged: usize,
-    /// Files of such memory that were passed over, whosever they are, and why.
+    /// The slabs of each partition, each with the index of its file in `memories`.
+    slabs: BTreeMap<TopicPartition, Vec<(usize, RecoveredChunk, KeptSlab)>>,
+    /// The number of this broker's slabs whose label is corrupt.
+    pub corrupt_slabs: usize,
+    /// The shared-memory files of any owner that were skipped, with the reason.
     pub unusable: Vec<(PathBuf, std::io::Error)>,
-    /// Slabs of a copy of one of the directories, or of what that is a copy of: they are left for it.
-    pub of_copies: usize,
-    /// By directory id.
+    /// The number of slabs with one of these directory ids but an unlisted run. They belong to a
+    /// clone of the directory, or to its original, and are left for that.
+    pub slabs_of_clones: usize,
+    /// The listed runs of each directory id.
     runs: BTreeMap<TopicId, Vec<Run>>,
-    /// Directories whose runs cannot be read: any may be theirs.
+    /// The directories whose list of runs is unreadable, so that any run may be theirs.
     unread: Vec<TopicId>,
     /// By directory id: the latest run, if it kept records in shared memory.
     last_runs: BTreeMap<TopicId, Run>,
@@ -149,14 +157,15 @@ pub struct LeftTails {
 }
 
 impl LeftTails {
-    /// What brokers left that had these data directories, by path and id: in their memory, wherever they said that it
-    /// is, and under `memory_dir`. What was abandoned is removed.
+    /// Finds the shared memory of the brokers that had these log directories, given by path and id.
+    /// It searches the paths recorded in the directories, and `memory_dir`. Abandoned files are
+    /// removed.
     pub async fn find(data: &[(PathBuf, TopicId)], memory_dir: Option<&Path>) -> Self {
         let mut dirs: BTreeSet<PathBuf> = memory_dir.into_iter().map(Path::to_owned).collect();
         for (dir, _) in data {
-            for name in [WHERE_FILE, WHERE_BEFORE_FILE] {
-                let told = runtime::fs::read(&dir.join(name)).await.unwrap_or_default();
-                dirs.insert(PathBuf::from(OsStr::from_bytes(&told)));
+            for name in [LOCATION_FILE, PREVIOUS_LOCATION_FILE] {
+                let location = runtime::fs::read(&dir.join(name)).await.unwrap_or_default();
+                dirs.insert(PathBuf::from(OsStr::from_bytes(&location)));
             }
         }
         assert!(!data.is_empty(), "a broker has a data directory");
@@ -172,9 +181,9 @@ impl LeftTails {
         }
         let owner = &data[0].0;
         dirs.iter()
-            .flat_map(|dir| LeftMemory::find(dir, owner))
-            .for_each(|one| left.look_at(one, owner));
-        left.unusable = dirs.iter().flat_map(|dir| LeftMemory::unusable(dir)).collect();
+            .flat_map(|dir| OrphanedMemory::find(dir, owner))
+            .for_each(|one| left.scan_file(one, owner));
+        left.unusable = dirs.iter().flat_map(|dir| OrphanedMemory::unusable(dir)).collect();
         left.found_runs.extend(left.unusable.iter().filter_map(|(path, _)| Run::of(path)));
         left
     }
@@ -209,18 +218,18 @@ impl LeftTails {
         runtime::fs::replace(&path, format!("{listed}{NO_RUN}\n").as_bytes()).await
     }
 
-    /// Has the next start in this directory look under `memory_dir` for what `run` leaves, whatever its settings: before anything
-    /// is kept there.
+    /// Durably records `run` and `memory_dir` in a log directory, so that the next start finds this
+    /// run's shared memory whatever its settings. Call it before any record is kept there.
     ///
     /// # Errors
     /// As write(2), rename(2), fsync(2).
-    pub async fn tell_next(
+    pub async fn record_run(
         &self,
         (data, id): (&Path, TopicId),
         memory_dir: &Path,
         run: Run,
     ) -> std::io::Result<()> {
-        assert!(!memory_dir.as_os_str().is_empty(), "it is somewhere");
+        assert!(!memory_dir.as_os_str().is_empty(), "the shared-memory directory has a path");
         if self.unread.contains(&id) {
             return Err(std::io::Error::other(format!("{RUNS_FILE} cannot be read")));
         }
@@ -235,42 +244,43 @@ impl LeftTails {
         let runs = older.iter().filter(|run| seen.contains(run)).chain(latest).chain([&run]);
         let listed: String = runs.map(|run| format!("{run}\n")).collect();
         runtime::fs::replace(&data.join(RUNS_FILE), listed.as_bytes()).await?;
-        let (path, told) = (data.join(WHERE_FILE), memory_dir.as_os_str().as_bytes());
+        let (path, location) = (data.join(LOCATION_FILE), memory_dir.as_os_str().as_bytes());
         match runtime::fs::read(&path).await {
-            Ok(known) if known == told => return Ok(()),
-            Ok(known) => runtime::fs::replace(&data.join(WHERE_BEFORE_FILE), &known).await?,
+            Ok(known) if known == location => return Ok(()),
+            Ok(known) => runtime::fs::replace(&data.join(PREVIOUS_LOCATION_FILE), &known).await?,
             Err(_) => {}
         }
-        runtime::fs::replace(&path, told).await
+        runtime::fs::replace(&path, location).await
     }
 
-    /// Whether a run of this broker has made that file.
+    /// Whether a run of this broker created that shared-memory file.
     #[must_use]
-    pub fn has_made(&self, memory: &Path) -> bool {
+    pub fn owns_file(&self, memory: &Path) -> bool {
         Run::of(memory).is_some_and(|run| self.runs.values().any(|runs| runs.contains(&run)))
     }
 
-    fn look_at(&mut self, memory: LeftMemory, owner: &Path) {
+    fn scan_file(&mut self, memory: OrphanedMemory, owner: &Path) {
         self.found_runs.extend(Run::of(&memory.path));
-        let damaged = Cell::new(0);
+        let corrupt = Cell::new(0);
         let is_whole = |label: &_| {
-            damaged.set(damaged.get() + usize::from(!is_label(label)));
+            corrupt.set(corrupt.get() + usize::from(!is_label(label)));
             is_label(label)
         };
         let Ok(chunks) = memory.chunks(is_whole) else { return };
-        // Older versions name no run.
+        // The files of older releases have no run in their name.
         let run = Run::of(&memory.path);
-        let mut is_ours = self.has_made(&memory.path) || memory.is_of(owner);
+        let mut is_ours = self.owns_file(&memory.path) || memory.is_of(owner);
         if is_ours {
-            self.damaged += damaged.get();
+            self.corrupt_slabs += corrupt.get();
         }
-        let is_old = memory.left_for() > ABANDONED_AFTER;
-        // Damage stays until a start of its owner has told of it.
-        if chunks.is_empty() && (damaged.get() == 0 || is_old) {
+        let is_old = memory.orphaned_for() > ABANDONED_AFTER;
+        // A file with corrupt labels stays until its owner has started and reported them, or until
+        // it is abandoned.
+        if chunks.is_empty() && (corrupt.get() == 0 || is_old) {
             let _ = memory.remove();
             return;
         }
-        // It may lie there for long.
+        // The file may stay for a long time, so free its unused parts.
         let _ = memory.shrink(&chunks);
         let (number, mut is_others) = (self.memories.len(), false);
         for chunk in chunks {
@@ -281,7 +291,7 @@ impl LeftTails {
                 is_ours = true;
                 self.slabs.entry(partition).or_default().push((number, chunk, slab));
             } else {
-                self.of_copies += usize::from(runs.is_some());
+                self.slabs_of_clones += usize::from(runs.is_some());
                 is_others = true;
             }
         }
@@ -293,20 +303,21 @@ impl LeftTails {
         }
     }
 
-    /// What was left of a partition.
+    /// The slabs of a partition.
     #[must_use]
     pub fn of(&self, partition: TopicPartition) -> Vec<KeptSlab> {
         let slabs = self.slabs.get(&partition).into_iter().flatten();
         slabs.map(|(.., slab)| slab.clone()).collect()
     }
 
-    /// How many bytes there are.
+    /// The total size of all slabs.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.slabs.values().flatten().map(|(.., slab)| slab.bytes.len()).sum()
     }
 
-    /// The partition's segments have it durably: before anything is appended to it.
+    /// Invalidates a partition's slabs. Call it once their records are durable in the segments, and
+    /// before any append.
     ///
     /// # Errors
     /// As write(2).
@@ -317,7 +328,8 @@ impl LeftTails {
         Ok(())
     }
 
-    /// Forgets all but what belongs to partitions that `is_needed` names, and gives memory back of which nothing is.
+    /// Invalidates the slabs of all partitions except those that `is_needed` selects, and removes
+    /// the files that are no longer needed.
     ///
     /// # Errors
     /// As write(2) and unlink(2).
@@ -329,7 +341,10 @@ impl LeftTails {
         done.into_iter().try_for_each(|id: &TopicPartition| self.forget(*id))?;
         let of_needed = needed.iter().flat_map(|id| &self.slabs[id]).map(|(memory, ..)| *memory);
         let kept: Vec<usize> = of_needed.chain(self.held.iter().copied()).collect();
-        assert!(kept.iter().all(|memory| *memory < self.memories.len()), "each is known");
+        assert!(
+            kept.iter().all(|memory| *memory < self.memories.len()),
+            "each index refers to a file that was found"
+        );
         let unused = (0..self.memories.len()).filter(|memory| !kept.contains(memory));
         unused.into_iter().try_for_each(|memory| self.memories[memory].remove())
     }
@@ -356,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_start_took_over_is_forgotten_and_what_it_needs_later_is_not() {
+    fn recovered_slabs_are_invalidated_and_needed_ones_are_kept() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let (data, memory) = (Path::new("/d"), Path::new("/memory"));
@@ -370,26 +385,26 @@ mod tests {
                 let mut slab = cache.take_as(&ChunkWriter::with_capacity(SLAB_BYTES));
                 slab.append(b"records");
                 slab.set_label(&label(TopicId::default(), id(number), Offset(0), 0));
-                slab.tell(7);
+                slab.publish(7);
                 cache.leave(&slab);
             }
             let dirs = [(data.to_owned(), TopicId::default())];
             runtime::fs::create_dir_all(data).unwrap();
             let found = async || LeftTails::find(&dirs, None).await;
-            let tell = async |data, memory, run| {
-                found().await.tell_next((data, TopicId::default()), memory, run).await.unwrap();
+            let record = async |data, memory, run| {
+                found().await.record_run((data, TopicId::default()), memory, run).await.unwrap();
             };
-            // A copy from before has the directory's id, and takes nothing.
+            // An earlier clone has the directory's id, but gets none of the slabs.
             let copy = [(PathBuf::from("/copy"), TopicId::default())];
             runtime::fs::create_dir_all(&copy[0].0).unwrap();
-            tell(&copy[0].0, memory, runs[1]).await;
+            record(&copy[0].0, memory, runs[1]).await;
             let of_copy = LeftTails::find(&copy, None).await;
-            assert_eq!((of_copy.bytes(), of_copy.of_copies), (0, 2));
+            assert_eq!((of_copy.bytes(), of_copy.slabs_of_clones), (0, 2));
             of_copy.forget_all_but(|_| false).unwrap();
-            tell(data, memory, runs[0]).await;
-            // Later starts ended before they took anything over.
+            record(data, memory, runs[0]).await;
+            // Later starts ended before they recovered anything.
             for _ in 0..2 * RUNS_UNSEEN_MAX {
-                tell(data, Path::new("/elsewhere"), Run::fresh()).await;
+                record(data, Path::new("/elsewhere"), Run::fresh()).await;
             }
             assert_eq!(found().await.runs[&TopicId::default()].len(), RUNS_UNSEEN_MAX + 2);
             found().await.forget_all_but(|needed| needed == id(1)).unwrap();
@@ -402,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_follows_on_the_end_is_taken() {
+    fn only_batches_that_continue_the_log_are_recovered() {
         let stream = [batch(5, 2), batch(6, 2), batch(7, 3)].concat();
         let len = stream.len() / 3;
         let slab = |segment, from: usize, to: usize| KeptSlab {
@@ -412,7 +427,10 @@ mod tests {
         };
         let found = |slabs: &[KeptSlab], position: usize, offset, epoch| {
             let position = 4096 + position as u32;
-            behind(slabs, Offset(0), position, Offset(offset), LeaderEpoch(epoch)).0.len() / len
+            continuing_batches(slabs, Offset(0), position, Offset(offset), LeaderEpoch(epoch))
+                .0
+                .len()
+                / len
         };
         let whole = [slab(0, 0, len + 9), slab(0, len + 9, 3 * len)];
         assert_eq!(found(&whole, 0, 5, 2), 3);
@@ -426,7 +444,8 @@ mod tests {
         torn[len + 70] ^= 1;
         let torn = [KeptSlab { bytes: torn.into(), ..slab(0, 0, 1) }];
         assert_eq!(found(&torn, 0, 5, 2), 1);
-        let has_more = |slabs| behind(slabs, Offset(0), 4096, Offset(5), LeaderEpoch(2)).1;
+        let has_more =
+            |slabs| continuing_batches(slabs, Offset(0), 4096, Offset(5), LeaderEpoch(2)).1;
         assert_eq!([&torn[..], &whole, &whole[..1]].map(has_more), [true, false, false]);
     }
 }

@@ -1,9 +1,12 @@
-//! A partition's log: append to memory, flush to disk, read from either.
+//! A partition's log, which appends to memory, flushes to disk, and reads from either.
 //!
-//! Cost of an append: one copy of the batch, no system call. A flush makes everything appended so
-//! far as safe as asked: small amounts through the shard's journal, large ones in the segment. While
-//! it is in flight the next group gathers. Whoever uses a log knows only how far it is written and
-//! durable.
+//! An append costs one copy of the batch and no system call. A flush makes everything appended so
+//! far as safe as requested: small amounts through the shard's journal, large ones in the segment.
+//! Later appends form the next group meanwhile. Callers see only the written and the durable
+//! offset.
+//!
+//! A record is *safe* once it survives a process crash, and *durable* once it survives a power
+//! loss.
 
 use crate::StorageError;
 use crate::directory::log_dir::LogDir;
@@ -30,31 +33,33 @@ use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What only memory that outlives the process holds is written once it is so much, or so old.
+/// Bytes that are only in shared memory are written once they reach this size, or the age
+/// `WRITTEN_AFTER`.
 const WRITTEN_BYTES: u32 = SLAB_BYTES as u32;
-/// Of what nobody waits for a busy log writes up to so many times as much at once: a write costs wake-ups, whatever its size.
-const GATHERS_MAX: u64 = 4;
+/// A busy log multiplies the size thresholds of background writes by up to this factor, because a
+/// write costs wake-ups whatever its size.
+const WRITE_FACTOR_MAX: u64 = 4;
 const WRITTEN_AFTER: Duration = Duration::from_millis(500);
 
-/// How far the disk is.
+/// The offsets up to which a log's records are safe and durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flushed {
-    /// Every record below survives the end of the process.
+    /// Every record below this offset survives a process crash.
     pub written: Offset,
-    /// Every record below survives a power cut. Never above `written`.
+    /// Every record below this offset survives a power loss. It is never above `written`.
     pub durable: Offset,
 }
 
-/// What a read found.
+/// The result of a read from the tail cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// So many bytes of whole batches, the last perhaps cut.
+    /// This many bytes of batches were read. The last batch may be partial.
     Bytes(usize),
-    /// Not in memory: use `read_disk`.
+    /// The batch is not cached, so use `read_disk`.
     Miss,
 }
 
-/// A record found by its time.
+/// The result of a search by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
     /// The record's offset.
@@ -73,77 +78,90 @@ pub(super) enum BackgroundSync {
     Failed,
 }
 
-/// One partition's log. Lives on one shard; shared there by appends, reads and the flush.
+/// One partition's log. It belongs to one shard, where appends, reads and flushes share it.
 pub struct Log {
     pub(super) id: TopicPartition,
-    /// It changes only while nobody flushes, reads from the disk, compacts or deletes.
+    /// The log's directory. A move changes it, only while no flush, disk read, compaction or
+    /// deletion is running.
     pub(super) home: RefCell<Rc<LogDir>>,
     settings: Cell<LogSettings>,
     me: Weak<Self>,
     pub(super) state: RefCell<LogState>,
-    /// One flush or removal at a time.
+    /// Wakes the tasks that wait for the flush lock, or for one of the counters and flags of this
+    /// log.
     pub(super) idle: Notify,
-    /// What those it shares with note of it.
+    /// The state that the journal and the other shared resources keep about this log.
     pub(super) marks: TenantMarks,
     pub(super) writes_behind: Cell<bool>,
     pub(super) background_sync: Cell<BackgroundSync>,
     holds_slabs: Cell<bool>,
-    /// Up to where it was compacted, once known.
+    /// The offset up to which the log is compacted. It is loaded on first use, and reset by a
+    /// truncation.
     pub(super) cleaned_to: Cell<Option<Offset>>,
     /// The log start offset that was last stored beside the segments for a handover.
     pub(super) stored_start: Cell<Offset>,
-    /// Its partition is deleted: whatever still works on it may fail, and that concerns nobody.
+    /// Set when the partition is deleted. Operations that are still running may then fail without
+    /// taking anything offline.
     deleted: Cell<bool>,
-    /// It is being compacted, or so many are about to cut its end: one excludes the other.
+    /// Set during a compaction, which excludes truncation. `truncations` counts the truncations and
+    /// final move steps that are waiting or running.
     pub(super) compacting: Cell<bool>,
-    pub(super) cuts: Cell<usize>,
-    /// So many delete from its start: a cut waits for them, and they for a cut.
+    pub(super) truncations: Cell<usize>,
+    /// The number of running deletions at the log start. Deletion and truncation wait for each
+    /// other.
     pub(super) deletes: Cell<usize>,
-    /// The first segment that was cut since whoever copies its files has looked.
-    pub(super) cut_from: Cell<Option<Offset>>,
-    /// Its files are being copied to another directory. Compaction rests: it would have all of them copied anew.
+    /// The base offset of the first segment that was truncated or repaired since a move last
+    /// checked. The move copies the log again from there.
+    pub(super) rewritten_from: Cell<Option<Offset>>,
+    /// Set while the files are being copied to another directory. Compaction stops, because its
+    /// output would have to be copied again.
     pub(super) is_moving: Cell<bool>,
-    /// It is about to be in another directory: nothing new counts as safe, and files beside the segments rest.
+    /// Set during the last step of a move. No further records become safe, and access to side files
+    /// waits.
     pub(super) is_leaving: Cell<bool>,
-    /// So many read or replace one of those.
-    pub(super) beside: Cell<usize>,
-    /// What took it offline, until someone was told.
+    /// The number of side file operations in progress.
+    pub(super) side_file_users: Cell<usize>,
+    /// The error that took the log offline, until `take_failure` returns it.
     pub(super) failure: RefCell<Option<Box<StorageError>>>,
 }
 
 pub(super) struct LogState {
-    /// Ascending; the last is the active one.
+    /// The segments in ascending order. The last is the active segment.
     pub(super) segments: Vec<LogSegment>,
     pub(super) log_start: Offset,
     pub(super) log_end: Offset,
-    /// How far the segments are written.
+    /// The position up to which the segment files are written.
     pub(super) written: Reached,
-    /// How far the segments are fsynced. Never beyond `written`.
+    /// The position up to which the segment files are fsynced. It is never beyond `written`.
     pub(super) synced: Reached,
-    /// How far the journal holds what the segments may not. Of use while beyond `synced`; then in
-    /// the same segment as `written`.
+    /// The position up to which the journal holds bytes that the segments may lack. It matters only
+    /// while it is beyond `synced`, and is then in the same segment as `written`.
     pub(super) journaled: Reached,
-    /// How far memory that outlives the process holds what the disk may not. Of use while beyond `written`; then in
-    /// the same segment.
+    /// The position up to which shared memory holds bytes that the disk may lack. `Log::keep`
+    /// advances it. It matters only while it is beyond `written`, and is then in the same segment.
     pub(super) kept: Reached,
-    /// Since when there is something that only that memory holds.
+    /// The time from which `WRITTEN_AFTER` counts: when bytes first were only in shared memory, or
+    /// the last write since then.
     pub(super) kept_since: Nanos,
     pub(super) epochs: LeaderEpochs,
     pub(super) epochs_stored: bool,
-    /// The names of all segments' files are durable.
+    /// Whether the directory entries of all segment files are durable. Creating a file clears it.
     pub(super) names_synced: bool,
     pub(super) offline: bool,
     pub(super) flushing: bool,
-    /// Whoever wants to flush takes a number; they come in that order.
+    /// The flush lock is a ticket lock: `flush_next` is the next ticket, and `flush_serving` the
+    /// one whose turn it is.
     pub(super) flush_next: u64,
     pub(super) flush_serving: u64,
-    /// Disk reads under way; segments are removed only between them.
+    /// The number of disk reads in progress. Segments are removed only while it is 0.
     pub(super) readers: usize,
-    /// So many are about to remove segments: reads wait.
+    /// The number of operations that are removing segments or waiting to. New disk reads wait until
+    /// it is 0.
     pub(super) removing: usize,
-    /// After a full disk refused journaled bytes their segment: when to try again.
+    /// When to retry writing safe bytes to their segment, after a transient error such as a full
+    /// disk.
     pub(super) lag_retry_at: Nanos,
-    /// After it refused a sync of what is written already: when to try that again.
+    /// When to retry making written bytes durable, after a transient error.
     pub(super) sync_retry_at: Nanos,
     /// Differs from that of every other log, and changes with each truncation.
     pub(super) history: u64,
@@ -153,7 +171,8 @@ pub(super) struct LogState {
     pub(super) recent_bytes: u64,
 }
 
-/// A place in the log: everything before `position` of segment number `segment`, up to `offset`.
+/// A position in the log: byte `position` of the segment with index `segment`, where `offset` is
+/// the next offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reached {
     pub(super) segment: usize,
@@ -175,16 +194,16 @@ pub(crate) fn open_file(path: &Path, direct: bool, create: bool) -> Result<File,
     File::open(path, options).map_err(|error| StorageError::of(path, "open", &error))
 }
 
-/// Makes a file, or opens it, while the shard serves.
+/// Creates or opens a file without blocking the shard.
 pub(crate) async fn create_file(path: &Path, direct: bool) -> Result<File, StorageError> {
     File::create(path, direct).await.map_err(|error| StorageError::of(path, "open", &error))
 }
 
 impl Log {
-    /// Makes the log of a new partition. Its directory lasts once `LogDir::sync_names` has run.
+    /// Creates the log of a new partition. Its directory is durable after `LogDir::sync_names`.
     ///
     /// # Errors
-    /// The disk's; or its directory holds something: a log is never made over another.
+    /// An I/O error, or the directory is not empty: a new log never replaces an existing one.
     pub fn create(
         home: &Rc<LogDir>,
         id: TopicPartition,
@@ -205,7 +224,7 @@ impl Log {
         Ok(Self::new(home, id, settings, segments, Offset::ZERO, Offset::ZERO, epochs))
     }
 
-    /// A log of which everything is synced.
+    /// Builds a log from segments that are completely fsynced.
     pub(crate) fn new(
         home: &Rc<LogDir>,
         id: TopicPartition,
@@ -218,11 +237,11 @@ impl Log {
         let active = segments.last().expect("a log has a segment");
         let reached =
             Reached { segment: segments.len() - 1, position: active.end, offset: log_end };
-        assert!(log_start <= log_end, "a log begins before it ends");
+        assert!(log_start <= log_end, "the log start offset is at most the log end offset");
         assert!(active.base <= log_end, "the active segment begins in the log");
         assert!(segments.windows(2).all(|pair| pair[0].base < pair[1].base), "segments ascend");
         let ends_above = epochs.starts().last().is_none_or(|(_, start)| *start < log_end);
-        assert!(ends_above || log_end == Offset::ZERO, "an epoch that wrote nothing is not known");
+        assert!(ends_above || log_end == Offset::ZERO, "every cached epoch has a record");
         let log = Rc::new_cyclic(|me| Self {
             id,
             home: RefCell::new(Rc::clone(home)),
@@ -261,12 +280,12 @@ impl Log {
             stored_start: Cell::new(Offset::ZERO),
             deleted: Cell::new(false),
             compacting: Cell::new(false),
-            cuts: Cell::new(0),
+            truncations: Cell::new(0),
             deletes: Cell::new(0),
-            cut_from: Cell::new(None),
+            rewritten_from: Cell::new(None),
             is_moving: Cell::new(false),
             is_leaving: Cell::new(false),
-            beside: Cell::new(0),
+            side_file_users: Cell::new(0),
             failure: RefCell::new(None),
         });
         log.state.borrow_mut().charge_preallocated();
@@ -276,28 +295,29 @@ impl Log {
         log
     }
 
-    /// Which partition it is.
+    /// The partition of this log.
     #[must_use]
     pub fn id(&self) -> TopicPartition {
         self.id
     }
 
-    /// The partition is deleted: the journal need not know of it, and whatever still works on it may fail.
+    /// Marks the log as deleted and drops it from the journal. Operations that are still running
+    /// may fail.
     pub fn forget(&self) {
         self.deleted.set(true);
         self.drop_from_journal();
     }
 
-    /// Waits, once it is forgotten, until nobody reads or writes its files but compaction, which gives up: its
-    /// directory may go then.
+    /// After `forget`, waits until no operation uses the log's files, except a compaction, which
+    /// aborts. The directory may then be removed.
     pub async fn until_unused(&self) {
-        self.idle.until(|| (self.beside.get() == 0).then_some(())).await;
+        self.idle.until(|| (self.side_file_users.get() == 0).then_some(())).await;
         self.begin_removing().await;
         self.state.borrow_mut().removing -= 1;
         let _ = self.end_flush(Ok(()));
     }
 
-    /// The journal need not know of it.
+    /// Omits the log from the journal's later snapshots.
     pub(crate) fn drop_from_journal(&self) {
         if let Some(journal) = &self.home().journal {
             journal.forget(self.id);
@@ -312,26 +332,29 @@ impl Log {
         self.deleted.get()
     }
 
-    /// The directory it lies in, and what it shares with others there.
+    /// The log directory, with the resources that this log shares with others there.
     #[must_use]
     pub fn home(&self) -> Rc<LogDir> {
         Rc::clone(&self.home.borrow())
     }
 
-    /// Where its files are.
+    /// The path of the partition's directory.
     pub(super) fn dir(&self) -> PathBuf {
         self.home().partition_path(self.id)
     }
 
-    /// How it is kept.
+    /// The log's current settings.
     #[must_use]
     pub fn settings(&self) -> LogSettings {
         self.settings.get()
     }
 
-    /// Keeps it differently from the next append on.
+    /// Changes the settings, from the next append on.
     pub fn set_settings(&self, settings: LogSettings) {
-        assert!(settings.segment_bytes > 0 && settings.segment_ms > 0, "a segment takes something");
+        assert!(
+            settings.segment_bytes > 0 && settings.segment_ms > 0,
+            "segment.bytes and segment.ms are positive"
+        );
         self.settings.set(settings);
     }
 
@@ -339,41 +362,44 @@ impl Log {
         Weak::clone(&self.me)
     }
 
-    /// First offset kept.
+    /// The log start offset.
     #[must_use]
     pub fn log_start(&self) -> Offset {
         self.state.borrow().log_start
     }
 
-    /// The offset the next record gets.
+    /// The log end offset, which the next record gets.
     #[must_use]
     pub fn log_end(&self) -> Offset {
         self.state.borrow().log_end
     }
 
-    /// Whether a flush has something to do: to write, with `durable` to sync, or to move journaled
-    /// bytes on to their segment.
+    /// Whether a flush has work: new appends to write, bytes to sync if `durable` is set, or enough
+    /// journaled or shared-memory bytes to move to their segment.
     #[must_use]
     pub fn is_dirty(&self, durable: bool) -> bool {
         let state = self.state.borrow();
-        // What a full disk did not let be synced waits a little; what is new is tried, and refused, at once.
-        let owes_sync = durable
+        // A sync that a full disk prevented waits for its backoff. New appends are flushed, and
+        // rejected, without delay.
+        let needs_sync = durable
             && state.durable().offset < state.log_end
             && clock::now() >= state.sync_retry_at;
         let is_new = state.safe().offset < state.log_end;
-        let times = self.gathers(&state);
-        !state.offline && (is_new || owes_sync || state.lags(times) || state.keeps_much(times))
+        let factor = self.write_factor(&state);
+        !state.offline
+            && (is_new || needs_sync || state.lags(factor) || state.is_memory_write_due(factor))
     }
 
-    /// How many times the least that is worth a write it gathers: a small part of its memory, and of the space that it
-    /// has taken.
-    pub(super) fn gathers(&self, state: &LogState) -> u32 {
+    /// The factor for the size thresholds of background writes, from 1 to `WRITE_FACTOR_MAX`.
+    /// Within that range, it keeps a write to an eighth of the log's cache share and of the
+    /// segment's allocated space.
+    pub(super) fn write_factor(&self, state: &LogState) -> u32 {
         let allocated = state.segments[state.written.segment].allocated;
         let bytes = (self.home.borrow().cache.share_bytes() as u64).min(allocated) / 8;
-        (bytes / u64::from(WRITTEN_BYTES)).clamp(1, GATHERS_MAX) as u32
+        (bytes / u64::from(WRITTEN_BYTES)).clamp(1, WRITE_FACTOR_MAX) as u32
     }
 
-    /// When what a full disk did not let be synced is tried again, if there is such.
+    /// The time of the retry, if a full disk has prevented a sync.
     #[must_use]
     pub fn sync_retry_at(&self) -> Option<Nanos> {
         let state = self.state.borrow();
@@ -381,7 +407,7 @@ impl Log {
         (waits && !state.offline).then_some(state.sync_retry_at)
     }
 
-    /// When what only memory holds is to be written, if there is such.
+    /// The deadline for writing the bytes that are only in shared memory, if there are any.
     #[must_use]
     pub fn write_due(&self) -> Option<Nanos> {
         if self.is_offline() {
@@ -389,18 +415,23 @@ impl Log {
         }
         let state = self.state.borrow();
         let due = (state.kept_since + WRITTEN_AFTER).max(state.lag_retry_at);
-        assert!(state.kept.offset <= state.log_end, "what is kept was appended");
-        state.keeps().then_some(due)
+        assert!(
+            state.kept.offset <= state.log_end,
+            "the shared-memory offset is at most the log end offset"
+        );
+        state.has_memory_only_bytes().then_some(due)
     }
 
-    /// Counts what was appended as written if memory holds it that outlives the process; its segment gets it by
-    /// `write_due`. For batches whose producers ask for no more. False if it is to be written first.
+    /// Counts all appends as written if shared memory holds them, so that they survive a process
+    /// crash. They reach the segment by `write_due`. Use it for batches that need no fsync. Returns
+    /// false if a flush must write them instead.
     pub fn keep(&self) -> bool {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let (index, safe) = (state.segments.len() - 1, state.safe());
         let active = &mut state.segments[index];
-        // The segment has room for it, so that a full disk does not lose it, and a start looks for it there.
+        // The segment must already have space for the bytes, so that a full disk cannot lose them
+        // and recovery looks for them there.
         let end = u64::from(active.end).next_multiple_of(DISK_BLOCK_BYTES as u64);
         let has_place = state.written.segment == index && end <= active.allocated;
         let is_held = active.lasting_from.is_some_and(|from| from <= safe.position);
@@ -409,71 +440,79 @@ impl Log {
             return false;
         }
         let (base, end) = (active.base, active.end);
-        active.tell(safe.position, |position| label(self.home().id(), self.id, base, position));
-        if !state.keeps() {
+        active.publish(safe.position, |position| label(self.home().id(), self.id, base, position));
+        if !state.has_memory_only_bytes() {
             state.kept_since = clock::now();
         }
         state.kept = Reached { segment: index, position: end, offset: state.log_end };
-        assert!(safe.offset <= state.kept.offset, "what is safe stays so");
-        assert!(u64::from(end) <= state.segments[index].allocated, "what is kept has a place");
+        assert!(safe.offset <= state.kept.offset, "the safe offset never decreases");
+        assert!(
+            u64::from(end) <= state.segments[index].allocated,
+            "bytes in shared memory have allocated space in the segment"
+        );
         true
     }
 
-    /// How far the disk is.
+    /// The offsets up to which the records are safe and durable.
     #[must_use]
     pub fn flushed(&self) -> Flushed {
         let state = self.state.borrow();
         Flushed { written: state.safe().offset, durable: state.durable().offset }
     }
 
-    /// Whether a disk error took it offline, or it is deleted: it then takes no appends.
+    /// Whether the log rejects appends, because it is deleted or a disk error took it or its
+    /// directory offline.
     #[must_use]
     pub fn is_offline(&self) -> bool {
         self.state.borrow().offline || self.is_deleted() || self.home().health.is_offline()
     }
 
-    /// The epoch of the newest records, if there are any.
+    /// The leader epoch of the newest records, if there are any.
     #[must_use]
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.state.borrow().epochs.latest()
     }
 
-    /// The epochs that appended here.
+    /// The leader epoch that appended `offset`.
     #[must_use]
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.state.borrow().epochs.epoch_of(offset)
     }
 
-    /// The largest epoch at or below `asked` of which records are left, and where it ended; or where those begin.
+    /// The largest epoch at or below `requested` that still has records, and its end offset. An
+    /// older epoch ends where the remaining records start.
     #[must_use]
-    pub fn end_of_epoch(&self, asked: LeaderEpoch) -> (LeaderEpoch, Offset) {
+    pub fn end_of_epoch(&self, requested: LeaderEpoch) -> (LeaderEpoch, Offset) {
         let state = self.state.borrow();
-        state.epochs.end_of(asked, state.log_start, state.log_end)
+        state.epochs.end_of(requested, state.log_start, state.log_end)
     }
 
-    /// Bytes of all segments.
+    /// The total size of all segments.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.state.borrow().segments.iter().map(|s| u64::from(s.end)).sum()
     }
 
-    /// Bytes appended and not yet durable.
+    /// The number of offsets that are appended but not yet durable.
     #[must_use]
     pub fn unsynced_records(&self) -> i64 {
         let state = self.state.borrow();
-        assert!(state.durable().offset <= state.log_end, "what is durable was appended");
+        assert!(
+            state.durable().offset <= state.log_end,
+            "the durable offset is at most the log end offset"
+        );
         state.log_end.since(state.durable().offset)
     }
 
-    /// Bytes that its segments were given and that are not synced.
+    /// The bytes that are written to the current segment but not fsynced.
     pub(crate) fn unsynced_bytes(&self) -> u32 {
         let LogState { written, synced, .. } = &*self.state.borrow();
-        assert!(synced.offset <= written.offset, "what is synced is written");
+        assert!(synced.offset <= written.offset, "the synced offset is at most the written offset");
         let from = if synced.segment == written.segment { synced.position } else { 0 };
         written.position - from
     }
 
-    /// What the journal writes down of it: how far the segments are synced.
+    /// The `Synced` journal entry with the position up to which the segments are fsynced.
     pub(crate) fn synced_entry(&self) -> Entry {
         let state = self.state.borrow();
         let Reached { segment, position, offset } = state.synced;
@@ -486,7 +525,7 @@ impl Log {
         Entry::note(EntryKind::LogStart, self.id, at)
     }
 
-    /// All that a new journal file must say of it.
+    /// Appends the log's entries for a journal snapshot to `out`.
     pub(crate) fn describe(&self, out: &mut Vec<Entry>) {
         out.push(self.synced_entry());
         let log_start = self.log_start();
@@ -495,13 +534,13 @@ impl Log {
         }
     }
 
-    /// Appends a validated batch in memory, with its base offset and epoch set.
+    /// Appends a validated batch in memory, and sets its base offset and leader epoch.
     ///
     /// # Errors
     /// `Offline`.
     ///
     /// # Panics
-    /// If `base` is not the log end: offsets have no gaps.
+    /// If `base` is not the log end offset, because offsets have no gaps.
     pub fn append(
         &self,
         batch: RecordBatch<'_>,
@@ -514,8 +553,8 @@ impl Log {
         let bytes = batch.bytes();
         let settings = self.settings.get();
         let now_ms = clock::unix_ms();
-        // Slabs are taken before the state is borrowed: taking one may evict one of this log's own,
-        // which changes how many are needed.
+        // Take the slabs before borrowing the state. Taking one may evict a slab of this log, which
+        // changes how many are needed.
         let mut fresh = FreshSlabs::default();
         loop {
             let needed = self.state.borrow().bytes_needed(batch, settings, now_ms);
@@ -549,7 +588,7 @@ impl Log {
         Ok(())
     }
 
-    /// Tells the cache once the last slab is gone.
+    /// Notifies the tail cache if the log no longer holds any slab.
     pub(super) fn count_slabs(&self, state: &LogState) {
         let holds = state.segments.iter().any(|segment| !segment.slabs.is_empty());
         if !holds && self.holds_slabs.replace(false) {
@@ -557,35 +596,38 @@ impl Log {
         }
     }
 
-    /// Forgets everything appended that is neither written nor journaled.
+    /// Discards all appends that are not safe: those that are neither written, journaled nor kept
+    /// in shared memory.
     pub(super) fn drop_unwritten(&self, state: &mut LogState) {
         let Reached { segment, position, offset } = state.safe();
-        assert!(segment < state.segments.len(), "what is safe is in a segment");
-        assert!(offset <= state.log_end, "what is safe was appended");
-        assert!(state.log_start <= offset, "what is deleted was safe");
+        assert!(segment < state.segments.len(), "the safe position is in an existing segment");
+        assert!(offset <= state.log_end, "the safe offset is at most the log end offset");
+        assert!(state.log_start <= offset, "the log start offset is at most the safe offset");
         for dropped in state.segments.drain(segment + 1..) {
             dropped.retire_slabs(&self.home().cache);
         }
         let active = &mut state.segments[segment];
-        // Written bytes may be shared with readers, so the slab they end in is copied, not cut.
+        // Readers may share the safe bytes, so the slab in which those end is copied instead of
+        // truncated in place.
         while active.slabs.back().is_some_and(|slab| slab.end() > position) {
-            let slab = active.slabs.pop_back().expect("looked at above");
+            let slab = active.slabs.pop_back().expect("the segment has a slab");
             let (at, kept) = (slab.position, position.saturating_sub(slab.position) as usize);
             let mut gone: Vec<ChunkWriter> = slab.writers().collect();
             if kept > 0 {
                 let mut writer = self.home().cache.take_as(&gone[0]);
                 writer.append(&gone[0].bytes()[..kept]);
-                assert_eq!(writer.filled(), kept, "a copy has the size of what it is of");
-                // What memory alone holds stays told until its segment has it.
-                let mut original = gone.extract_if(.., |old| old.told() > 0).next();
-                if writer.lasts()
+                assert_eq!(writer.filled(), kept, "the copy holds all retained bytes");
+                // Bytes that are only in shared memory must stay published there until their
+                // segment has them.
+                let mut original = gone.extract_if(.., |old| old.published_bytes() > 0).next();
+                if writer.is_in_shared_memory()
                     && let Some(old) = original.take()
                 {
                     writer.set_label(&label(self.home().id(), self.id, active.base, at));
-                    writer.tell(kept.min(old.told()));
+                    writer.publish(kept.min(old.published_bytes()));
                     gone.push(old);
                 }
-                if !writer.lasts() {
+                if !writer.is_in_shared_memory() {
                     active.lasting_from = None;
                 }
                 active.slabs.push_back(Slab { position: at, writer, original });
@@ -605,7 +647,7 @@ impl Log {
         self.count_slabs(state);
     }
 
-    /// Gives up the oldest slab if all of it is in its segment.
+    /// Evicts the oldest slab if all of it is written to its segment.
     pub(crate) fn evict_oldest_slab(&self) -> Option<ChunkWriter> {
         let mut state = self.state.borrow_mut();
         let LogState { segments, written, flushing, .. } = &mut *state;
@@ -641,7 +683,7 @@ impl Log {
         Some(writer)
     }
 
-    /// Whether its segment lacks bytes that are safe elsewhere.
+    /// Whether the segment lacks bytes that are safe in the journal or in shared memory.
     pub(crate) fn is_behind(&self) -> bool {
         let state = self.state.borrow();
         state.safe().offset > state.written.offset
@@ -651,12 +693,12 @@ impl Log {
         self.state.borrow().segments.iter().any(|segment| !segment.slabs.is_empty())
     }
 
-    /// Reads from memory: appends to `out` the batch that holds `offset` and what follows, up to
-    /// `bytes_max` (the first batch whole even if larger) and below offset `below`, which must not
-    /// lie above what is written.
+    /// Reads from the tail cache. Appends to `out` the batch that holds `offset` and those after
+    /// it, below offset `below` and up to `bytes_max`. The first batch is returned whole even if it
+    /// is larger.
     ///
     /// # Panics
-    /// If `below` is not written yet.
+    /// If `below` is above the written offset.
     pub fn read_cached(
         &self,
         offset: Offset,
@@ -674,7 +716,7 @@ impl Log {
             return Read::Miss;
         };
         let Some(end) = state.end_cached(index, below) else { return Read::Miss };
-        assert!(start <= end, "what is read begins before it ends");
+        assert!(start <= end, "the range starts at or before its end");
         let wanted = bytes_max.max(first_bytes as usize).min((end - start) as usize);
         let segment = &state.segments[index];
         segment.share_cached(start, start + wanted as u32, out);
@@ -683,12 +725,13 @@ impl Log {
 }
 
 impl Drop for Log {
-    /// Gives the slabs back: the cache's budget outlives its logs.
+    /// Returns the slabs to the tail cache, whose budget outlives its logs.
     fn drop(&mut self) {
-        let keeps = self.state.get_mut().keeps() && !self.is_deleted();
+        let keeps = self.state.get_mut().has_memory_only_bytes() && !self.is_deleted();
         for segment in std::mem::take(&mut self.state.get_mut().segments) {
             if keeps {
-                // It was not closed: what memory alone holds is for the next process.
+                // The log was not closed, so the bytes that are only in shared memory must stay
+                // there for the next process.
                 let writers = segment.slabs.into_iter().flat_map(Slab::writers);
                 writers.for_each(|writer| self.home().cache.leave(&writer));
             } else {
@@ -702,66 +745,91 @@ impl Drop for Log {
 }
 
 impl LogState {
-    /// What must hold whenever nothing is being changed.
+    /// Asserts the invariants that hold between changes of the state.
     pub(super) fn check(&self) {
         let active = self.segments.last().expect("a log has a segment");
-        assert!(self.log_start <= self.log_end, "a log begins before it ends");
-        assert!(active.base <= self.log_end, "the active segment begins in the log");
-        assert!(self.synced.offset <= self.written.offset, "what is synced is written");
-        assert!(self.written.offset <= self.log_end, "what is written was appended");
-        assert!(self.synced.segment <= self.written.segment, "syncing follows writing");
-        assert!(self.written.segment < self.segments.len(), "what is written is in a segment");
-        let written = &self.segments[self.written.segment];
-        assert!(self.written.position <= written.end, "no more is written than there is");
-        assert!(written.base <= self.written.offset, "what is written is in its segment");
-        let is_beside = self.synced.segment == self.written.segment;
         assert!(
-            !is_beside || self.synced.position <= self.written.position,
-            "in a segment, too, what is synced is written"
+            self.log_start <= self.log_end,
+            "the log start offset is at most the log end offset"
         );
-        assert!(self.flush_serving <= self.flush_next, "nobody is served who did not come");
-        assert!(self.safe().offset <= self.log_end, "what is safe was appended");
+        assert!(active.base <= self.log_end, "the active segment begins in the log");
+        assert!(
+            self.synced.offset <= self.written.offset,
+            "the synced offset is at most the written offset"
+        );
+        assert!(
+            self.written.offset <= self.log_end,
+            "the written offset is at most the log end offset"
+        );
+        assert!(
+            self.synced.segment <= self.written.segment,
+            "the synced segment is not after the written segment"
+        );
+        assert!(
+            self.written.segment < self.segments.len(),
+            "the written position is in an existing segment"
+        );
+        let written = &self.segments[self.written.segment];
+        assert!(self.written.position <= written.end, "the written position is within its segment");
+        assert!(
+            written.base <= self.written.offset,
+            "the written offset is at least its segment's base offset"
+        );
+        let is_same_segment = self.synced.segment == self.written.segment;
+        assert!(
+            !is_same_segment || self.synced.position <= self.written.position,
+            "the synced position is at most the written position"
+        );
+        assert!(self.flush_serving <= self.flush_next, "the flush lock serves only issued tickets");
+        assert!(
+            self.safe().offset <= self.log_end,
+            "the safe offset is at most the log end offset"
+        );
     }
 
-    /// How far a power cut takes nothing.
+    /// The position up to which the log survives a power loss, in fsynced segments or in the
+    /// journal.
     pub(crate) fn durable(&self) -> Reached {
         if self.journaled.offset > self.synced.offset { self.journaled } else { self.synced }
     }
 
-    /// How far the end of the process takes nothing.
+    /// The position up to which the log survives a process crash, on disk or in shared memory.
     pub(crate) fn safe(&self) -> Reached {
         let on_disk = self.on_disk();
         if self.kept.offset > on_disk.offset { self.kept } else { on_disk }
     }
 
-    /// How far the disk has it, in a segment or in the journal.
+    /// The position up to which the log is written to a segment or to the journal.
     pub(super) fn on_disk(&self) -> Reached {
         let durable = self.durable();
         if durable.offset > self.written.offset { durable } else { self.written }
     }
 
-    /// Whether something is in memory alone.
-    pub(super) fn keeps(&self) -> bool {
+    /// Whether any safe bytes are only in shared memory.
+    pub(super) fn has_memory_only_bytes(&self) -> bool {
         self.kept.offset > self.on_disk().offset
     }
 
-    /// Whether so much is in memory alone that it is worth a write.
-    fn keeps_much(&self, times: u32) -> bool {
-        self.keeps()
-            && self.kept.position >= self.written.position + times * WRITTEN_BYTES
+    /// Whether enough bytes are only in shared memory to be worth a write.
+    fn is_memory_write_due(&self, factor: u32) -> bool {
+        self.has_memory_only_bytes()
+            && self.kept.position >= self.written.position + factor * WRITTEN_BYTES
             && clock::now() >= self.lag_retry_at
     }
 
-    /// Whether enough journaled bytes wait for their segment to be worth a write.
-    pub(crate) fn lags(&self, times: u32) -> bool {
+    /// Whether enough journaled bytes are missing from their segment to be worth a write.
+    pub(crate) fn lags(&self, factor: u32) -> bool {
         let durable = self.durable();
-        assert!(self.synced.offset <= durable.offset, "what is synced is durable");
+        assert!(
+            self.synced.offset <= durable.offset,
+            "the synced offset is at most the durable offset"
+        );
         durable.segment == self.written.segment
-            && durable.position >= self.written.position + times * BULK_BYTES
+            && durable.position >= self.written.position + factor * BULK_BYTES
             && clock::now() >= self.lag_retry_at
     }
 
-    /// Whether a batch begins a new segment.
+    /// Whether the log must roll a new segment before it appends this batch.
     fn rolls_for(&self, batch: RecordBatch<'_>, settings: LogSettings, now_ms: i64) -> bool {
         let active = self.segments.last().expect("a log has a segment");
         let end = u64::from(active.end) + batch.bytes().len() as u64;
@@ -770,14 +838,14 @@ impl LogState {
         let span_ms = active.first_timestamp.map(|at| batch.max_timestamp().saturating_sub(at));
         let old = now_ms.saturating_sub(active.began_ms) >= settings.segment_ms
             || span_ms.is_some_and(|span| span > settings.segment_ms);
-        // As in Kafka: offsets within a segment, relative to its base, fit 31 bits.
+        // As in Kafka, offsets relative to the segment's base must fit into 31 bits.
         let last = self.log_end.plus(i64::from(batch.last_offset_delta()));
         let far = last.since(active.base) > i64::from(i32::MAX);
         let was_sent = active.end < active.page_cache_end;
         active.end > 0 && (old || far || was_sent || end > u64::from(settings.segment_bytes))
     }
 
-    /// How many bytes of new slabs an append of a batch takes.
+    /// The bytes of new slabs that appending this batch needs.
     fn bytes_needed(&self, batch: RecordBatch<'_>, settings: LogSettings, now_ms: i64) -> usize {
         let active = self.segments.last().expect("a log has a segment");
         let bytes = batch.bytes().len();
@@ -794,8 +862,8 @@ impl LogState {
         self.segments.partition_point(|segment| segment.base <= offset).saturating_sub(1)
     }
 
-    /// Position and size of the batch that holds `offset`, by walking headers in memory from the
-    /// nearest batch before it that is known: the index's or the first one in memory.
+    /// The position and size of the batch that holds `offset`. It scans the cached headers from the
+    /// preceding index entry, or from the first cached batch.
     fn locate_cached(&self, index: usize, offset: Offset) -> Option<(u32, u32)> {
         let segment = &self.segments[index];
         let floor = segment.index.as_ref().map_or(0, |i| i.floor(offset.since(segment.base)));
@@ -815,10 +883,10 @@ impl LogState {
         }
     }
 
-    /// Where the batches below offset `below` end within a segment.
+    /// The position at which the batches below offset `below` end in a segment.
     fn end_cached(&self, index: usize, below: Offset) -> Option<u32> {
         let safe = self.safe();
-        assert!(index <= safe.segment, "only what is safe is read");
+        assert!(index <= safe.segment, "only safe bytes are read");
         let (end, end_offset) = if index < safe.segment {
             (self.segments[index].end, self.segments[index + 1].base)
         } else {
@@ -831,7 +899,7 @@ impl LogState {
     }
 }
 
-/// Slabs taken before an append, in the order of their use: almost always none or one.
+/// The slabs that are taken before an append, in order of use. There is almost always none or one.
 #[derive(Default)]
 struct FreshSlabs {
     one: Option<ChunkWriter>,
@@ -844,7 +912,7 @@ impl FreshSlabs {
     }
 
     fn push(&mut self, slab: ChunkWriter) {
-        assert_eq!(slab.filled(), 0, "a slab comes empty");
+        assert_eq!(slab.filled(), 0, "a fresh slab is empty");
         match self.one {
             None => self.one = Some(slab),
             Some(_) => self.more.push_back(slab),

@@ -13,7 +13,7 @@ pub(crate) mod key_map;
 pub mod leader_epochs;
 pub mod left_tails;
 pub mod retention;
-// The room is named as the type that it is about.
+// The module has the name of its main type.
 #[allow(clippy::module_inception)]
 pub mod log;
 pub mod moving;

@@ -1,13 +1,14 @@
-//! Moving a log to another data directory while it is used (KIP-113).
+//! Moves a log to another log directory while it is in use (KIP-113).
 //!
-//! Its files are copied while they grow. For the last bytes flushes and reads from the disk wait, and appends gather in
-//! memory. It is the same log afterwards: whoever uses it has seen one slow flush.
+//! The files are copied while they grow. For the last bytes, flushes and disk reads wait, and
+//! appends accumulate in memory. The `Log` stays the same object, so its users notice only one slow
+//! flush.
 
 use crate::directory::log_dir::{LogDir, remove_named};
 use crate::directory::moves::{MoveId, path_of, rename};
 use crate::directory::preallocation::Charge;
 use crate::directory::reserve::with_reserve;
-use crate::error::{Concern, StorageError};
+use crate::error::{ErrorScope, StorageError};
 use crate::log::log::{Log, block_floor, create_file, open_file};
 use crate::log::retention::{START_FILE, encode_start};
 use crate::log::segment_files::stem_of;
@@ -21,58 +22,60 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Read and written at a time.
+/// The size of one read and write.
 const PIECE_BYTES: u32 = 1024 * 1024;
-/// So much at most is left to copy when flushes begin to wait.
+/// The most bytes that may be left to copy when flushes start to wait.
 const LAST_BYTES: u64 = 8 * 1024 * 1024;
-/// One in so many bytes of a disk is not for moves.
+/// A move leaves the size of the target disk divided by this free.
 const SPARED_PART: i64 = 100;
-/// Once the original has given up its name, what may pass is tried so often.
+/// The number of attempts for a step that fails with a transient error after the source was
+/// renamed.
 const TRIES: usize = 20;
-const BETWEEN_TRIES: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How far a copy is.
+/// The progress of a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Copied {
-    /// Bytes that it has.
+    /// The bytes that the target has.
     pub bytes: u64,
-    /// It has all records below this one, and perhaps more.
+    /// The target has at least all records below this offset.
     pub below: Offset,
 }
 
-/// What the file of a segment holds.
+/// The written part of one segment file.
 #[derive(Clone, PartialEq, Eq)]
 struct Part {
-    /// Its name without extension.
+    /// The file name without its extension.
     stem: String,
     base: Offset,
     bytes: u32,
     is_sealed: bool,
 }
 
-/// A log on its way.
+/// A move in progress.
 pub(crate) struct Move {
     id: MoveId,
     log: Rc<Log>,
     from: Rc<LogDir>,
     to: Rc<LogDir>,
-    /// What the copy has, durably, by stem.
+    /// The parts that are fsynced in the target, by file stem.
     parts: BTreeMap<String, Part>,
-    /// The sum of their bytes.
+    /// The total size of `parts`.
     bytes: u64,
     memory: ChunkPool,
-    /// The original has given up its name: only a start may remove the copy.
+    /// Set once the source directory is renamed to `.old`. From then on, only recovery may remove
+    /// the target.
     is_renamed: bool,
 }
 
-/// Why a move did not come to its end.
+/// The reason why a move did not finish.
 enum Stop {
-    Unwanted,
-    /// Too much is left, or the log is being cut.
+    Cancelled,
+    /// Too much is left to copy, or a truncation is in progress. The move continues later.
     NotYet,
-    /// The log goes on as it was.
+    /// The move has failed. The log stays online, unless its directory was already renamed.
     Failed(StorageError),
-    /// The log has failed, as in a flush.
+    /// Flushing the log has failed, with the same effect as in `Log::flush`.
     LogFailed(StorageError),
 }
 
@@ -83,7 +86,8 @@ impl From<StorageError> for Stop {
 }
 
 impl Move {
-    /// See `LogManager::move_log`. Nothing else runs between the change of the log's home and the return.
+    /// See `LogManager::move_log`. No other task runs between the change of the log's directory and
+    /// the return.
     pub(crate) async fn run(
         log: &Rc<Log>,
         to: &Rc<LogDir>,
@@ -100,24 +104,27 @@ impl Move {
             memory: ChunkPool::new(PIECE_BYTES as usize, 2, 0),
             is_renamed: false,
         };
-        assert!(!Rc::ptr_eq(&this.from, to), "it goes elsewhere");
+        assert!(!Rc::ptr_eq(&this.from, to), "the target differs from the source");
         assert!(!log.is_moving.replace(true), "one move at a time");
-        let ended = this.until_there(is_wanted, pace).await;
-        assert!(!log.is_leaving.get(), "nobody waits for it any more");
+        let ended = this.copy_and_commit(is_wanted, pace).await;
+        assert!(!log.is_leaving.get(), "the last step of the move has ended");
         log.is_moving.set(false);
         let Err(stop) = ended else {
-            assert!(this.is_renamed && Rc::ptr_eq(&log.home(), to), "it has arrived");
-            // Else the next start does.
+            assert!(
+                this.is_renamed && Rc::ptr_eq(&log.home(), to),
+                "the log is in the target directory"
+            );
+            // If this fails, the next start removes the source.
             let _ = remove_named(this.from.path(), &this.id.original());
             return Ok(true);
         };
-        assert!(Rc::ptr_eq(&log.home(), &this.from), "it is where it was");
+        assert!(Rc::ptr_eq(&log.home(), &this.from), "the log is still in the source directory");
         if !this.is_renamed {
             let _ = remove_named(to.path(), &this.id.copy());
         }
         let (Stop::Failed(error) | Stop::LogFailed(error)) = stop else { return Ok(false) };
         if let StorageError::Io { path, .. } = &error
-            && error.concern() == Concern::Directory
+            && error.scope() == ErrorScope::Directory
         {
             let has = |home: &&Rc<LogDir>| path.starts_with(home.path().join("partitions"));
             [&this.from, to].into_iter().find(has).inspect(|home| home.health.set_offline(&error));
@@ -125,7 +132,7 @@ impl Move {
         if log.is_deleted() { Ok(false) } else { Err(error) }
     }
 
-    async fn until_there(
+    async fn copy_and_commit(
         &mut self,
         is_wanted: &dyn Fn() -> bool,
         pace: &impl AsyncFn(usize, Copied),
@@ -136,8 +143,8 @@ impl Move {
         loop {
             self.copy_segments(is_wanted, pace).await?;
             if self.bytes_left() <= LAST_BYTES {
-                match self.hand_over(is_wanted).await {
-                    Err(Stop::NotYet) => timer::sleep(BETWEEN_TRIES).await,
+                match self.commit(is_wanted).await {
+                    Err(Stop::NotYet) => timer::sleep(RETRY_BACKOFF).await,
                     ended => return ended,
                 }
             }
@@ -148,7 +155,7 @@ impl Move {
         path_of(self.to.path(), &self.id.copy())
     }
 
-    /// What the log's files hold now.
+    /// The written parts of the log's segment files.
     fn originals(&self) -> Vec<Part> {
         let state = self.log.state.borrow();
         let segments = state.segments[..=state.written.segment].iter().enumerate();
@@ -165,30 +172,30 @@ impl Move {
         parts.filter(|part| part.bytes > 0).collect()
     }
 
-    /// Bytes of a segment that need not be copied again.
-    fn has(&self, part: &Part) -> u32 {
-        let is_cut = self.log.cut_from.get().is_some_and(|base| base <= part.base);
+    /// The bytes of a segment that the target already has and that are still valid.
+    fn copied_bytes(&self, part: &Part) -> u32 {
+        let is_cut = self.log.rewritten_from.get().is_some_and(|base| base <= part.base);
         self.parts.get(&part.stem).filter(|_| !is_cut).map_or(0, |copy| copy.bytes)
     }
 
     fn bytes_left(&self) -> u64 {
-        self.originals().iter().map(|part| u64::from(part.bytes - self.has(part))).sum()
+        self.originals().iter().map(|part| u64::from(part.bytes - self.copied_bytes(part))).sum()
     }
 
     fn check(&self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
         if self.log.is_offline() || self.to.health.is_offline() {
             return Err(Stop::Failed(StorageError::Offline));
         }
-        if is_wanted() { Ok(()) } else { Err(Stop::Unwanted) }
+        if is_wanted() { Ok(()) } else { Err(Stop::Cancelled) }
     }
 
-    /// Makes the copy's segments what the log's are now.
+    /// Brings the target's segments up to date with the log's.
     async fn copy_segments(
         &mut self,
         is_wanted: &dyn Fn() -> bool,
         pace: &impl AsyncFn(usize, Copied),
     ) -> Result<(), Stop> {
-        let (originals, cut_from) = (self.originals(), self.log.cut_from.take());
+        let (originals, cut_from) = (self.originals(), self.log.rewritten_from.take());
         let is_kept = |part: &&Part| cut_from.is_none_or(|base| part.base < base);
         let kept: BTreeSet<_> = originals.iter().filter(is_kept).map(|part| &part.stem).collect();
         let gone: Vec<_> = self.parts.extract_if(.., |stem, _| !kept.contains(stem)).collect();
@@ -204,16 +211,18 @@ impl Move {
                 continue;
             }
             match self.copy_segment(&part, is_wanted, pace).await {
-                // Deleted, compacted or cut meanwhile: the next round knows.
+                // The segment was deleted, compacted or truncated meanwhile. The next round handles
+                // that.
                 Err(Stop::Failed(error))
-                    if error.concern() == Concern::Partition && self.has_changed(&part) => {}
+                    if error.scope() == ErrorScope::Partition && self.has_changed(&part) => {}
                 copied => copied?,
             }
         }
         self.check(is_wanted)
     }
 
-    /// The move is to fail before producers of other partitions there are refused.
+    /// Fails the move before it fills the target disk, which would reject the producers of other
+    /// partitions.
     fn check_space(&self, bytes: u64) -> Result<(), StorageError> {
         match fs::space(self.to.path()) {
             Ok((all, free)) if free - all / SPARED_PART < bytes as i64 => {
@@ -224,7 +233,7 @@ impl Move {
     }
 
     fn has_changed(&self, part: &Part) -> bool {
-        self.log.cut_from.get().is_some()
+        self.log.rewritten_from.get().is_some()
             || self.originals().iter().all(|now| now.stem != part.stem)
     }
 
@@ -236,8 +245,8 @@ impl Move {
     ) -> Result<(), Stop> {
         let nothing = Part { bytes: 0, is_sealed: false, ..part.clone() };
         let had = self.parts.entry(part.stem.clone()).or_insert(nothing).bytes;
-        assert!(had <= part.bytes, "a segment that was not cut has only grown");
-        // Others fill that disk, too.
+        assert!(had <= part.bytes, "a segment that was not truncated has only grown");
+        // Check again, because other writers fill that disk too.
         self.check_space(u64::from(part.bytes - had))?;
         let name = format!("{}.log", part.stem);
         let (from, to) = (self.log.dir().join(&name), self.copy_dir().join(name));
@@ -257,12 +266,13 @@ impl Move {
                 return Err(Stop::Failed(StorageError::Corrupt { path: from, position, what }));
             }
             if len < piece.filled() {
-                // What follows in the last block may never count.
+                // Do not copy the rest of the last block, which may hold bytes that never become
+                // part of the log.
                 let whole = std::mem::replace(&mut piece, self.memory.take_or_grow());
                 piece.append(&whole.bytes()[..len]);
                 self.memory.retire(whole);
             }
-            assert_eq!(piece.filled(), len, "batches, and zeros behind them");
+            assert_eq!(piece.filled(), len, "the piece holds only the segment's batches");
             let written =
                 copy.write_at(&mut vec![piece.disk_range(0..blocks)], position, false).await;
             written.map_err(|error| failed("write", error))?;
@@ -271,7 +281,7 @@ impl Move {
             pace(len, Copied { bytes, below: part.base }).await;
         }
         copy.truncate(u64::from(part.bytes)).await.map_err(|error| failed("truncate", error))?;
-        // Retention goes by it.
+        // Retention uses the modification time.
         let written_ms =
             fs::modified_ms(&from).map_err(|error| StorageError::of(&from, "stat", &error))?;
         copy.set_modified_ms(written_ms).map_err(|error| failed("stat", error))?;
@@ -284,7 +294,7 @@ impl Move {
         Ok(())
     }
 
-    /// Copies a file that is only ever replaced, if there is one.
+    /// Copies a file that is only ever replaced as a whole, if it exists.
     async fn copy_small(&self, name: &str) -> Result<(), StorageError> {
         let (from, to) = (self.log.dir().join(name), self.copy_dir().join(name));
         let bytes = match fs::read(&from).await {
@@ -294,13 +304,14 @@ impl Move {
         fs::replace(&to, &bytes).await.map_err(|error| StorageError::of(&to, "replace", &error))
     }
 
-    /// Has everybody wait who would touch the log's files, and ends the move.
-    async fn hand_over(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
+    /// The last step: blocks all access to the log's files, copies the remainder, and commits the
+    /// move.
+    async fn commit(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
         let log = Rc::clone(&self.log);
-        let _others = log.exclude_others().await;
+        let _others = log.block_cleanup().await;
         log.begin_removing().await;
         log.is_leaving.set(true);
-        log.idle.until(|| (log.beside.get() == 0).then_some(())).await;
+        log.idle.until(|| (log.side_file_users.get() == 0).then_some(())).await;
         let mut result = self.copy_rest(is_wanted).await;
         if result.is_ok() {
             result = self.change_names().await.map_err(Stop::Failed);
@@ -320,14 +331,15 @@ impl Move {
         result
     }
 
-    /// Afterwards the files of the original alone say all of the log, and so do those of the copy.
+    /// Copies the remainder. Afterwards the files of the source and of the target each hold the
+    /// whole log, without the journal.
     async fn copy_rest(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
         self.check(is_wanted)?;
         assert!(
             !self.log.compacting.get() && self.log.deletes.get() == 0,
-            "no segment goes meanwhile"
+            "no compaction or deletion runs during the last step"
         );
-        if self.log.cuts.get() > 1 || self.bytes_left() > LAST_BYTES {
+        if self.log.truncations.get() > 1 || self.bytes_left() > LAST_BYTES {
             return Err(Stop::NotYet);
         }
         let sync = async || self.log.sync_for_leaving().await;
@@ -336,9 +348,9 @@ impl Move {
         assert_eq!(self.bytes_left(), 0, "nothing has changed meanwhile");
         let (from, to) = (self.log.dir(), self.copy_dir());
         let mut names = fs::list(&from).map_err(|error| StorageError::of(&from, "list", &error))?;
-        // Only segments, their indexes and what is unfinished have an extension.
+        // Select the side files. Only segments, indexes and temporary files have an extension.
         names.retain(|name| !name.contains('.'));
-        assert_eq!(self.log.beside.get(), 0, "no file beside them is being replaced");
+        assert_eq!(self.log.side_file_users.get(), 0, "no side file is in use");
         let active = self.parts.values().filter(|part| !part.is_sealed);
         names.extend(active.map(|part| format!("{}.idx", part.stem)));
         for name in names {
@@ -349,19 +361,23 @@ impl Move {
     }
 
     async fn change_names(&mut self) -> Result<(), StorageError> {
-        assert!(self.log.is_leaving.get() && !self.is_renamed, "names change once, while all wait");
+        assert!(
+            self.log.is_leaving.get() && !self.is_renamed,
+            "the directories are renamed once, while the log is blocked"
+        );
         assert_eq!(
             self.parts.len(),
             self.originals().len(),
             "the copy has each segment, and no other"
         );
-        // A start believes the journal that knows most, and the log may be cut in its new place.
+        // Reset both journals. Recovery trusts the one with the highest durable offset, and the log
+        // may be truncated after the move.
         for home in [&self.to, &self.from] {
             let Some(journal) = home.journal() else { continue };
-            journal.let_go(&*self.log);
+            journal.unregister(&*self.log);
             let forgotten = journal.forget_older(self.log.id).await;
             if let Err(error) = &forgotten
-                && !error.is_passing()
+                && !error.is_transient()
             {
                 home.health.set_offline(error);
             }
@@ -371,30 +387,31 @@ impl Move {
         with_reserve(self.from.reserve(), async || rename(self.from.path(), &name, &original))
             .await?;
         self.is_renamed = true;
-        insist(&self.from, async || self.from.sync_names().await).await?;
-        insist(&self.to, async || rename(self.to.path(), &self.id.copy(), &name)).await?;
-        insist(&self.to, async || self.to.sync_names().await).await?;
-        self.log.arrive(&self.to);
+        retry_transient(&self.from, async || self.from.sync_names().await).await?;
+        retry_transient(&self.to, async || rename(self.to.path(), &self.id.copy(), &name)).await?;
+        retry_transient(&self.to, async || self.to.sync_names().await).await?;
+        self.log.switch_directory(&self.to);
         Ok(())
     }
 
-    /// The journal of the directory that the log is in, the old or the new one, hears of it.
+    /// Registers the log with the journal of its current directory, the old or the new one.
     fn join_home(&self) {
-        assert!(self.log.state.borrow().flushing, "nothing was handed to a journal meanwhile");
+        assert!(self.log.state.borrow().flushing, "the move holds the flush lock");
         self.log.marks.clear();
         let home = self.log.home();
         let Some(journal) = home.journal() else { return };
-        journal.let_go(&*self.log);
+        journal.unregister(&*self.log);
         let is_there = !self.is_renamed || Rc::ptr_eq(&home, &self.to);
         if is_there && !self.log.is_deleted() {
             journal.register(&self.log);
-            journal.note(&*self.log);
+            journal.queue_synced_entry(&*self.log);
         }
     }
 }
 
 impl Log {
-    /// Puts into its files, durably, what memory and the journal say of it.
+    /// Durably writes to the log's own files what only memory or the journal holds: the safe
+    /// records and the log start offset.
     async fn sync_for_leaving(&self) -> Result<(), StorageError> {
         assert!(self.is_leaving.get(), "nothing becomes safe meanwhile");
         while self.state.borrow().synced.offset < self.flushed().written {
@@ -402,38 +419,38 @@ impl Log {
         }
         match self.log_start() {
             Offset::ZERO => Ok(()),
-            start => self.replace_beside(START_FILE, &encode_start(start)).await,
+            start => self.replace_side_file(START_FILE, &encode_start(start)).await,
         }
     }
 
-    /// Its files are those of the copy from now on.
-    fn arrive(&self, home: &Rc<LogDir>) {
+    /// Switches the log to the files in the target directory.
+    fn switch_directory(&self, home: &Rc<LogDir>) {
         let mut state = self.state.borrow_mut();
-        assert!(state.flushing && state.readers == 0, "nobody is in the segments");
-        assert_eq!(state.synced.offset, state.safe().offset, "the copy has all that is safe");
+        assert!(state.flushing && state.readers == 0, "no flush or read uses the segments");
+        assert_eq!(state.synced.offset, state.safe().offset, "the target has all safe records");
         for segment in &mut state.segments {
             segment.close_files();
-            // Labels name the directory.
-            segment.untell_all();
+            // The labels of the slabs name the old directory.
+            segment.unpublish_all();
         }
         let written = state.written;
-        assert_eq!(written.offset, state.synced.offset, "what is written was copied");
+        assert_eq!(written.offset, state.synced.offset, "all written records were copied");
         state.segments[written.segment].allocated = u64::from(block_floor(written.position));
         state.preallocated = Charge::new(home.reserve().preallocation());
-        let rot = self.home().rot.borrow_mut().remove_entry(&self.id);
-        home.rot.borrow_mut().extend(rot);
+        let corruption = self.home().corruptions.borrow_mut().remove_entry(&self.id);
+        home.corruptions.borrow_mut().extend(corruption);
         *self.home.borrow_mut() = Rc::clone(home);
     }
 }
 
-/// Tries again what may pass: there is no way back.
-async fn insist(
+/// Retries transient errors, because the move can no longer be rolled back.
+async fn retry_transient(
     home: &LogDir,
     work: impl AsyncFn() -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     for _ in 1..TRIES {
         match with_reserve(home.reserve(), &work).await {
-            Err(error) if error.is_passing() => timer::sleep(BETWEEN_TRIES).await,
+            Err(error) if error.is_transient() => timer::sleep(RETRY_BACKOFF).await,
             other => return other,
         }
     }

@@ -1,8 +1,10 @@
-//! Opening a log after a start: puts journaled bytes in their place, tells torn from rotten.
+//! Recovers a log at startup: writes journaled bytes to their segment, and distinguishes a torn
+//! write from corruption.
 //!
-//! What the journals know to be durable must be there: if it is not, bytes have rotted, nothing is
-//! cut and the log refuses to open. What lies behind it was never promised: it is kept as far as it
-//! is whole. The work is bounded by what the journal holds, not by the log's size.
+//! Everything that the journals record as durable must be there. If it is not, the log is corrupt:
+//! nothing is truncated, and the log does not open. Later bytes were never acknowledged as durable,
+//! and are kept as far as they are valid batches. The work is bounded by the journal and the
+//! unsynced bytes, not by the size of the log.
 
 use crate::StorageError;
 use crate::directory::log_dir::LogDir;
@@ -10,13 +12,13 @@ use crate::journal::frame::LogPosition;
 use crate::journal::replay::{JournaledAppend, PartitionNotes};
 use crate::log::index::SegmentIndex;
 use crate::log::leader_epochs::LeaderEpochs;
-use crate::log::left_tails::{KeptSlab, behind};
+use crate::log::left_tails::{KeptSlab, continuing_batches};
 use crate::log::log::{Log, block_floor, open_file};
 use crate::log::recovery::{Walk, Walked, walk_into};
 use crate::log::retention::{START_FILE, decode_start};
 use crate::log::segment::{Header, LogSegment};
 use crate::log::segment_files::SegmentFiles;
-use crate::log::truncate::{KeptSegment, cut_files};
+use crate::log::truncate::{KeptSegment, truncate_files};
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{LeaderEpoch, LogSettings, Offset, TopicPartition};
 use runtime::buffer::ChunkWriter;
@@ -26,25 +28,26 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 
-/// What opening a log did.
+/// What recovery did to a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// Bytes written from the journal into segments.
+    /// The bytes written to segments from the journal and from shared memory.
     pub replayed_bytes: u64,
-    /// Bytes found behind what was known durable, and kept.
+    /// The valid bytes after the synced position, which were kept.
     pub found_bytes: u64,
-    /// Whether a torn end was cut off.
+    /// Whether a torn write at the end was truncated.
     pub was_torn: bool,
-    /// Whether memory had a whole batch behind its end that is damaged, or does not follow on it.
+    /// Whether shared memory had a complete batch after the log end that is corrupt or out of
+    /// sequence.
     pub left_batches_behind: bool,
 }
 
 impl Log {
-    /// Opens the log of a partition after a start. What it found and wrote is durable once
-    /// `LogDir::sync_recovered` has run, which must be before it is used.
+    /// Recovers and opens the log of a partition. What it found and wrote is durable after
+    /// `LogDir::sync_recovered`, which must run before the log is used.
     ///
     /// # Errors
-    /// The disk's, or `Corrupt`: records that were acknowledged are not there as they were.
+    /// An I/O error, or `Corrupt` if acknowledged records are missing or changed.
     pub async fn open(
         home: &Rc<LogDir>,
         id: TopicPartition,
@@ -63,13 +66,13 @@ impl Log {
         let files = SegmentFiles::of(&names);
         remove_obsolete(&dir, &files).await?;
         let mut bases = files.bases.clone();
-        if let (Some(place), None) = (notes.cut, &notes.damage) {
-            finish_cut(home, &dir, &files, &mut bases, place).await?;
+        if let (Some(place), None) = (notes.pending_truncation, &notes.corruption) {
+            finish_truncation(home, &dir, &files, &mut bases, place).await?;
         }
         let stored_start = load_start(&dir.join(START_FILE), &names).await?;
         let deleted_all = match stored_start {
-            Stored::Whole(start) => deleted_all(start, &bases, notes),
-            Stored::Damaged if bases.is_empty() && notes.durable() == Offset::ZERO => {
+            Stored::Valid(start) => deleted_all(start, &bases, notes),
+            Stored::Corrupt if bases.is_empty() && notes.durable() == Offset::ZERO => {
                 let what =
                     "the log start offset is unknown and cannot be recovered from the records";
                 return Err(StorageError::Corrupt {
@@ -81,10 +84,10 @@ impl Log {
             _ => None,
         };
         let notes = deleted_all.as_ref().unwrap_or(notes);
-        let log_start = notes.log_start.max(stored_start.whole());
+        let log_start = notes.log_start.max(stored_start.offset());
         let replayed_bytes = apply(home, &dir, notes, &mut bases).await?;
         let mut recovered = Recovered { replayed_bytes, ..Recovered::default() };
-        if let Some(damage) = &notes.damage {
+        if let Some(damage) = &notes.corruption {
             return Err(damage.clone());
         }
         complete(&dir, &files, notes, log_start, &mut bases)?;
@@ -92,22 +95,23 @@ impl Log {
         let mut segments = segments_of(home, &dir, &files, &bases)?;
         let epochs_path = dir.join("epochs");
         let stored = load_epochs(&epochs_path).await?;
-        let active = segments.last().expect("there is one").base;
+        let active = segments.last().expect("a log has a segment").base;
         let at_its_start = LogPosition { segment: active, position: 0, offset: active };
         let from = notes.synced.filter(|synced| synced.segment == active).unwrap_or(at_its_start);
         let mut epochs = epochs_until(home, &dir, stored.clone(), &segments, from).await?;
-        let active = segments.last_mut().expect("there is one");
+        let active = segments.last_mut().expect("a log has a segment");
         let mut log_end =
             recover_active(home, &dir, active, from, notes, &mut epochs, &mut recovered).await?;
-        if let Some(start) = stored_start.whole().filter(|start| log_end < *start) {
-            // Of segments that were all deleted some came back: the log goes on where it was.
+        if let Some(start) = stored_start.offset().filter(|start| log_end < *start) {
+            // All segments were deleted, and some reappeared after a power loss. The log continues
+            // at its start offset.
             remove_segments(&dir, &files, &bases)?;
             (segments, log_end) = (vec![LogSegment::new(start)], start);
         }
         if stored.unwrap_or_default() != epochs {
-            // The journal begins with a note that all of this is synced: no start reads it again.
-            store_found(&epochs_path, &epochs).await?;
-            home.owes_sync.set(true);
+            // The new journal marks all of this as synced, so no later start scans it for epochs.
+            store_epochs(&epochs_path, &epochs).await?;
+            home.needs_sync.set(true);
         }
         let first = segments[0].base;
         let log_start = log_start.unwrap_or(first).max(first).min(log_end);
@@ -116,8 +120,8 @@ impl Log {
 }
 
 impl Log {
-    /// The log of a partition without a directory: the topic was made durable, its directory not yet, and nothing was
-    /// ever appended.
+    /// Creates an empty log for a partition without a directory. That is corruption if the journal
+    /// records durable records.
     fn open_absent(
         home: &Rc<LogDir>,
         id: TopicPartition,
@@ -133,10 +137,10 @@ impl Log {
     }
 }
 
-/// Removes segments that compacted ones have replaced.
+/// Removes the files that compacted segments have superseded, and unfinished compaction output.
 async fn remove_obsolete(dir: &Path, files: &SegmentFiles) -> Result<(), StorageError> {
     if !files.obsolete.is_empty() {
-        // What replaced them must not be lost after they are gone.
+        // Sync first, so that the segments that replaced them cannot be lost after they are gone.
         let synced = fs::sync_dir(dir).await;
         synced.map_err(|error| StorageError::of(dir, "sync", &error))?;
     }
@@ -147,8 +151,9 @@ async fn remove_obsolete(dir: &Path, files: &SegmentFiles) -> Result<(), Storage
     Ok(())
 }
 
-/// What is known of a log all of whose segments were deleted up to `start`: the file in which it was last known to be
-/// synced went with others, of which some may have come back. `None`: it is not such a one.
+/// Returns corrected journal state for a log whose records were all deleted up to `start`. The
+/// segment of its last synced position is gone, though older deleted segments may have reappeared.
+/// Returns `None` for any other log.
 fn deleted_all(start: Offset, bases: &[Offset], notes: &PartitionNotes) -> Option<PartitionNotes> {
     let synced_in = notes.synced.unwrap_or_default().segment;
     let is_gone = bases.last().is_none_or(|last| *last < synced_in);
@@ -158,12 +163,13 @@ fn deleted_all(start: Offset, bases: &[Offset], notes: &PartitionNotes) -> Optio
         missed_below: notes.missed_below,
         appends: Vec::new(),
         kept: Vec::new(),
-        cut: None,
-        damage: notes.damage.clone(),
+        pending_truncation: None,
+        corruption: notes.corruption.clone(),
     })
 }
 
-/// Whether all segments are there that must be; adds those that have no file yet.
+/// Checks that the first and the last required segment exist, and adds an active segment that has
+/// no file yet to `bases`.
 fn complete(
     dir: &Path,
     files: &SegmentFiles,
@@ -177,14 +183,15 @@ fn complete(
     };
     let synced = notes.synced.unwrap_or_default();
     if bases.last().is_none_or(|last| *last < synced.segment) {
-        // Sealed, and nothing yet in the segment that follows: it gets its file when it does.
+        // The previous segment was sealed and this one is still empty. It gets its file with its
+        // first write.
         if synced.position > 0 {
             return missing(synced.segment, "a segment with acknowledged records is missing");
         }
         bases.push(synced.segment);
     }
     if let Some(end) = bases.last().and_then(|last| files.compacted_at(*last)) {
-        // Only closed segments are compacted: what follows has no file yet.
+        // Only closed segments are compacted, so the active segment follows and has no file yet.
         bases.push(end.end);
     }
     assert!(!bases.is_empty(), "a log has a segment");
@@ -199,7 +206,7 @@ fn complete(
     Ok(())
 }
 
-/// The segments with these bases; all but the last are closed.
+/// Builds the segments with these base offsets. All but the last are sealed.
 fn segments_of(
     home: &LogDir,
     dir: &Path,
@@ -209,7 +216,7 @@ fn segments_of(
     assert!(bases.is_sorted(), "segments ascend");
     let mut segments: Vec<LogSegment> =
         bases.iter().map(|base| LogSegment::of(files, *base)).collect();
-    let (_, sealed) = segments.split_last_mut().expect("there is one");
+    let (_, sealed) = segments.split_last_mut().expect("a log has a segment");
     for segment in sealed {
         let path = segment.log_path(dir);
         let length = length_of(&open_file(&path, home.direct, false)?, &path)?;
@@ -219,7 +226,8 @@ fn segments_of(
     Ok(segments)
 }
 
-/// The epochs of what lies before `from`: as they were stored, or as the segments say.
+/// The leader epochs of the records before `from`, from the checkpoint or else from a scan of the
+/// segments.
 async fn epochs_until(
     home: &Rc<LogDir>,
     dir: &Path,
@@ -236,7 +244,7 @@ async fn epochs_until(
     Ok(epochs)
 }
 
-/// The epochs as they were stored; `None`: there are none that can be read.
+/// Reads the leader epoch checkpoint. Returns `None` if it is missing or corrupt.
 async fn load_epochs(path: &Path) -> Result<Option<LeaderEpochs>, StorageError> {
     match fs::read(path).await {
         Ok(bytes) => Ok(LeaderEpochs::decode(&bytes)),
@@ -245,8 +253,8 @@ async fn load_epochs(path: &Path) -> Result<Option<LeaderEpochs>, StorageError> 
     }
 }
 
-/// Finishes a cut that the stop came upon.
-async fn finish_cut(
+/// Finishes a truncation that a crash interrupted.
+async fn finish_truncation(
     home: &Rc<LogDir>,
     dir: &Path,
     files: &SegmentFiles,
@@ -272,22 +280,22 @@ async fn finish_cut(
         }
     }
     let kept = KeptSegment { path: &path, end: place.position, last_block_if_sent: None };
-    cut_files(dir, home.direct, &gone, is_kept.then_some(kept)).await
+    truncate_files(dir, home.direct, &gone, is_kept.then_some(kept)).await
 }
 
-/// What a small file beside the segments says.
+/// The content of the `start` file.
 #[derive(Clone, Copy)]
 enum Stored {
-    Nothing,
-    Whole(Offset),
-    Damaged,
+    Absent,
+    Valid(Offset),
+    Corrupt,
 }
 
 impl Stored {
-    /// The start, if it could be read.
-    fn whole(&self) -> Option<Offset> {
+    /// The log start offset, if the file is valid.
+    fn offset(&self) -> Option<Offset> {
         match self {
-            Self::Whole(start) => Some(*start),
+            Self::Valid(start) => Some(*start),
             _ => None,
         }
     }
@@ -295,15 +303,15 @@ impl Stored {
 
 async fn load_start(path: &Path, names: &[String]) -> Result<Stored, StorageError> {
     if !names.iter().any(|name| name == START_FILE) {
-        return Ok(Stored::Nothing);
+        return Ok(Stored::Absent);
     }
     let bytes = fs::read(path).await.map_err(|error| StorageError::of(path, "read", &error))?;
-    Ok(decode_start(&bytes).map_or(Stored::Damaged, Stored::Whole))
+    Ok(decode_start(&bytes).map_or(Stored::Corrupt, Stored::Valid))
 }
 
-/// Puts the epochs that were found in the place of those that were known. On a full disk those go: a start
-/// that finds no file reads every batch, and one that finds an old file would believe it.
-async fn store_found(path: &Path, epochs: &LeaderEpochs) -> Result<(), StorageError> {
+/// Replaces the leader epoch checkpoint with the recovered epochs. On a full disk it removes the
+/// file instead: recovery scans every batch if there is none, but would trust an outdated one.
+async fn store_epochs(path: &Path, epochs: &LeaderEpochs) -> Result<(), StorageError> {
     let Err(error) = fs::replace_before_sync(path, &epochs.encode()).await else { return Ok(()) };
     let failure = StorageError::of(path, "replace", &error);
     if !failure.is_full() {
@@ -321,7 +329,8 @@ fn length_of(file: &File, path: &Path) -> Result<u64, StorageError> {
     file.len().map_err(|error| StorageError::of(path, "stat", &error))
 }
 
-/// Walks the active segment from what is known synced to its end, and makes what was found durable.
+/// Scans the active segment from its synced position, appends what shared memory holds, and
+/// truncates a torn write. Returns the log end offset.
 async fn recover_active(
     home: &Rc<LogDir>,
     dir: &Path,
@@ -335,7 +344,7 @@ async fn recover_active(
     let path = active.log_path(dir);
     let file = match open_file(&path, home.direct, false) {
         Ok(file) => file,
-        // Only a file that is not there is an empty one: any other failure is the disk's.
+        // Only a missing file counts as an empty segment. Any other failure is an error.
         Err(error)
             if error.is_not_found() && from.position == 0 && notes.durable() <= from.offset =>
         {
@@ -374,27 +383,27 @@ async fn recover_active(
         cut.map_err(|error| StorageError::of(&path, "truncate", &error))?;
     }
     if moved || !rest_is_empty {
-        // Whatever is visible from now on is to be durable.
-        home.owes_sync.set(true);
+        // Everything that consumers can see from now on must be durable.
+        home.needs_sync.set(true);
     }
     active.last_block = read_last_block(&path, &file, end).await?;
-    if home.was_cut_short.get() && u64::from(end).next_multiple_of(DISK_BLOCK_BYTES as u64) > length
-    {
+    if home.was_unclean.get() && u64::from(end).next_multiple_of(DISK_BLOCK_BYTES as u64) > length {
         fill_last_block(&path, &file, end, &active.last_block).await?;
-        home.owes_sync.set(true);
+        home.needs_sync.set(true);
     }
-    assert!(from.position <= end && from.offset <= log_end, "a walk goes forward");
-    assert!(active.base <= log_end, "a segment ends behind its base");
+    assert!(from.position <= end && from.offset <= log_end, "a scan never moves backwards");
+    assert!(active.base <= log_end, "a segment's end offset is at least its base offset");
     active.first_timestamp = first_timestamp(&path, &file, end, &active.last_block).await;
     (active.end, active.boundary) = (end, end);
     active.allocated = length_of(&file, &path)? / DISK_BLOCK_BYTES as u64 * DISK_BLOCK_BYTES as u64;
     active.index = (from.position == 0).then_some(index);
-    active.index_length = (!moved && rest_is_empty && !home.was_cut_short.get()).then_some(end);
+    active.index_length = (!moved && rest_is_empty && !home.was_unclean.get()).then_some(end);
     Ok(log_end)
 }
 
-/// Walks a segment to its end, and on through what memory has of it, which is written there first: so many bytes. And
-/// whether memory has more, which does not fit.
+/// Scans a segment to its end, writes the batches from shared memory that continue it, and scans
+/// those too. Also returns their size, and whether shared memory has a further batch that does not
+/// fit.
 async fn walk_with(
     kept: &[KeptSlab],
     path: &Path,
@@ -406,20 +415,20 @@ async fn walk_with(
 ) -> Result<(Walked, u64, bool), StorageError> {
     let found = walk_into(path, file, segment, plan, index, epochs).await?;
     let epoch = epochs.latest().unwrap_or(plan.epoch);
-    let (more, has_more) = behind(kept, segment, found.end, found.log_end, epoch);
+    let (more, has_more) = continuing_batches(kept, segment, found.end, found.log_end, epoch);
     if more.is_empty() {
         return Ok((found, 0, has_more));
     }
     patch(file, path, u64::from(found.end), &more).await?;
     let rest = Walk { from: found.end, offset: found.log_end, epoch, ..plan };
     let walked = walk_into(path, file, segment, rest, index, epochs).await?;
-    assert!(found.log_end <= walked.log_end, "a walk goes forward");
+    assert!(found.log_end <= walked.log_end, "a scan never moves backwards");
     Ok((walked, more.len() as u64, has_more))
 }
 
-/// Fills the block in which the file ends with zeros. A write that made the file longer, and that a power cut undid but
-/// for what it had put into this block, would be there again once the file is longer: batches that nobody was promised,
-/// in the place of later ones.
+/// Zeroes the rest of the block in which the file ends. A power loss can undo a write's extension
+/// of the file but keep its bytes in this block. Once the file grows, those unacknowledged batches
+/// would reappear in the place of later ones.
 async fn fill_last_block(
     path: &Path,
     file: &File,
@@ -434,7 +443,7 @@ async fn fill_last_block(
     written.map_err(|error| StorageError::of(path, "write", &error))
 }
 
-/// Removes segments whose records were all deleted before the stop.
+/// Removes the segments that lie entirely below the log start offset.
 fn remove_deleted(
     dir: &Path,
     log_start: Option<Offset>,
@@ -463,7 +472,7 @@ fn remove_segments(dir: &Path, files: &SegmentFiles, bases: &[Offset]) -> Result
     Ok(())
 }
 
-/// The epochs of a log whose file of them is gone or damaged: read from every batch.
+/// Rebuilds the leader epochs from every batch, because the checkpoint is missing or corrupt.
 async fn epochs_of(
     home: &Rc<LogDir>,
     dir: &Path,
@@ -495,8 +504,8 @@ async fn epochs_of(
     Ok(epochs)
 }
 
-/// Puts journaled bytes that may not be in their segments there; makes segments that have no file
-/// yet. Returns how many bytes. They are durable after `LogDir::sync_recovered`.
+/// Writes the journaled bytes after the synced position to their segment, and creates its file if
+/// necessary. Returns the number of bytes, which are durable after `LogDir::sync_recovered`.
 pub(crate) async fn apply(
     home: &Rc<LogDir>,
     dir: &Path,
@@ -504,15 +513,17 @@ pub(crate) async fn apply(
     bases: &mut Vec<Offset>,
 ) -> Result<u64, StorageError> {
     let synced = notes.synced.unwrap_or_default();
-    // A segment is sealed, synced and cut to its length, before anything of the next is journaled.
+    // Only the last segment can lack bytes: a segment is sealed and fsynced before anything of the
+    // next is journaled.
     let last = bases.last().copied().unwrap_or_default().max(synced.segment);
     let last = notes.appends.iter().map(|append| append.at.segment).max().unwrap_or(last).max(last);
-    let owed = |append: &&JournaledAppend| append.end > synced.offset && append.at.segment == last;
-    let mut owed = notes.appends.iter().filter(owed).peekable();
+    let is_pending =
+        |append: &&JournaledAppend| append.end > synced.offset && append.at.segment == last;
+    let mut pending = notes.appends.iter().filter(is_pending).peekable();
     let end_of =
         |append: &JournaledAppend| u64::from(append.at.position) + append.bytes.len() as u64;
-    let (mut written, reach) = (0, owed.clone().map(end_of).max().unwrap_or(0));
-    while let Some(first) = owed.next() {
+    let (mut written, reach) = (0, pending.clone().map(end_of).max().unwrap_or(0));
+    while let Some(first) = pending.next() {
         // Adjacent appends are written together, up to a size that bounds the memory of a recovery.
         const WRITE_BYTES: usize = 256 * 1024;
         let mut bytes = first.bytes.to_vec();
@@ -521,7 +532,7 @@ pub(crate) async fn apply(
                 && next.at.segment == first.at.segment
                 && next.at.position as usize == first.at.position as usize + bytes.len()
         };
-        while let Some(next) = owed.next_if(|next| follows(&bytes, next)) {
+        while let Some(next) = pending.next_if(|next| follows(&bytes, next)) {
             bytes.extend_from_slice(&next.bytes);
         }
         let base = first.at.segment;
@@ -537,7 +548,7 @@ pub(crate) async fn apply(
         written += bytes.len() as u64;
     }
     if written > 0 {
-        home.owes_sync.set(true);
+        home.needs_sync.set(true);
     }
     Ok(written)
 }
@@ -549,14 +560,14 @@ async fn grow(file: &File, path: &Path, end: u64) -> Result<u64, StorageError> {
     if length < end
         && let Err(error) = file.allocate(length, end - length).await
     {
-        // What it got before there was no more goes back.
+        // Release the part that was allocated before the failure.
         let _ = file.set_len(length);
         return Err(StorageError::of(path, "fallocate", &error));
     }
     Ok(length)
 }
 
-/// Writes bytes at any position, leaving what is around them as it is.
+/// Writes bytes at an unaligned position, and preserves the rest of the first and last block.
 async fn patch(file: &File, path: &Path, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
     let block = DISK_BLOCK_BYTES as u64;
     let (start, end) = (at / block * block, (at + bytes.len() as u64).next_multiple_of(block));
@@ -593,7 +604,8 @@ async fn first_timestamp(path: &Path, file: &File, end: u32, last_block: &[u8]) 
     Some(header?.max_timestamp).filter(|timestamp| *timestamp >= 0)
 }
 
-/// The start of the block in which a segment ends, to be written again with what follows.
+/// Reads the bytes of the partial block in which a segment ends. The next write rewrites them with
+/// what follows.
 async fn read_last_block(path: &Path, file: &File, end: u32) -> Result<Vec<u8>, StorageError> {
     let from = block_floor(end);
     if from == end {

@@ -47,7 +47,11 @@ impl Log {
             assert!(state.flushing, "only the flush changes the length of a segment");
             let (allocated, needed) = (state.segments[index].allocated, whole_blocks(end));
             // The tail cache accepts only records that have their space, so it needs more early.
-            (allocated, needed, state.keeps() && allocated < needed + state.ahead_bytes() / 2)
+            (
+                allocated,
+                needed,
+                state.has_memory_only_bytes() && allocated < needed + state.ahead_bytes() / 2,
+            )
         };
         if needed > allocated || is_short {
             Box::pin(self.allocate(index, file, needed.max(allocated), needed)).await?;

@@ -1,4 +1,4 @@
-//! Reading a log from disk: by offset, by time, and loading the index that both need.
+//! Reads a log from disk, by offset or by timestamp, and loads the segment index that both need.
 
 use crate::StorageError;
 use crate::directory::log_dir::{DISK_READ_BYTES, LARGE_READ_BYTES, WINDOW_BYTES};
@@ -26,43 +26,44 @@ pub(super) enum Via {
     PageCache,
 }
 
-/// The nearest batch before an offset that an index knows.
+/// The last indexed batch at or before an offset, from which a read scans, and the bounds of that
+/// scan.
 struct SearchFrom {
     start: u32,
-    /// Its base offset.
+    /// The base offset of that batch.
     due: Offset,
-    /// Compaction left out offsets.
+    /// Whether the segment is compacted, so that offsets may be skipped.
     has_gaps: bool,
-    /// How far the segment is written.
+    /// The position up to which the segment is written.
     end: u32,
-    /// Where the next segment begins: behind a gap nothing else bounds a batch's offset.
+    /// The base offset of the next segment. After a gap, nothing else bounds a batch's offset.
     ends_at: Offset,
 }
 
-/// What one read of a segment brought.
+/// The result of one read of a segment.
 struct ReadOnce {
     bytes: usize,
-    /// Not only empty batches.
+    /// Whether any of the batches has a record.
     has_records: bool,
-    /// What follows.
+    /// The offset at which the next read continues.
     next: Offset,
 }
 
 impl ReadOnce {
-    /// Compaction has left nothing of what is asked for, up to this offset.
+    /// An empty result, because compaction has removed all requested records below `next`.
     fn all_compacted(next: Offset) -> Self {
         Self { bytes: 0, has_records: false, next }
     }
 }
 
-/// Segments are removed only while nobody reads them from disk.
+/// A guard for a disk read. No segment is removed while it exists.
 pub(crate) struct Reading<'a>(&'a Log);
 
 impl<'a> Reading<'a> {
     pub(crate) async fn begin(log: &'a Log) -> Self {
         log.idle.until(|| (log.state.borrow().removing == 0).then_some(())).await;
         let mut state = log.state.borrow_mut();
-        assert_eq!(state.removing, 0, "nobody reads while segments go");
+        assert_eq!(state.removing, 0, "no read starts while segments are removed");
         state.readers += 1;
         drop(state);
         Self(log)
@@ -72,7 +73,7 @@ impl<'a> Reading<'a> {
 impl Drop for Reading<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.borrow_mut();
-        assert!(state.readers > 0, "a read ends that was begun");
+        assert!(state.readers > 0, "the count of readers is positive");
         state.readers -= 1;
         if state.readers == 0 {
             drop(state);
@@ -82,11 +83,11 @@ impl Drop for Reading<'_> {
 }
 
 impl Log {
-    /// Reads from disk what `read_cached` missed; same arguments, at most 1 MiB at once unless
-    /// the first batch is larger.
+    /// Reads from disk after `read_cached` has missed, with the same arguments. It returns at most
+    /// 1 MiB, unless the first batch is larger.
     ///
     /// # Errors
-    /// The disk's, or bytes that are not the batches they should be.
+    /// An I/O error, or a corrupt batch.
     pub async fn read_disk(
         &self,
         offset: Offset,
@@ -106,14 +107,15 @@ impl Log {
         out: &mut Vec<SharedBytes>,
     ) -> Result<usize, StorageError> {
         let _reading = Reading::begin(self).await;
-        // It may have been cut since whoever asks has looked.
+        // The log may have been truncated since the caller chose `below`.
         let below = below.min(self.state.borrow().safe().offset);
         let (mut offset, mut total) = (offset, 0);
         while offset >= self.log_start() && offset < below {
             let left = bytes_max.saturating_sub(total);
             let read = self.read_disk_once(via, offset, left, below, out).await?;
             total += read.bytes;
-            // Compaction leaves empty batches: some clients do not get past an answer of such alone.
+            // Compaction leaves empty batches, and some clients do not get past a response that has
+            // only those.
             if read.has_records || read.bytes == 0 {
                 break;
             }
@@ -132,12 +134,13 @@ impl Log {
     ) -> Result<ReadOnce, StorageError> {
         let index = self.state.borrow().segment_of(offset);
         self.load_index(index).await?;
-        // With the index it may be found in memory after all; else all of it is in the segment.
+        // With the index loaded, the batch may be found in the cache after all. Otherwise all of it
+        // is in the file.
         if let Read::Bytes(bytes) = self.read_cached(offset, bytes_max, below, out) {
             return Ok(ReadOnce { bytes, has_records: true, next: below });
         }
         let SearchFrom { start, due, has_gaps, end, ends_at } = self.search_from(index, offset);
-        let damaged = |at: usize| self.corrupt_in_window(index, u64::from(start) + at as u64);
+        let corrupt_at = |at: usize| self.corrupt_in_window(index, u64::from(start) + at as u64);
         let (mut window, size) =
             (self.window_from(index, start, bytes_max), (end - start) as usize);
         loop {
@@ -149,7 +152,7 @@ impl Log {
                     if total > bytes.len() - at && total <= size - at {
                         break;
                     }
-                    return Err(damaged(at));
+                    return Err(corrupt_at(at));
                 };
                 let base = batch.base_offset();
                 let follows = self.belongs_at(batch, due, has_gaps) && base < ends_at;
@@ -157,19 +160,20 @@ impl Log {
                     match first {
                         Some(_) => break,
                         None if follows => return Ok(ReadOnce::all_compacted(below)),
-                        None => return Err(damaged(at)),
+                        None => return Err(corrupt_at(at)),
                     }
                 }
                 due = batch.last_offset().plus(1);
                 if batch.last_offset() >= offset {
                     match batch.crc_matches() {
                         true => {}
-                        // What is whole in front of it is served; the next read comes here again.
+                        // Return the intact batches before it. The next read reports the
+                        // corruption.
                         false if first.is_some() => break,
-                        false => return Err(damaged(at)),
+                        false => return Err(corrupt_at(at)),
                     }
                     let (first_at, first_total) = *first.get_or_insert((at, total));
-                    // What is cut off below is not counted.
+                    // Do not count batches that the size limit excludes below.
                     if at + total - first_at <= bytes_max.max(first_total) {
                         has_records |= batch.record_count() > 0;
                         next = batch.last_offset().plus(1);
@@ -180,7 +184,7 @@ impl Log {
             }
             let Some((first_at, first_total)) = first else {
                 if bytes.len() >= size {
-                    return Err(damaged(at));
+                    return Err(corrupt_at(at));
                 }
                 // The batch is larger than the window, or the window ended before it.
                 let total = RecordBatch::total_bytes(&bytes[at..]).unwrap_or(0);
@@ -193,8 +197,9 @@ impl Log {
         }
     }
 
-    /// Whether a batch says the offset that is due, and the epoch that is known to have appended there. No checksum covers
-    /// these: with a wrong one records would be hidden, or taken for those of another leader.
+    /// Whether a batch has the expected base offset, and the leader epoch that the epoch cache has
+    /// for it. The CRC covers neither field. A wrong value would hide records, or attribute them to
+    /// another leader.
     pub(super) fn belongs_at(&self, batch: RecordBatch<'_>, due: Offset, has_gaps: bool) -> bool {
         let base = batch.base_offset();
         if base != due && !(has_gaps && base > due) {
@@ -204,11 +209,11 @@ impl Log {
         known.is_none_or(|epoch| epoch == batch.leader_epoch())
     }
 
-    /// Where to look in a segment for the batch that holds `offset`.
+    /// Finds where to start scanning a segment for the batch that holds `offset`.
     fn search_from(&self, index: usize, offset: Offset) -> SearchFrom {
         let state = self.state.borrow();
         let segment = &state.segments[index];
-        assert!(segment.base <= offset, "the segment that holds it");
+        assert!(segment.base <= offset, "the offset is at least the segment's base offset");
         let relative = offset.since(segment.base);
         let entry = segment.index.as_ref().and_then(|index| index.entry_before(relative));
         let (start, begins_at) = entry.map_or((0, 0), |e| (e.position, e.relative_offset));
@@ -221,7 +226,8 @@ impl Log {
         }
     }
 
-    /// How much to read from an index entry on. What is read of a batch that is not whole is read again.
+    /// The number of bytes to read from an index entry. A large read ends at another entry, because
+    /// a partial batch would be read twice.
     fn window_from(&self, index: usize, start: u32, bytes_max: usize) -> usize {
         let window = bytes_max.min(DISK_READ_BYTES) + INDEX_INTERVAL_BYTES as usize;
         let state = self.state.borrow();
@@ -235,9 +241,10 @@ impl Log {
         }
     }
 
-    /// Where reading may go on behind a batch at or after `offset` that cannot be read: never before `offset`, at most
-    /// an index entry's interval further than it must be.
-    pub async fn behind_damage(&self, offset: Offset) -> Offset {
+    /// The offset at which reading can continue after an unreadable batch at or after `offset`: the
+    /// next index entry or segment. It is always above `offset`, and skips at most one index
+    /// interval too much.
+    pub async fn offset_after_corruption(&self, offset: Offset) -> Offset {
         let _reading = Reading::begin(self).await;
         let index = self.state.borrow().segment_of(offset);
         let is_loaded = self.load_index(index).await.is_ok();
@@ -255,12 +262,12 @@ impl Log {
         if let Some(file) = &self.state.borrow().segments[index].cached_file {
             file.evict(&(position..position + WINDOW_BYTES as u64));
         }
-        self.damaged(index, position)
+        self.report_corruption(index, position)
     }
 
-    pub(super) fn damaged(&self, index: usize, position: u64) -> StorageError {
+    pub(super) fn report_corruption(&self, index: usize, position: u64) -> StorageError {
         let (base, at) = (self.state.borrow().segments[index].base, position as u32);
-        self.home().rot.borrow_mut().insert(self.id, (base, at..=at));
+        self.home().corruptions.borrow_mut().insert(self.id, (base, at..=at));
         StorageError::Corrupt {
             path: self.state.borrow().segments[index].log_path(&self.dir()),
             position,
@@ -291,14 +298,14 @@ impl Log {
         if let Some(file) = open() {
             return Ok(file);
         }
-        let place = self.home().place_for_file(self).await;
+        let permit = self.home().acquire_file_permit(self).await;
         if let Some(file) = open() {
             return Ok(file);
         }
         let path = self.state.borrow().segments[index].log_path(&self.dir());
         let file = CachedFile::open(&path, self.home().direct);
         let file = file.map_err(|error| StorageError::of(&path, "open", &error));
-        let file = OpenFile::new(file?, place);
+        let file = OpenFile::new(file?, permit);
         let kept = self.home().may_keep_open(self).then(|| Rc::clone(&file));
         self.state.borrow_mut().segments[index].cached_file = kept;
         Ok(file)
@@ -322,8 +329,8 @@ impl Log {
         self.finish_read(index, position, len, read)
     }
 
-    /// At most `len` bytes of a segment from `position`, from memory if they are there, else from
-    /// disk as far as they are written.
+    /// Reads at most `len` bytes of a segment from `position`: from the tail cache if it has them,
+    /// else from the written part of the file.
     pub(crate) async fn read_window(
         &self,
         index: usize,
@@ -342,9 +349,9 @@ impl Log {
         let file = match file {
             Some(file) => file,
             None => {
-                let place = self.home().place_for_file(self).await;
+                let permit = self.home().acquire_file_permit(self).await;
                 let path = self.state.borrow().segments[index].log_path(&self.dir());
-                self.keep_open(index, open_file(&path, self.home().direct, false)?, place)
+                self.keep_open(index, open_file(&path, self.home().direct, false)?, permit)
             }
         };
         let from = block_floor(position);
@@ -373,7 +380,8 @@ impl Log {
         (read, writer): (io::Result<usize>, ChunkWriter),
     ) -> Result<SharedBytes, StorageError> {
         let (home, found) = (self.home(), writer.share(0..writer.filled()));
-        // Counted by what comes back: a read may be given up half-way.
+        // Limit the pool when buffers return, not when they are taken, because a read may be
+        // cancelled part-way.
         if home.windows.borrow().spare() < home.windows_kept.get() {
             home.windows.borrow_mut().retire(writer);
         }
@@ -382,19 +390,20 @@ impl Log {
             StorageError::of(&path, "read", &error)
         })?;
         if read < len {
-            return Err(self.damaged(index, u64::from(position) + read as u64));
+            return Err(self.report_corruption(index, u64::from(position) + read as u64));
         }
         Ok(found.slice(0..len))
     }
 
     /// Loads a segment's index, or rebuilds it from the segment.
     pub(super) async fn load_index(&self, index: usize) -> Result<(), StorageError> {
-        self.load_index_showing(index, Offset(i64::MAX), |_| ()).await
+        self.load_index_visiting(index, Offset(i64::MAX), |_| ()).await
     }
 
-    /// After a start: completes the index of the segment that holds `from`, and shows the batches from there on in the same
-    /// pass, as long as they are whole. Returns the offset behind them. What follows, also any failure, is for `read_disk`.
-    pub async fn show_while_indexing(
+    /// For recovery: completes the index of the segment that holds `from`, and in the same pass
+    /// calls `show` for each intact batch from there on. Returns the offset after those batches.
+    /// The caller continues there with `read_disk`, which also reports any error.
+    pub async fn visit_while_indexing(
         &self,
         from: Offset,
         mut show: impl FnMut(RecordBatch<'_>),
@@ -408,14 +417,15 @@ impl Log {
             }
         };
         if from < self.log_end() {
-            let _ = self.load_index_showing(index, from, visit).await;
+            let _ = self.load_index_visiting(index, from, visit).await;
         }
-        assert!(from <= next, "a walk goes forward");
+        assert!(from <= next, "a scan never moves backwards");
         next
     }
 
-    /// Unless the index is loaded already, `visit` sees the batches from `shown` on, and some before.
-    async fn load_index_showing(
+    /// As `load_index`. Unless the index is already loaded, `visit` gets the batches from `shown`
+    /// on, and some before.
+    async fn load_index_visiting(
         &self,
         index: usize,
         shown: Offset,
@@ -437,9 +447,10 @@ impl Log {
         let mut from = loaded
             .last()
             .map_or((0, base), |e| (e.position, base.plus(i64::from(e.relative_offset))));
-        let _place = self.home().place_for_file(self).await;
+        let _permit = self.home().acquire_file_permit(self).await;
         let file = open_file(&path, self.home().direct, false)?;
-        // Payloads are checked when they are read: rot in one does not hide the others.
+        // CRCs are checked when batches are read, so that one corrupt payload does not hide the
+        // other batches.
         let plan = |(from, offset), to| Walk {
             from,
             offset,
@@ -453,7 +464,7 @@ impl Log {
             walk(&path, &file, known, |batch, _| visit(batch)).await?;
         }
         loop {
-            // Writes of the active segment go on meanwhile.
+            // The active segment may grow during the scan.
             let wanted = self.state.borrow().written_end(index);
             if from.0 == wanted {
                 self.state.borrow_mut().segments[index].index.get_or_insert(loaded);
@@ -468,7 +479,7 @@ impl Log {
             if walked.end != wanted {
                 let mut state = self.state.borrow_mut();
                 let segment = &mut state.segments[index];
-                segment.damaged_at = Some(walked.end);
+                segment.corrupt_at = Some(walked.end);
                 segment.index.get_or_insert(loaded);
                 return Ok(());
             }
@@ -476,11 +487,12 @@ impl Log {
         }
     }
 
-    /// The first record at or after `timestamp` (ms) below offset `below`: exact, looking inside
-    /// the batch, unless its records cannot be read. What is decompressed is charged to `unpacked`.
+    /// Finds the first record below offset `below` with a timestamp of at least `timestamp` (ms).
+    /// The result is exact, unless the batch's records cannot be decoded. Decompression is charged
+    /// to `unpacked`.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error, or a corrupt batch.
     pub async fn find_timestamp(
         &self,
         timestamp: i64,
@@ -492,7 +504,7 @@ impl Log {
         let log_start = self.log_start();
         let (mut scratch, mut slice) = (Vec::new(), Slice::begin());
         for index in 0..segments {
-            // A full disk may have taken back what was not written meanwhile.
+            // A full disk may have discarded unwritten segments meanwhile.
             if index >= self.state.borrow().segments.len() {
                 break;
             }
@@ -500,7 +512,8 @@ impl Log {
             let (mut position, end) = {
                 let state = self.state.borrow();
                 let Some(loaded) = &state.segments[index].index else { continue };
-                // The index knows what is written; behind that everything is looked at.
+                // The index covers only written bytes, so the batches after those are always
+                // scanned.
                 let (written, end) = (state.written_end(index), state.safe_end(index));
                 if loaded.max_timestamp() < timestamp {
                     (written, end)
@@ -513,7 +526,7 @@ impl Log {
                 let bytes = self
                     .read_window(index, position, window.min((end - position) as usize))
                     .await?;
-                slice.rest().await;
+                slice.yield_if_over().await;
                 let mut rest = &bytes[..];
                 while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
                     if batch.base_offset() >= below {
@@ -540,7 +553,7 @@ impl Log {
                 let used = bytes.len() - rest.len();
                 if used == 0 {
                     if window >= (end - position) as usize {
-                        return Err(self.damaged(index, u64::from(position)));
+                        return Err(self.report_corruption(index, u64::from(position)));
                     }
                     window *= 2;
                 }
@@ -550,10 +563,10 @@ impl Log {
         Ok(None)
     }
 
-    /// The largest timestamp of the log; -1 when empty.
+    /// The largest timestamp in the log, or -1 if it is empty.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error, or a corrupt batch header.
     pub async fn max_timestamp(&self) -> Result<i64, StorageError> {
         let _reading = Reading::begin(self).await;
         let segments = self.state.borrow().segments.len();
@@ -567,14 +580,14 @@ impl Log {
         Ok(max)
     }
 
-    /// The largest timestamp of a segment, as far as it is safe; -1 when empty.
+    /// The largest timestamp among a segment's safe batches, or -1 if it has none.
     pub(crate) async fn segment_max_timestamp(&self, index: usize) -> Result<i64, StorageError> {
         if let Some(known) = self.state.borrow().segments[index].max_timestamp {
             return Ok(known);
         }
         self.load_index(index).await?;
-        if let Some(position) = self.state.borrow().segments[index].damaged_at {
-            return Err(self.damaged(index, u64::from(position)));
+        if let Some(position) = self.state.borrow().segments[index].corrupt_at {
+            return Err(self.report_corruption(index, u64::from(position)));
         }
         let mut state = self.state.borrow_mut();
         let (mut position, end) = (state.written_end(index), state.safe_end(index));
@@ -595,9 +608,9 @@ impl Log {
 }
 
 impl LogState {
-    /// Where the bytes of a segment end that are in its file.
+    /// The position up to which a segment is written to its file.
     pub(super) fn written_end(&self, index: usize) -> u32 {
-        assert!(index < self.segments.len(), "a segment of this log");
+        assert!(index < self.segments.len(), "the segment index is in range");
         match index.cmp(&self.written.segment) {
             Ordering::Less => self.segments[index].end,
             Ordering::Equal => self.written.position,
@@ -612,10 +625,10 @@ impl LogState {
         if index < self.written.segment { end } else { end / page * page }
     }
 
-    /// Where the bytes of a segment end that readers may see.
+    /// The position up to which a segment is safe, and so visible to readers.
     fn safe_end(&self, index: usize) -> u32 {
         let safe = self.safe();
-        assert!(safe.segment < self.segments.len(), "what is safe is in a segment");
+        assert!(safe.segment < self.segments.len(), "the safe position is in an existing segment");
         match index.cmp(&safe.segment) {
             Ordering::Less => self.segments[index].end,
             Ordering::Equal => safe.position,
@@ -624,8 +637,8 @@ impl LogState {
     }
 }
 
-/// The first record of a batch at or after `timestamp`. Of a batch whose records cannot be read, as its client sent
-/// it, the header says what there is to say.
+/// Finds the first record of a batch at or after `timestamp` and `log_start`. If the records cannot
+/// be decoded, as the client sent them, the result comes from the batch header.
 pub async fn find_in_batch(
     batch: RecordBatch<'_>,
     timestamp: i64,
@@ -637,11 +650,11 @@ pub async fn find_in_batch(
     let unreadable =
         Some(TimestampOffset { offset: base.max(log_start), timestamp: batch.max_timestamp() });
     let stamped = batch.is_log_append_time().then(|| batch.max_timestamp());
-    let records = batch.records_resting(scratch, &mut async || slice.rest().await).await;
+    let records = batch.records_yielding(scratch, &mut async || slice.yield_if_over().await).await;
     let Ok(records) = records else { return unreadable };
     for (number, record) in records.enumerate() {
-        if number % RECORDS_A_LOOK == RECORDS_A_LOOK - 1 {
-            slice.rest().await;
+        if number % CLOCK_CHECK_RECORDS == CLOCK_CHECK_RECORDS - 1 {
+            slice.yield_if_over().await;
         }
         let Ok(record) = record else { return unreadable };
         let at = batch.base_timestamp().saturating_add(record.timestamp_delta);
@@ -654,5 +667,5 @@ pub async fn find_in_batch(
     None
 }
 
-/// Records between two looks at the clock.
-pub(crate) const RECORDS_A_LOOK: usize = 1024;
+/// A scan checks its time slice after this many records.
+pub(crate) const CLOCK_CHECK_RECORDS: usize = 1024;

@@ -1,4 +1,5 @@
-//! What is trusted after a stop: walks a segment and finds where its batches end.
+//! Scans ("walks") a segment to find where its valid batches end, which decides what recovery
+//! trusts.
 
 use crate::StorageError;
 use crate::log::index::{SegmentIndex, header_of};
@@ -11,41 +12,41 @@ use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::file::File;
 use std::path::Path;
 
-/// Reads begin small, because often nothing is there, and grow.
+/// The size of the first read. Reads start small, because often nothing follows, and then grow.
 const READ_BYTES_FIRST: usize = 8 * 1024;
 const READ_BYTES_MAX: usize = 1024 * 1024;
 
-/// What a walk covers and demands.
+/// The range and the checks of a scan.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Walk {
-    /// Position of the first batch.
+    /// The position of the first batch.
     pub(crate) from: u32,
-    /// Its offset.
+    /// The expected base offset of that batch.
     pub(crate) offset: Offset,
-    /// Nothing from here on is looked at.
+    /// The scan stops at this position.
     pub(crate) to: u64,
-    /// Whether each batch's CRC is checked, or only its header.
+    /// Whether to check each batch's CRC in addition to its header.
     pub(crate) check_crc: bool,
-    /// The epoch of the batch in front: bytes of an earlier time, which may lie behind the end, have
-    /// a lower one.
+    /// The leader epoch of the preceding batch. Stale bytes after the log end may have a lower one,
+    /// which ends the scan.
     pub(crate) epoch: LeaderEpoch,
-    /// Whether offsets may be left out between batches: the segment was compacted.
+    /// Whether offsets may be skipped between batches, as in a compacted segment.
     pub(crate) gaps: bool,
 }
 
-/// Where a walk ended.
+/// The end of a scan.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Walked {
-    /// Position behind the last good batch.
+    /// The position after the last valid batch.
     pub(crate) end: u32,
-    /// The next offset.
+    /// The offset after the last valid batch.
     pub(crate) log_end: Offset,
-    /// Whether nothing but zeroes, or nothing, follows directly: no write was torn there.
+    /// Whether only zeroes, or nothing, follow within one block, so that no write was torn there.
     pub(crate) rest_is_empty: bool,
 }
 
-/// Walks the batches of a segment, shows each with its position, and stops at the first position
-/// that does not hold the next batch.
+/// Scans the batches of a segment, and calls `visit` with each and its position. It stops at the
+/// first position that does not hold the next batch.
 pub(crate) async fn walk(
     path: &Path,
     file: &File,
@@ -54,14 +55,14 @@ pub(crate) async fn walk(
 ) -> Result<Walked, StorageError> {
     let length = file.len().map_err(|error| StorageError::of(path, "stat", &error))?.min(walk.to);
     let (mut end, mut next) = (walk.from, walk.offset);
-    // Direct reads begin at a block; what precedes `from` in it is skipped.
+    // A direct read starts at a block boundary, so the bytes before `from` are skipped.
     let mut read_at = u64::from(end) / DISK_BLOCK_BYTES as u64 * DISK_BLOCK_BYTES as u64;
     let mut pending: Vec<u8> = Vec::new();
     let mut skip = (u64::from(end) - read_at) as usize;
     let mut last_epoch = walk.epoch;
     let mut used = 0;
     let mut read_bytes = READ_BYTES_FIRST;
-    // To map fresh memory costs more than to read into it.
+    // Reuse the buffer, because mapping fresh memory costs more than reading into it.
     let mut memory = ChunkPool::new(READ_BYTES_MAX, 1, 0);
     'read: while read_at < length {
         let into = match read_bytes {
@@ -106,13 +107,13 @@ pub(crate) async fn walk(
         }
         pending.drain(..std::mem::take(&mut used));
     }
-    assert!(walk.from <= end && walk.offset <= next, "a walk goes forward");
+    assert!(walk.from <= end && walk.offset <= next, "a scan never moves backwards");
     let rest = &pending[used..];
     let rest_is_empty = rest.iter().take(DISK_BLOCK_BYTES).all(|byte| *byte == 0);
     Ok(Walked { end, log_end: next, rest_is_empty })
 }
 
-/// As `walk`, filling an index of the segment with this base offset and the epochs.
+/// As `walk`, and adds the batches to `index` and `epochs`. `base` is the segment's base offset.
 pub(crate) async fn walk_into(
     path: &Path,
     file: &File,

@@ -1,7 +1,8 @@
-//! Batches that have rotted, written over with those of another replica.
+//! Repairs corrupt batches by overwriting them with those of another replica.
 //!
-//! Nothing is given up for it, and nothing moves. What another replica has is taken only where it fits: its offsets are the
-//! ones that are due, its epochs those that are known here, and it ends where a batch that follows it begins.
+//! No record is discarded, and no batch moves. The other replica's batches are accepted only if
+//! they fit: they have the expected offsets and the locally known leader epochs, and they end where
+//! the next local batch starts.
 
 use crate::StorageError;
 use crate::log::log::{Log, block_floor, open_file};
@@ -11,73 +12,79 @@ use model::{LeaderEpoch, Offset, RecordBatch};
 use runtime::buffer::ChunkWriter;
 use runtime::fs;
 
-/// What came of another replica's batches.
+/// The outcome of a repair with another replica's batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refilled {
-    /// So many bytes are as they were again, durably.
+    /// This many bytes were durably restored.
     Bytes(usize),
-    /// The damage goes on behind them: those from this offset on are needed, too.
-    Lacks(Offset),
-    /// They are not the ones that were here: the logs part there, were compacted differently, or there is no room for them.
-    Unfit,
-    /// The block is being written just now.
+    /// The corruption extends past these batches. The repair also needs those from this offset on.
+    NeedsMore(Offset),
+    /// The batches do not match the lost ones: the logs diverge, were compacted differently, or the
+    /// batches do not fit.
+    Mismatch,
+    /// The affected block is being written, so retry later.
     Later,
 }
 
-/// The first batch that is not as it was.
+/// The location of the first corrupt batch.
 #[derive(Clone, Copy)]
-struct Rot {
+struct CorruptBatch {
     segment: usize,
     position: u32,
-    /// Behind the last whole batch.
+    /// The offset after the last intact batch.
     offset: Offset,
 }
 
 impl Log {
-    /// Whether a read has met damage that nobody has mended since.
+    /// Whether a read has hit corruption that is not repaired yet.
     #[must_use]
-    pub fn is_rotten(&self) -> bool {
-        self.home().rot.borrow().contains_key(&self.id)
+    pub fn is_corrupt(&self) -> bool {
+        self.home().corruptions.borrow().contains_key(&self.id)
     }
 
-    /// From which offset on `refill` needs batches. `None`: the place is whole by now, or deleted.
+    /// The offset from which `refill` needs batches. Returns `None`, and clears the corruption, if
+    /// the range is intact or deleted by now.
     ///
     /// # Errors
-    /// The disk's.
-    pub async fn rotten_from(&self) -> Result<Option<Offset>, StorageError> {
+    /// An I/O error.
+    pub async fn corrupt_from(&self) -> Result<Option<Offset>, StorageError> {
         let _reading = Reading::begin(self).await;
-        let rot = self.find_rot().await?;
-        if rot.is_none() {
-            self.home().rot.borrow_mut().remove(&self.id);
+        let corrupt = self.find_corrupt_batch().await?;
+        if corrupt.is_none() {
+            self.home().corruptions.borrow_mut().remove(&self.id);
         }
-        Ok(rot.map(|rot| rot.offset))
+        Ok(corrupt.map(|rot| rot.offset))
     }
 
-    /// Writes batches, from `rotten_from` on, over what has rotted, as many as that takes. Any bytes are allowed.
+    /// Overwrites the corrupt range with as many of `batches` as it needs. They must start at
+    /// `corrupt_from`. Accepts arbitrary bytes.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn refill(&self, batches: &[u8]) -> Result<Refilled, StorageError> {
         let _reading = Reading::begin(self).await;
-        let Some(rot) = self.find_rot().await? else { return Ok(Refilled::Bytes(0)) };
-        let fitted = self.fit(rot, batches).await?;
+        let Some(corrupt) = self.find_corrupt_batch().await? else { return Ok(Refilled::Bytes(0)) };
+        let fitted = self.fit(corrupt, batches).await?;
         let Refilled::Bytes(len) = fitted else { return Ok(fitted) };
-        assert!(0 < len && len <= batches.len(), "what fits is some of them");
-        // Memory lets go only of what its segment has.
+        assert!(
+            0 < len && len <= batches.len(),
+            "the matching bytes are a non-empty prefix of the batches"
+        );
+        // Slabs can be evicted only after they are written to their segment.
         self.sync_segments().await?;
-        if !self.refill_memory(rot, &batches[..len]) {
+        if !self.refill_memory(corrupt, &batches[..len]) {
             return Ok(Refilled::Later);
         }
         self.begin_flush().await;
-        let written = self.refill_file(rot, &batches[..len]).await;
-        // A move copies it again.
-        let base = self.state.borrow().segments[rot.segment].base;
-        self.cut_from.set(self.cut_from.get().into_iter().chain([base]).min());
+        let written = self.refill_file(corrupt, &batches[..len]).await;
+        // A move in progress must copy this segment again.
+        let base = self.state.borrow().segments[corrupt.segment].base;
+        self.rewritten_from.set(self.rewritten_from.get().into_iter().chain([base]).min());
         self.end_flush(written).map(|()| fitted)
     }
 
-    async fn find_rot(&self) -> Result<Option<Rot>, StorageError> {
-        let Some((base, met)) = self.home().rot.borrow().get(&self.id).cloned() else {
+    async fn find_corrupt_batch(&self) -> Result<Option<CorruptBatch>, StorageError> {
+        let Some((base, met)) = self.home().corruptions.borrow().get(&self.id).cloned() else {
             return Ok(None);
         };
         let segment = self.state.borrow().segment_of(base);
@@ -89,8 +96,8 @@ impl Log {
                 return Ok(None);
             }
             let entries = known.index.as_ref().map_or(&[][..], |index| index.entries());
-            // A length that has rotted is noticed only at the batch behind it.
-            let start = known.damaged_at.map_or(*met.start(), |at| at.min(*met.start()));
+            // A corrupt length shows only at the next batch, so start at an earlier index entry.
+            let start = known.corrupt_at.map_or(*met.start(), |at| at.min(*met.start()));
             let before = entries.iter().rfind(|entry| entry.position < start);
             let behind = entries.iter().find(|entry| entry.position > *met.end());
             let plan = Walk {
@@ -103,64 +110,76 @@ impl Log {
             };
             (known.log_path(&self.dir()), plan)
         };
-        let mut rot = Rot { segment, position: plan.from, offset: plan.offset };
+        let mut corrupt = CorruptBatch { segment, position: plan.from, offset: plan.offset };
         let ends_at = self.state.borrow().segments.get(segment + 1).map(|next| next.base);
         let pass = |batch: RecordBatch<'_>, position| {
-            // No checksum covers an offset, and behind a gap any larger one belongs.
+            // The CRC does not cover the offset, and after a gap any larger offset is in sequence.
             let is_inside = ends_at.is_none_or(|end| batch.last_offset() < end);
-            if position == rot.position
+            if position == corrupt.position
                 && is_inside
-                && self.belongs_at(batch, rot.offset, plan.gaps)
+                && self.belongs_at(batch, corrupt.offset, plan.gaps)
             {
-                rot.position += batch.bytes().len() as u32;
-                rot.offset = batch.last_offset().plus(1);
+                corrupt.position += batch.bytes().len() as u32;
+                corrupt.offset = batch.last_offset().plus(1);
             }
         };
         walk(&path, &open_file(&path, self.home().direct, false)?, plan, pass).await?;
-        assert!(plan.from <= rot.position, "a walk goes forward");
-        if u64::from(rot.position) < plan.to {
-            return Ok(Some(rot));
+        assert!(plan.from <= corrupt.position, "a scan never moves backwards");
+        if u64::from(corrupt.position) < plan.to {
+            return Ok(Some(corrupt));
         }
         let mut state = self.state.borrow_mut();
-        let lacks_end = state.segments.get(segment + 1).is_some_and(|next| rot.offset != next.base);
+        let lacks_end =
+            state.segments.get(segment + 1).is_some_and(|next| corrupt.offset != next.base);
         let known = &mut state.segments[segment];
-        if lacks_end && rot.position == known.end {
-            return Ok(Some(rot));
+        if lacks_end && corrupt.position == known.end {
+            return Ok(Some(corrupt));
         }
-        if known.damaged_at.take().is_some() {
-            // Its index ended at the damage: it is made anew.
+        if known.corrupt_at.take().is_some() {
+            // The index ended at the corruption, so it must be rebuilt.
             (known.index, known.index_length) = (None, None);
             let _ = fs::remove_file(&known.index_path(&self.dir()));
         }
         Ok(None)
     }
 
-    /// How many bytes of these batches reach to the next batch here, or to the end of the segment.
-    async fn fit(&self, rot: Rot, batches: &[u8]) -> Result<Refilled, StorageError> {
+    /// Determines how many bytes of these batches reach from the corruption to the next local
+    /// batch, or to the end of the segment.
+    async fn fit(&self, corrupt: CorruptBatch, batches: &[u8]) -> Result<Refilled, StorageError> {
         let (room, ends_at, has_gaps) = {
             let state = self.state.borrow();
-            assert!(rot.position <= state.written_end(rot.segment), "what has rotted was written");
-            let next = state.segments.get(rot.segment + 1).map_or(state.log_end, |next| next.base);
-            let room = (state.written_end(rot.segment) - rot.position) as usize;
-            (room, next.min(state.written.offset), state.segments[rot.segment].compacted.is_some())
+            assert!(
+                corrupt.position <= state.written_end(corrupt.segment),
+                "the corrupt position is within the written bytes"
+            );
+            let next =
+                state.segments.get(corrupt.segment + 1).map_or(state.log_end, |next| next.base);
+            let room = (state.written_end(corrupt.segment) - corrupt.position) as usize;
+            (
+                room,
+                next.min(state.written.offset),
+                state.segments[corrupt.segment].compacted.is_some(),
+            )
         };
         if room == 0 {
-            // The file has lost its end.
-            return Ok(Refilled::Unfit);
+            // The end of the file is missing.
+            return Ok(Refilled::Mismatch);
         }
-        let here = self.read_window(rot.segment, rot.position, room.min(batches.len() + 8)).await?;
-        let (mut len, mut due) = (0, rot.offset);
+        let here = self
+            .read_window(corrupt.segment, corrupt.position, room.min(batches.len() + 8))
+            .await?;
+        let (mut len, mut due) = (0, corrupt.offset);
         while let Ok((batch, rest)) = RecordBatch::split_first(&batches[len..]) {
             let is_whole =
                 RecordBatch::split_first(&here[len..]).is_ok_and(|(own, _)| own.crc_matches());
             if has_gaps && len > 0 && is_whole {
-                // Compaction has left other batches there.
-                return Ok(Refilled::Unfit);
+                // The local batch here is intact, so the replicas were compacted differently.
+                return Ok(Refilled::Mismatch);
             }
             len += batch.bytes().len();
             let belongs = self.belongs_at(batch, due, has_gaps) && batch.crc_matches();
             if !belongs || len > room || !(due..ends_at).contains(&batch.last_offset()) {
-                return Ok(Refilled::Unfit);
+                return Ok(Refilled::Mismatch);
             }
             due = batch.last_offset().plus(1);
             let next = due.0.to_be_bytes();
@@ -170,40 +189,43 @@ impl Log {
                 return Ok(Refilled::Bytes(len));
             }
         }
-        Ok(Refilled::Lacks(due))
+        Ok(Refilled::NeedsMore(due))
     }
 
-    /// The block in which a segment ends is in memory as a start has read it, and is written again as it fills.
-    fn refill_memory(&self, rot: Rot, bytes: &[u8]) -> bool {
-        let end = rot.position + bytes.len() as u32;
-        while self.state.borrow().segments[rot.segment].cached_from() < end {
+    /// Evicts the cached bytes of the range, and patches `last_block`. That may hold corrupt bytes
+    /// that recovery read, which the next append would write again. Returns false if a slab cannot
+    /// be evicted yet.
+    fn refill_memory(&self, corrupt: CorruptBatch, bytes: &[u8]) -> bool {
+        let end = corrupt.position + bytes.len() as u32;
+        while self.state.borrow().segments[corrupt.segment].cached_from() < end {
             let Some(slab) = self.evict_oldest_slab() else { return false };
             self.home().cache.retire(slab);
         }
-        let segment = &mut self.state.borrow_mut().segments[rot.segment];
-        assert!(end <= segment.end, "what fits is in its segment");
+        let segment = &mut self.state.borrow_mut().segments[corrupt.segment];
+        assert!(end <= segment.end, "the repaired range is within the segment");
         for (position, byte) in (block_floor(segment.end)..end).zip(&mut segment.last_block) {
-            if let Some(at) = position.checked_sub(rot.position) {
+            if let Some(at) = position.checked_sub(corrupt.position) {
                 *byte = bytes[at as usize];
             }
         }
         true
     }
 
-    async fn refill_file(&self, rot: Rot, bytes: &[u8]) -> Result<(), StorageError> {
+    async fn refill_file(&self, corrupt: CorruptBatch, bytes: &[u8]) -> Result<(), StorageError> {
         if self.is_offline() || self.is_deleted() {
-            // Another log may have its directory's name by now.
+            // A new log of the same partition may own the directory by now.
             return Err(StorageError::Offline);
         }
-        // The write loads the rest of its first and last page, which nobody has verified.
-        self.state.borrow_mut().segments[rot.segment].cached_file = None;
-        let path = self.state.borrow().segments[rot.segment].log_path(&self.dir());
-        // Through the page cache: whole blocks would make a closed segment longer than its batches.
+        // The write loads the rest of its first and last page into the page cache, unverified.
+        self.state.borrow_mut().segments[corrupt.segment].cached_file = None;
+        let path = self.state.borrow().segments[corrupt.segment].log_path(&self.dir());
+        // Write through the page cache, because whole blocks would make a sealed segment longer
+        // than its batches.
         let file = open_file(&path, false, false)?;
         let mut writer = ChunkWriter::with_capacity(bytes.len());
         assert_eq!(writer.append(bytes), bytes.len(), "there is room for all");
         let mut pieces = vec![writer.disk_range(0..bytes.len())];
-        let written = file.write_at(&mut pieces, rot.position.into(), false).await;
+        let written = file.write_at(&mut pieces, corrupt.position.into(), false).await;
         written.map_err(|error| StorageError::of(&path, "write", &error))?;
         file.sync(true).await.map_err(|error| StorageError::of(&path, "fdatasync", &error))
     }

@@ -12,7 +12,7 @@ use crate::log::segment::LogSegment;
 use model::{Offset, Retention, crc32c};
 use runtime::fs;
 
-/// Beside the segments: where the log begins, if the journal does not say so.
+/// The side file with the log start offset, for when the journal cannot record it.
 pub(crate) const START_FILE: &str = "start";
 const START_MAGIC: &[u8; 8] = b"WEIRSTRT";
 
@@ -24,7 +24,7 @@ pub(super) fn encode_start(start: Offset) -> Vec<u8> {
     out
 }
 
-/// Reads the file's bytes; any bytes are allowed.
+/// Decodes the `start` file. Accepts arbitrary bytes.
 pub(crate) fn decode_start(bytes: &[u8]) -> Option<Offset> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     let start = i64::from_be_bytes(body.strip_prefix(START_MAGIC)?.try_into().ok()?);
@@ -37,7 +37,9 @@ struct Deleting<'a>(&'a Log);
 
 impl<'a> Deleting<'a> {
     async fn begin(log: &'a Log) -> Self {
-        log.idle.until(|| (log.cuts.get() == 0 && log.deletes.get() == 0).then_some(())).await;
+        log.idle
+            .until(|| (log.truncations.get() == 0 && log.deletes.get() == 0).then_some(()))
+            .await;
         log.deletes.set(log.deletes.get() + 1);
         Self(log)
     }
@@ -45,18 +47,18 @@ impl<'a> Deleting<'a> {
 
 impl Drop for Deleting<'_> {
     fn drop(&mut self) {
-        assert!(self.0.deletes.get() > 0, "a deletion ends that was begun");
+        assert!(self.0.deletes.get() > 0, "the count of deletions is positive");
         self.0.deletes.set(self.0.deletes.get() - 1);
         self.0.idle.notify();
     }
 }
 
 impl Log {
-    /// Deletes whole segments that `retention` does not keep and that lie below offset `below`.
-    /// Returns the new log start if it moved.
+    /// Deletes the whole segments below offset `below` that exceed `retention`. Returns the new log
+    /// start offset if it moved.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn retain(
         &self,
         retention: Retention,
@@ -68,10 +70,10 @@ impl Log {
         Ok(Some(start))
     }
 
-    /// Where the log would begin if those segments were deleted, if that is not where it does.
+    /// The log start offset that `retain` would set, or `None` if it would not move.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn retained(
         &self,
         retention: Retention,
@@ -105,7 +107,7 @@ impl Log {
             start = end;
         }
         drop(reading);
-        assert!(start <= below.max(self.log_start()), "nothing is deleted that may not be");
+        assert!(start <= below.max(self.log_start()), "retention stays below its limit offset");
         Ok((start > self.log_start()).then_some(start))
     }
 
@@ -125,7 +127,7 @@ impl Log {
         Ok(retention.is_expired(max_timestamp, || self.last_write_ms(index), now_ms))
     }
 
-    /// When a segment was last written, ms since the Unix epoch.
+    /// The time of a segment's last write, in milliseconds since the Unix epoch.
     pub(crate) fn last_write_ms(&self, index: usize) -> i64 {
         let (appended, path, compacted) = {
             let state = self.state.borrow();
@@ -133,17 +135,17 @@ impl Log {
             let compacted = segment.compacted.is_some();
             (segment.appended_ms, segment.log_path(&self.dir()), compacted)
         };
-        // When a compacted file was made says nothing of its records.
+        // The modification time of a compacted file says nothing about its records.
         let found =
             || if compacted { i64::MIN } else { fs::modified_ms(&path).unwrap_or(i64::MAX) };
         appended.unwrap_or_else(found)
     }
 
-    /// Deletes the records below `start`, which must be committed; space comes back segment by
-    /// segment.
+    /// Deletes the records below `start`, which must be committed. Space is freed in whole
+    /// segments.
     ///
     /// # Errors
-    /// The disk's, or they are not all safe; nothing is deleted then.
+    /// An I/O error, or not all of these records are safe, in which case nothing is deleted.
     pub async fn delete_below(&self, start: Offset) -> Result<(), StorageError> {
         let _deleting = Deleting::begin(self).await;
         if start > self.flushed().written {
@@ -160,8 +162,8 @@ impl Log {
         if start == self.log_end() {
             with_reserve(home.reserve(), async || self.roll().await).await?;
         }
-        with_reserve(home.reserve(), async || self.note_log_start(start).await).await?;
-        // From here on nobody reads below: not a new read, and once idle not one under way.
+        with_reserve(home.reserve(), async || self.persist_log_start(start).await).await?;
+        // New reads now stay at or above `start`. `begin_removing` waits for those in progress.
         {
             let mut state = self.state.borrow_mut();
             state.log_start = state.log_start.max(start);
@@ -174,7 +176,10 @@ impl Log {
             state.removing -= 1;
             state.check();
             let first = state.segments.first().expect("a log has a segment").base;
-            assert!(first <= state.log_start, "what is kept is in a segment");
+            assert!(
+                first <= state.log_start,
+                "the first segment starts at or before the log start offset"
+            );
         }
         let mut result = Ok(());
         for segment in removed {
@@ -192,17 +197,17 @@ impl Log {
         self.end_flush(result)
     }
 
-    /// Waits until nobody reads segments from disk or flushes. Reads wait from then on, until the
-    /// caller counts `removing` down and calls `end_flush`.
+    /// Waits for the disk reads in progress, and takes the flush lock. New reads wait until the
+    /// caller decrements `removing` and calls `end_flush`.
     pub(crate) async fn begin_removing(&self) {
-        // First the readers, who may take a while: appends go on meanwhile.
+        // Wait for the readers first, because they may be slow and flushes can continue meanwhile.
         self.state.borrow_mut().removing += 1;
         self.idle.until(|| (self.state.borrow().readers == 0).then_some(())).await;
         self.begin_flush().await;
-        assert_eq!(self.state.borrow().readers, 0, "no read begins while segments go");
+        assert_eq!(self.state.borrow().readers, 0, "no read starts while segments are removed");
     }
 
-    /// Closes the active segment, so that all of it can be deleted.
+    /// Rolls and seals the active segment, so that all of it can be deleted.
     async fn roll(&self) -> Result<(), StorageError> {
         self.begin_flush().await;
         {
@@ -228,7 +233,7 @@ impl Log {
         self.end_flush(result)
     }
 
-    async fn note_log_start(&self, start: Offset) -> Result<(), StorageError> {
+    async fn persist_log_start(&self, start: Offset) -> Result<(), StorageError> {
         let Some(journal) = &self.home().journal else { return self.store_start(start).await };
         match journal.append(self.log_start_entry(start), &mut Vec::new()).await {
             Journaled::Durable => Ok(()),
@@ -237,23 +242,23 @@ impl Log {
         }
     }
 
-    /// Whether its files alone say where it begins.
-    pub(crate) fn files_say_start(&self) -> bool {
+    /// Whether the segment files alone imply the log start offset.
+    pub(crate) fn segments_imply_start(&self) -> bool {
         let state = self.state.borrow();
         let is_empty = state.segments.iter().all(|segment| segment.end == 0);
         let first = state.segments.first().map_or(Offset::ZERO, |first| first.base);
         state.log_start == Offset::ZERO || !is_empty && state.log_start == first
     }
 
-    /// Writes down beside the segments where the log begins: for when no journal can say so.
+    /// Durably writes the log start offset to the `start` file, for when no journal can record it.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error.
     pub async fn store_start(&self, start: Offset) -> Result<(), StorageError> {
-        self.store_beside(START_FILE, &encode_start(start)).await
+        self.store_side_file(START_FILE, &encode_start(start)).await
     }
 
-    /// Takes the segments out whose records are all deleted.
+    /// Removes the segments below the log start offset from the list, and returns them.
     fn remove_segments(&self) -> Vec<LogSegment> {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
@@ -261,7 +266,7 @@ impl Log {
         let count = next_bases.take_while(|base| *base <= state.log_start).count();
         let count = count.min(state.written.segment).min(state.synced.segment);
         assert!(count < state.segments.len(), "the active segment stays");
-        assert!(state.flushing && state.readers == 0, "nobody is in the segments");
+        assert!(state.flushing && state.readers == 0, "no flush or read uses the segments");
         let shift = |reached: &mut Reached| reached.segment = reached.segment.saturating_sub(count);
         shift(&mut state.written);
         shift(&mut state.synced);

@@ -152,7 +152,7 @@ impl Log {
         assert!(((position - from) as usize) < LARGE_READ_BYTES, "a step makes progress");
         let wanted = (position - from) as usize..LARGE_READ_BYTES.min((end - from) as usize);
         let path = self.state.borrow().segments[index].log_path(&self.dir());
-        let _place = home.place_for_file(self).await;
+        let _place = home.acquire_file_permit(self).await;
         let read = async {
             let file = open_file(&path, home.direct, false)?;
             let pooled = home.windows.borrow_mut().take();
@@ -166,7 +166,7 @@ impl Log {
             read.map(|_| bytes).map_err(|error| StorageError::of(&path, "read", &error))
         };
         let bytes = match read.await {
-            Err(error) if error.is_passing() => return Err(error),
+            Err(error) if error.is_transient() => return Err(error),
             _ if self.is_offline() => return Err(StorageError::Offline),
             read => read.ok(),
         };
@@ -196,7 +196,7 @@ impl Log {
                     |own: &SegmentIndex| stored.agrees_with(own) || own.agrees_with(&stored);
                 rebuilt.as_ref().is_none_or(agrees)
             }),
-            Err(error) => error.kind() == ErrorKind::NotFound || fs::may_pass(&error),
+            Err(error) => error.kind() == ErrorKind::NotFound || fs::is_transient(&error),
         };
         if is_intact {
             return None;
@@ -225,13 +225,13 @@ impl Log {
     pub fn mark_for_repair(&self, corruption: &Corruption) -> bool {
         assert!(!corruption.offsets.is_empty(), "a corrupt range has offsets");
         let (home, at) = (self.home(), corruption.position);
-        let mut marks = home.rot.borrow_mut();
+        let mut marks = home.corruptions.borrow_mut();
         !marks.contains_key(&self.id)
             && marks.insert(self.id, (corruption.segment, at..=at)).is_none()
     }
 
     /// Takes back `mark_for_repair`, because a marked partition cannot move to another shard.
     pub fn unmark_for_repair(&self) {
-        self.home().rot.borrow_mut().remove(&self.id);
+        self.home().corruptions.borrow_mut().remove(&self.id);
     }
 }

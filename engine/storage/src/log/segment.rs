@@ -1,4 +1,4 @@
-//! One segment: a file of batches, its index, and the slabs that cache its end.
+//! One log segment: a file of batches, its index, and the slabs that cache its tail.
 
 use crate::directory::open_file::OpenFile;
 use crate::log::index::SegmentIndex;
@@ -13,11 +13,12 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Cached bytes of a segment from `position` on. Invariant: `position` is block-aligned.
+/// The cached bytes of a segment from `position` on. Invariant: `position` is block-aligned.
 pub(crate) struct Slab {
     pub(crate) position: u32,
     pub(crate) writer: ChunkWriter,
-    /// What `writer` is a copy of, if only that outlives the process.
+    /// The shared-memory buffer from which `writer` was copied, if `writer` is in private memory.
+    /// It keeps the published bytes safe.
     pub(crate) original: Option<ChunkWriter>,
 }
 
@@ -26,11 +27,11 @@ impl Slab {
         [Some(self.writer), self.original].into_iter().flatten()
     }
 
-    /// How much of it the next process may count on.
-    fn told(&self) -> usize {
-        let told = self.original.as_ref().unwrap_or(&self.writer).told();
-        assert!(told <= self.writer.filled(), "what is told is in it");
-        told
+    /// The number of its bytes that are published to the next process.
+    fn published_bytes(&self) -> usize {
+        let published = self.original.as_ref().unwrap_or(&self.writer).published_bytes();
+        assert!(published <= self.writer.filled(), "the published bytes are within the slab");
+        published
     }
 
     pub(crate) fn end(&self) -> u32 {
@@ -41,40 +42,44 @@ impl Slab {
 /// A segment of a log. Invariant: slabs are adjacent, and the last one ends at `end`.
 pub(crate) struct LogSegment {
     pub(crate) base: Offset,
-    /// What it stands for, if compaction wrote it: its batches may leave offsets out.
+    /// The range and generation, if compaction wrote the segment. Its batches may then skip
+    /// offsets.
     pub(crate) compacted: Option<Compacted>,
-    /// Position behind the last batch.
+    /// The position after the last batch.
     pub(crate) end: u32,
-    /// Open, or not yet made or opened.
+    /// The file, while the log keeps it open.
     pub(crate) file: Option<Rc<OpenFile>>,
     /// The same file for fetches, which read it through the page cache.
     pub(crate) cached_file: Option<Rc<OpenFile<CachedFile>>>,
     /// The end of all reads through the page cache. A socket may still reference those pages, so no
     /// batch is ever appended below it: after such a truncation, the log rolls to a new segment.
     pub(crate) page_cache_end: u32,
-    /// Bytes of the file that exist, preallocated ones included.
+    /// The size of the file, including preallocated space.
     pub(crate) allocated: u64,
-    /// `None` until loaded.
+    /// The index, which is `None` until it is loaded.
     pub(crate) index: Option<SegmentIndex>,
     pub(crate) slabs: VecDeque<Slab>,
-    /// From there on all bytes are in slabs that outlive the process, if the newest does.
+    /// The position from which all bytes are in shared-memory slabs. It is `None` if the newest
+    /// slab is in private memory.
     pub(crate) lasting_from: Option<u32>,
-    /// The start of the last block, kept when no slab holds it.
+    /// The bytes of the partial last block, kept while no slab holds them, because the next write
+    /// rewrites that block.
     pub(crate) last_block: Vec<u8>,
-    /// Where a batch begins, at or behind the first cached byte: from there on all of them can be
-    /// found in memory.
+    /// A batch boundary at or after the first cached byte. All batches from there on can be found
+    /// in memory.
     pub(crate) boundary: u32,
-    /// When its first batch was appended, ms since the Unix epoch; for one found at the start, then.
+    /// The time of its first append, in milliseconds since the Unix epoch. For a recovered segment,
+    /// it is the time of recovery.
     pub(crate) began_ms: i64,
     /// The largest timestamp of its first batch, if that is known and the batch has one.
     pub(crate) first_timestamp: Option<i64>,
-    /// When its last batch was appended, ms since the Unix epoch, if by this process.
+    /// The time of its last append by this process, in milliseconds since the Unix epoch.
     pub(crate) appended_ms: Option<i64>,
-    /// The end of the segment when its index was last stored.
+    /// The length of the segment when its index was last stored.
     pub(crate) index_length: Option<u32>,
-    /// Where a batch header has rotted: the index ends there.
-    pub(crate) damaged_at: Option<u32>,
-    /// Largest timestamp, once known without its index.
+    /// The position of a corrupt batch header, at which the index ends.
+    pub(crate) corrupt_at: Option<u32>,
+    /// The largest timestamp of a sealed segment, cached on first use.
     pub(crate) max_timestamp: Option<i64>,
 }
 
@@ -102,7 +107,7 @@ impl Header {
 }
 
 impl LogSegment {
-    /// The one that begins there among the files of a directory.
+    /// The segment with this base offset among the files of a directory.
     pub(crate) fn of(files: &SegmentFiles, base: Offset) -> Self {
         Self { compacted: files.compacted_at(base), ..Self::new(base) }
     }
@@ -125,12 +130,12 @@ impl LogSegment {
             first_timestamp: None,
             appended_ms: None,
             index_length: None,
-            damaged_at: None,
+            corrupt_at: None,
             max_timestamp: None,
         }
     }
 
-    /// Closes its files once nobody uses them, which also drops what was verified.
+    /// Closes its files when their last user is done, which also drops what was verified.
     pub(crate) fn close_files(&mut self) {
         (self.file, self.cached_file) = (None, None);
     }
@@ -143,12 +148,12 @@ impl LogSegment {
         dir.join(stem_of(self.base, self.compacted) + ".idx")
     }
 
-    /// First position that is cached.
+    /// The first cached position.
     pub(crate) fn cached_from(&self) -> u32 {
         self.slabs.front().map_or(self.end, |slab| slab.position)
     }
 
-    /// A batch is about to be appended.
+    /// Updates the times and the batch boundary before a batch is appended.
     pub(crate) fn begin_batch(&mut self, max_timestamp: i64, now_ms: i64) {
         if self.end == 0 {
             self.began_ms = now_ms;
@@ -160,35 +165,36 @@ impl LogSegment {
         }
     }
 
-    /// The header of the batch that begins at `position`, if it is in memory.
+    /// The header of the batch that starts at `position`, if it is cached.
     pub(crate) fn header_at(&self, position: u32) -> Option<Header> {
         let mut bytes = [0; 43];
         self.copy_cached(position, &mut bytes).then(|| Header::of(&bytes))?
     }
 
-    /// Moves the boundary to the first batch at or behind `position`; all up to there is in memory.
+    /// Advances `boundary` to the first batch at or after `position`. The bytes up to there must be
+    /// cached.
     pub(crate) fn move_boundary(&mut self, position: u32) {
-        assert!(position <= self.end, "memory ends with the segment");
+        assert!(position <= self.end, "the position is within the segment");
         while self.boundary < position {
             let Some(header) = self.header_at(self.boundary) else {
-                // Only the end of the segment is not a batch.
+                // Only the end of the segment has no batch header.
                 self.boundary = self.end;
                 return;
             };
             assert!(header.bytes > 0, "a batch has bytes");
             self.boundary += header.bytes;
         }
-        assert!(self.boundary <= self.end, "a batch that is known begins in the segment");
+        assert!(self.boundary <= self.end, "the batch boundary is within the segment");
     }
 
-    /// Counts the batches of a range that was just written into the index, if it has one.
+    /// Adds the batches of a range that was just written to the index, if that is loaded.
     pub(crate) fn index_written(&mut self, from: u32, end: u32) {
-        assert!(from <= end && end <= self.end, "a range of the segment");
+        assert!(from <= end && end <= self.end, "the range is within the segment");
         let Some(mut index) = self.index.take() else { return };
         let mut position = from;
         let mut header = [0; BATCH_HEADER_BYTES];
         while position < end {
-            assert!(self.copy_cached(position, &mut header), "what was just written is cached");
+            assert!(self.copy_cached(position, &mut header), "the written range is still cached");
             let total = RecordBatch::total_bytes(&header).expect("61 bytes hold a length");
             let base = Offset(i64::from_be_bytes(header[..8].try_into().expect("8 bytes")));
             let max_timestamp = i64::from_be_bytes(header[35..43].try_into().expect("8 bytes"));
@@ -209,13 +215,16 @@ impl LogSegment {
                 writer.append(&self.last_block);
                 self.last_block.clear();
                 assert!((position as usize).is_multiple_of(DISK_BLOCK_BYTES));
-                self.lasting_from =
-                    if writer.lasts() { self.lasting_from.or(Some(position)) } else { None };
+                self.lasting_from = if writer.is_in_shared_memory() {
+                    self.lasting_from.or(Some(position))
+                } else {
+                    None
+                };
                 self.slabs.push_back(Slab { position, writer, original: None });
             }
             let slab = self.slabs.back_mut().expect("pushed above");
             let taken = slab.writer.append(bytes);
-            assert!(taken > 0, "a slab with room takes something");
+            assert!(taken > 0, "a slab with room accepts at least one byte");
             self.end += taken as u32;
             bytes = &bytes[taken..];
         }
@@ -223,16 +232,16 @@ impl LogSegment {
         assert!(ends, "the last slab ends where the segment does");
     }
 
-    /// Tells the next process what stands behind `from`, where slabs outlive this one. `label` names a slab by its
-    /// position.
-    pub(crate) fn tell(&mut self, from: u32, label: impl Fn(u32) -> [u8; LABEL_BYTES]) {
-        assert!(from <= self.end, "what is told was appended");
+    /// Publishes the shared-memory slabs from position `from` on, so that the next process recovers
+    /// their bytes after a crash. `label` encodes the label for a slab's position.
+    pub(crate) fn publish(&mut self, from: u32, label: impl Fn(u32) -> [u8; LABEL_BYTES]) {
+        assert!(from <= self.end, "the published position is within the segment");
         for slab in self.slabs.iter_mut().rev() {
-            if slab.writer.lasts() {
-                if slab.writer.told() == 0 {
+            if slab.writer.is_in_shared_memory() {
+                if slab.writer.published_bytes() == 0 {
                     slab.writer.set_label(&label(slab.position));
                 }
-                slab.writer.tell(slab.writer.filled());
+                slab.writer.publish(slab.writer.filled());
             }
             if slab.position <= from {
                 break;
@@ -240,42 +249,44 @@ impl LogSegment {
         }
     }
 
-    /// The file has all below `end`: the next process needs no slab that ends there.
-    pub(crate) fn untell(&mut self, end: u32) {
-        assert!(end <= self.end, "what is written was appended");
+    /// Unpublishes the slabs that end at or before `end`, because the file now has their bytes.
+    pub(crate) fn unpublish(&mut self, end: u32) {
+        assert!(end <= self.end, "the written position is within the segment");
         let written = self.slabs.iter().rev().skip_while(|slab| slab.end() > end);
-        for slab in written.take_while(|slab| slab.told() > 0) {
-            slab.writer.tell(0);
-            slab.original.iter().for_each(|original| original.tell(0));
+        for slab in written.take_while(|slab| slab.published_bytes() > 0) {
+            slab.writer.publish(0);
+            slab.original.iter().for_each(|original| original.publish(0));
         }
     }
 
-    /// The file has all that was told: slabs are labelled anew when there is more.
-    pub(crate) fn untell_all(&self) {
+    /// Unpublishes all slabs, whose published bytes must be in the file. `publish` labels them
+    /// again.
+    pub(crate) fn unpublish_all(&self) {
         for slab in &self.slabs {
-            slab.original.iter().chain([&slab.writer]).for_each(|writer| writer.tell(0));
+            slab.original.iter().chain([&slab.writer]).for_each(|writer| writer.publish(0));
         }
     }
 
-    /// Gives back the memory of a segment that is no more.
+    /// Returns the slabs of a removed segment to the tail cache.
     pub(crate) fn retire_slabs(self, cache: &TailCache) {
         self.slabs.into_iter().flat_map(Slab::writers).for_each(|writer| cache.retire(writer));
     }
 
-    /// What must hold whenever nothing is being changed.
+    /// Asserts the invariants that hold between changes of the segment.
     pub(crate) fn check(&self) {
         let adjacent = |at: usize| self.slabs[at].end() == self.slabs[at + 1].position;
         assert!((1..self.slabs.len()).all(|at| adjacent(at - 1)), "slabs are adjacent");
         let ends = self.slabs.back().is_none_or(|slab| slab.end() == self.end);
         assert!(ends, "the last slab ends where the segment does");
-        assert!(self.boundary <= self.end, "a batch that is known begins in the segment");
-        assert!(self.cached_from() <= self.end, "memory begins in the segment");
-        assert!(self.last_block.len() < DISK_BLOCK_BYTES, "a last block is not a whole one");
+        assert!(self.boundary <= self.end, "the batch boundary is within the segment");
+        assert!(self.cached_from() <= self.end, "the cached range starts within the segment");
+        assert!(self.last_block.len() < DISK_BLOCK_BYTES, "last_block is shorter than a block");
         let is_block = |position: u32| (position as usize).is_multiple_of(DISK_BLOCK_BYTES);
         assert!(self.slabs.iter().all(|slab| is_block(slab.position)), "slabs begin at blocks");
     }
 
-    /// Copies cached bytes at `position` into `out`; false if they are not all cached.
+    /// Copies the cached bytes at `position` into `out`. Returns false unless all of them are
+    /// cached.
     pub(crate) fn copy_cached(&self, mut position: u32, out: &mut [u8]) -> bool {
         let mut copied = 0;
         if position < self.cached_from()
@@ -294,14 +305,14 @@ impl LogSegment {
             position += taken as u32;
             index += 1;
         }
-        assert_eq!(copied, out.len(), "all of it is copied");
+        assert_eq!(copied, out.len(), "the output is filled");
         true
     }
 
-    /// Shares the cached bytes from `position` to `end`.
+    /// Appends references to the cached bytes from `position` to `end` to `out`, without copying.
     pub(crate) fn share_cached(&self, position: u32, end: u32, out: &mut Vec<SharedBytes>) {
-        assert!(self.cached_from() <= position, "what is shared is in memory");
-        assert!(position <= end && end <= self.end, "a range of the segment");
+        assert!(self.cached_from() <= position, "the shared range is cached");
+        assert!(position <= end && end <= self.end, "the range is within the segment");
         let mut position = position;
         for slab in self.slabs.range(self.slab_index(position)..) {
             if position >= end {
@@ -315,7 +326,7 @@ impl LogSegment {
         assert_eq!(position, end, "slabs are adjacent up to the end");
     }
 
-    /// Which slab holds a cached position.
+    /// The index of the slab that holds a cached position.
     pub(crate) fn slab_index(&self, position: u32) -> usize {
         self.slabs.partition_point(|slab| slab.end() <= position)
     }

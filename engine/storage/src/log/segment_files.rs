@@ -1,36 +1,37 @@
-//! The names of a partition's segments, and which of them count.
+//! Names a partition's segment files, and decides which of them are valid.
 //!
-//! What compaction writes names the range it stands for: `{base}-{end}-{generation}.log`. It counts
-//! from the moment it has that name; what it replaces does not count any more, whether or not it was
-//! removed yet. So one rename puts it in force, and a stop at any time leaves nothing in between.
+//! The name of a compacted segment has the offset range that it covers:
+//! `{base}-{end}-{generation}.log`. As soon as it has that name, it supersedes the segments in its
+//! range, whether or not they were removed yet. One rename therefore commits it, and a crash leaves
+//! no intermediate state.
 
 use model::Offset;
 use std::collections::BTreeMap;
 
-/// What a compacted segment stands for.
+/// The offset range and generation of a compacted segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Compacted {
-    /// Where the next segment begins.
+    /// The base offset of the next segment.
     pub(crate) end: Offset,
-    /// Grows with each compaction of the same range, so that no name is used twice.
+    /// Increases with each compaction of the same range, so that no name is used twice.
     pub(crate) generation: u32,
 }
 
-/// What a segment being written by compaction is called until it is whole.
+/// The extra extension of a segment that compaction is still writing.
 pub(crate) const UNFINISHED: &str = "cleaned";
 
-/// A segment's name without its extension.
+/// A segment's file name without its extension.
 pub(crate) fn stem_of(base: Offset, compacted: Option<Compacted>) -> String {
     match compacted {
         None => format!("{:020}", base.0),
         Some(Compacted { end, .. }) if end <= base => {
-            unreachable!("a segment stands for something")
+            unreachable!("a compacted segment covers at least one offset")
         }
         Some(Compacted { end, generation }) => format!("{:020}-{:020}-{generation}", base.0, end.0),
     }
 }
 
-/// What a name without its extension says.
+/// Parses a file name without its extension, as `stem_of` writes it.
 pub(crate) fn parse_stem(stem: &str) -> Option<(Offset, Option<Compacted>)> {
     let mut parts = stem.split('-');
     let base = Offset(parts.next()?.parse().ok()?);
@@ -43,22 +44,22 @@ pub(crate) fn parse_stem(stem: &str) -> Option<(Offset, Option<Compacted>)> {
             Some(Compacted { end, generation })
         }
     };
-    // Only as it is written here: `0.log` beside the one of twenty digits is another file.
+    // Accept only the canonical form: `0.log` is not the same file as the name with twenty digits.
     (stem_of(base, compacted) == stem).then_some((base, compacted))
 }
 
 /// The segments in a partition's directory.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentFiles {
-    /// Ascending.
+    /// The base offsets of the valid segments, ascending.
     pub(crate) bases: Vec<Offset>,
     compacted: BTreeMap<Offset, Compacted>,
-    /// Files that do not count any more, or never did.
+    /// The files to remove: superseded segments, their indexes, and unfinished compaction output.
     pub(crate) obsolete: Vec<String>,
 }
 
 impl SegmentFiles {
-    /// Those among the files of a partition's directory.
+    /// Classifies the file names of a partition's directory.
     pub(crate) fn of(names: &[String]) -> Self {
         let mut files = Self::default();
         let mut found: Vec<(Offset, Option<Compacted>)> = Vec::new();
@@ -69,7 +70,8 @@ impl SegmentFiles {
                 files.obsolete.push(name.clone());
             }
         }
-        // Of those that begin together the widest and newest counts, and hides all it covers.
+        // Among segments with the same base offset, the widest and then newest wins. It supersedes
+        // all in its range.
         found.sort_by_key(|(base, compacted)| (*base, std::cmp::Reverse(*compacted)));
         let mut covered_to = Offset(i64::MIN);
         for (base, compacted) in found {
@@ -84,7 +86,10 @@ impl SegmentFiles {
             }
         }
         assert!(files.bases.is_sorted(), "segments ascend");
-        assert!(files.compacted.len() <= files.bases.len(), "each compacted one counts");
+        assert!(
+            files.compacted.len() <= files.bases.len(),
+            "each compacted segment is among the valid ones"
+        );
         let counts = |stem: &str| {
             let named = parse_stem(stem);
             named.is_none_or(|(base, compacted)| {
@@ -98,7 +103,7 @@ impl SegmentFiles {
         files
     }
 
-    /// What the segment that begins there stands for, if compaction wrote it.
+    /// The range and generation of the segment with this base offset, if compaction wrote it.
     pub(crate) fn compacted_at(&self, base: Offset) -> Option<Compacted> {
         self.compacted.get(&base).copied()
     }
@@ -118,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_widest_and_newest_counts_and_hides_what_it_covers() {
+    fn widest_and_newest_compacted_segment_supersedes_those_in_its_range() {
         let plain = |base: i64| format!("{base:020}");
         let wide =
             |base: i64, end: i64, generation: u32| format!("{base:020}-{end:020}-{generation}");
@@ -154,6 +159,10 @@ mod tests {
         assert_eq!(obsolete, gone);
         assert_eq!(files(&["x.log", "1-0-0.log", "0-9-1-1.log"]), (vec![], vec![]));
         let (counting, obsolete) = files(&["0.log", "+5.log", "0-20-1.log", &log(plain(0))]);
-        assert_eq!((counting, obsolete), (vec![plain(0)], vec![]), "other names are other files");
+        assert_eq!(
+            (counting, obsolete),
+            (vec![plain(0)], vec![]),
+            "names that are not canonical are ignored"
+        );
     }
 }

@@ -6,7 +6,7 @@ use crate::log::cache_budget::CacheBudget;
 use model::limits::SLAB_BYTES;
 use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::clock::{self, Nanos};
-use runtime::lasting::LastingMemory;
+use runtime::lasting::TailMemory;
 use runtime::left_memory;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -15,15 +15,16 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Logs whose journaled bytes are moved to their segments when memory is short, at a time.
-const WRITTEN_BEHIND: usize = 8;
-/// So often it is looked whether memory that is to outlive the process still has its name.
-const LOOKS_EACH: Duration = Duration::from_secs(1);
+/// The most logs that one eviction pass makes write their safe bytes to their segments.
+const WRITE_BEHIND_LOGS_MAX: usize = 8;
+/// The interval between checks that the shared-memory file still exists.
+const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Sizes of slabs. Few logs have large ones; with many, each has a small one and all fit the budget.
+/// The slab sizes. A few logs get large slabs. Many logs get small ones, so that all fit into the
+/// budget.
 const CLASSES: [usize; 3] = [8 * 1024, 32 * 1024, SLAB_BYTES];
 
-/// Owns the memory that logs append to and read from. Lives on one shard.
+/// Owns the memory that the logs of one shard append to and read from.
 pub struct TailCache {
     /// The size to which it may grow without a claim on `shared`.
     budget_bytes: Cell<usize>,
@@ -32,15 +33,15 @@ pub struct TailCache {
     bytes_max: usize,
     shared: OnceCell<Arc<CacheBudget>>,
     pools: RefCell<[ChunkPool; 3]>,
-    /// Logs in the order in which they took slabs, one entry a slab.
+    /// The eviction queue: one entry per slab, with the log that took it, oldest first.
     oldest: RefCell<VecDeque<Weak<dyn Tenant>>>,
-    /// When there are so many it is looked which logs are gone.
+    /// The length at which `oldest` is next purged of dropped logs.
     oldest_max: Cell<usize>,
-    /// Logs that hold slabs.
+    /// The number of logs that hold slabs.
     holders: Cell<usize>,
-    /// Where they are, if that outlives the process.
-    lasting: Option<Arc<LastingMemory>>,
-    /// Whether it still does, as of then.
+    /// The shared memory that backs the slabs, if any.
+    lasting: Option<Arc<TailMemory>>,
+    /// Whether the shared-memory file still existed at the last check, and the time of that check.
     lasts: Cell<(bool, Nanos)>,
 }
 
@@ -54,18 +55,19 @@ impl TailCache {
         Self::in_memory(bytes, None)
     }
 
-    /// As `new`, in memory under `dir` that outlives the process: what a log keeps there is safe from its end.
-    /// `owner` is where its data are, and `run` what `LeftTails::tell_next` has noted there.
+    /// As `new`, in shared memory under `dir`, so that the records kept there survive a process
+    /// crash. `owner` is the broker's first log directory, and `run` is the run that
+    /// `LeftTails::record_run` recorded.
     ///
     /// # Errors
-    /// There is no such memory: one line.
+    /// A one-line message if the shared memory cannot be created.
     pub fn lasting(
         bytes: usize,
         dir: &Path,
         owner: &Path,
         run: Option<left_memory::Run>,
     ) -> Result<Rc<Self>, String> {
-        assert!(!owner.as_os_str().is_empty(), "its owner has a data directory");
+        assert!(!owner.as_os_str().is_empty(), "the owner's log directory has a path");
         let memory = left_memory::make(dir, owner, run, bytes.max(Self::BYTES_MIN));
         let memory = memory.map_err(|error| format!("{}: {error}", dir.display()))?;
         Ok(Self::in_memory(bytes, Some(memory)))
@@ -77,7 +79,10 @@ impl TailCache {
             assert_eq!(self.bytes_made(), 0, "a cache joins a budget before it is used");
             self.budget_bytes.set(Self::BYTES_MIN);
         }
-        assert!(self.shared.get().is_some_and(|own| Arc::ptr_eq(own, budget)), "it has one budget");
+        assert!(
+            self.shared.get().is_some_and(|own| Arc::ptr_eq(own, budget)),
+            "a cache has one budget"
+        );
         self.fair_bytes.set(fair_bytes.clamp(Self::BYTES_MIN, self.bytes_max));
     }
 
@@ -134,7 +139,7 @@ impl TailCache {
             Some(slab) => self.retire(slab),
             None if owner.caches_slabs() => {
                 self.oldest.borrow_mut().push_back(oldest);
-                if *behind < WRITTEN_BEHIND && owner.is_behind() {
+                if *behind < WRITE_BEHIND_LOGS_MAX && owner.is_behind() {
                     *behind += 1;
                     owner.write_behind();
                 }
@@ -143,31 +148,33 @@ impl TailCache {
         }
     }
 
-    /// Nothing of it is to be found by the next process: all logs were closed.
+    /// Removes the shared-memory file, so that the next process finds nothing. All logs must be
+    /// closed.
     pub fn end(&self) {
         self.lasting.iter().for_each(|memory| memory.remove());
     }
 
-    /// Whether the next process would find what is here.
+    /// Whether the cache is in shared memory that the next process would find.
     #[must_use]
     pub fn lasts(&self) -> bool {
         let (lasts, as_of) = self.lasts.get();
         let Some(memory) = self.lasting.as_ref().filter(|_| lasts) else { return false };
         let now = clock::now();
-        if now < as_of + LOOKS_EACH {
+        if now < as_of + FILE_CHECK_INTERVAL {
             return true;
         }
-        self.lasts.set((memory.is_there(), now));
+        self.lasts.set((memory.is_linked(), now));
         self.lasts.get().0
     }
 
-    fn in_memory(bytes: usize, lasting: Option<Arc<LastingMemory>>) -> Rc<Self> {
+    fn in_memory(bytes: usize, lasting: Option<Arc<TailMemory>>) -> Rc<Self> {
         assert!(CLASSES.is_sorted() && CLASSES[2] == SLAB_BYTES, "classes ascend");
         let slabs = bytes.max(Self::BYTES_MIN) / SLAB_BYTES;
-        // Large slabs lie in huge pages: with full batches the broker's CPU per GB fell by 4 % coming in, by 6 %
-        // with readers (medians of interleaved runs). With small ones of thousands of logs it did not.
+        // Large slabs are in huge pages. With full batches, that cut the broker's CPU per GB by 4%
+        // for produce and by 6% with consumers (medians of interleaved runs). It did not help the
+        // small slabs of thousands of logs.
         let pool = |class: usize| match &lasting {
-            Some(memory) => ChunkPool::of_lasting(class, memory),
+            Some(memory) => ChunkPool::in_shared_memory(class, memory),
             None if class == SLAB_BYTES => ChunkPool::of_huge_pages(class, usize::MAX, 0),
             None => ChunkPool::new(class, usize::MAX, 0),
         };
@@ -185,23 +192,24 @@ impl TailCache {
         })
     }
 
-    /// What each log may hold so that half is left.
+    /// The bytes that each log may hold so that half of the cache stays free.
     pub(crate) fn share_bytes(&self) -> usize {
         self.budget_bytes.get().max(self.fair_bytes.get()) / 2 / (self.holders.get() + 1)
     }
 
-    /// The class of a slab that is to take `bytes`: a fair share, or larger if one batch needs it.
+    /// The size class of a slab for `bytes`: that of a log's fair share, or a larger one if a batch
+    /// needs it.
     fn class_for(&self, bytes: usize) -> usize {
         let share = self.share_bytes();
         let fits = |class: &usize| *class >= bytes;
         let fair = CLASSES.iter().rposition(|class| *class <= share).unwrap_or(0);
-        assert!(share <= self.bytes_max, "a share is a part");
+        assert!(share <= self.bytes_max, "a log's share is within the cache's limit");
         fair.max(CLASSES.iter().position(fits).unwrap_or(CLASSES.len() - 1))
     }
 
-    /// A slab for `log`, which is to take `bytes`. When the budget is used up the oldest slab that is
-    /// safely on disk goes; if all are still being written, one more is made: appends in flight bound
-    /// how many.
+    /// Takes a slab for `log`, which needs `bytes`. If the budget is used up, the oldest written
+    /// slab is evicted. If none is written yet, it allocates beyond the budget, which the appends
+    /// in flight bound.
     pub(crate) fn take(&self, log: Weak<dyn Tenant>, bytes: usize) -> ChunkWriter {
         let class = self.class_for(bytes);
         let slab = self.take_within_budget(class).unwrap_or_else(|| {
@@ -209,14 +217,14 @@ impl TailCache {
             let mut behind = 0;
             for _ in 0..tries {
                 self.evict_oldest(&mut behind);
-                if behind == WRITTEN_BEHIND {
+                if behind == WRITE_BEHIND_LOGS_MAX {
                     break;
                 }
                 if let Some(slab) = self.take_within_budget(class) {
                     return slab;
                 }
             }
-            self.pools.borrow_mut()[class].make()
+            self.pools.borrow_mut()[class].allocate()
         });
         let mut oldest = self.oldest.borrow_mut();
         if oldest.len() >= self.oldest_max.get() {
@@ -224,17 +232,18 @@ impl TailCache {
             self.oldest_max.set((self.bytes_max / SLAB_BYTES * 2).max(2 * oldest.len()));
         }
         oldest.push_back(log);
-        assert_eq!(slab.filled(), 0, "a slab comes empty");
-        assert_eq!(slab.capacity(), CLASSES[class], "a slab of the class that was asked for");
+        assert_eq!(slab.filled(), 0, "a fresh slab is empty");
+        assert_eq!(slab.capacity(), CLASSES[class], "the slab has the requested size class");
         slab
     }
 
-    /// An empty slab like another one, which is about to be retired: within the budget once it is.
+    /// Takes an empty slab of the same size as `other`. The cache is within its budget again once
+    /// `other` is retired.
     pub(crate) fn take_as(&self, other: &ChunkWriter) -> ChunkWriter {
         let class = CLASSES.iter().position(|class| *class == other.capacity());
         let Some(class) = class else { return ChunkWriter::with_capacity(other.capacity()) };
         let mut pools = self.pools.borrow_mut();
-        pools[class].take_retired().unwrap_or_else(|| pools[class].make())
+        pools[class].take_retired().unwrap_or_else(|| pools[class].allocate())
     }
 
     fn take_within_budget(&self, class: usize) -> Option<ChunkWriter> {
@@ -243,11 +252,11 @@ impl TailCache {
             return Some(slab);
         }
         loop {
-            let made: usize = pools.iter().map(ChunkPool::bytes_made).sum();
+            let made: usize = pools.iter().map(ChunkPool::allocated_bytes).sum();
             if made + CLASSES[class] <= self.budget_bytes.get() {
-                return Some(pools[class].make());
+                return Some(pools[class].allocate());
             }
-            // Memory of another class may lie idle.
+            // Release an idle slab of another class before claiming more memory.
             let others = (0..CLASSES.len()).filter(|other| *other != class);
             if !others.into_iter().any(|other| pools[other].release_one()) && !self.claim() {
                 return None;
@@ -255,45 +264,46 @@ impl TailCache {
         }
     }
 
-    /// Bytes of all slabs made so far; above the budget only while more is in flight, or held by readers,
-    /// than it holds.
+    /// The total size of all allocated slabs. It exceeds the budget only while appends in flight
+    /// and readers hold more than that.
     #[must_use]
     pub fn bytes_made(&self) -> usize {
-        self.pools.borrow().iter().map(ChunkPool::bytes_made).sum()
+        self.pools.borrow().iter().map(ChunkPool::allocated_bytes).sum()
     }
 
     pub(crate) fn is_over_budget(&self) -> bool {
         self.bytes_made() > self.budget_bytes.get()
     }
 
-    /// Takes back a slab of which nothing is needed, or all of it is in its segment.
+    /// Takes back a slab whose bytes are in their segment or no longer needed.
     pub(crate) fn retire(&self, slab: ChunkWriter) {
-        // What it held could come back behind a cut otherwise.
-        slab.tell(0);
-        assert!(slab.capacity() > 0, "a slab takes something");
+        // Unpublish it, or its records could reappear after a truncation and a crash.
+        slab.publish(0);
+        assert!(slab.capacity() > 0, "a slab has a positive capacity");
         let mut pools = self.pools.borrow_mut();
         let Some(class) = CLASSES.iter().position(|class| *class == slab.capacity()) else {
             return;
         };
         pools[class].retire(slab);
-        if pools.iter().map(ChunkPool::bytes_made).sum::<usize>() > self.budget_bytes.get() {
+        if pools.iter().map(ChunkPool::allocated_bytes).sum::<usize>() > self.budget_bytes.get() {
             pools[class].release_one();
         }
     }
 
-    /// Gives up a slab of which nothing else holds something: it is the next process's.
+    /// Withdraws a slab from reuse, because it has the only copy of records that the next process
+    /// must recover.
     pub(crate) fn leave(&self, slab: &ChunkWriter) {
-        assert!(slab.capacity() > 0, "a slab takes something");
+        assert!(slab.capacity() > 0, "a slab has a positive capacity");
         let mut pools = self.pools.borrow_mut();
         if let Some(class) = CLASSES.iter().position(|class| *class == slab.capacity()) {
-            pools[class].leave(slab);
+            pools[class].preserve(slab);
         }
     }
 
-    /// A log took its first slab, or gave back its last one.
+    /// Counts a log that took its first slab, or returned its last one.
     pub(crate) fn on_holder(&self, holds: bool) {
         let holders = self.holders.get();
-        assert!(holds || holders > 0, "who gives back had taken");
+        assert!(holds || holders > 0, "the count of logs with slabs is positive");
         self.holders.set(if holds { holders + 1 } else { holders - 1 });
     }
 }
@@ -311,36 +321,36 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    /// What was cut could come back behind the cut else.
+    /// Otherwise truncated records could reappear after a crash.
     #[test]
-    fn what_is_retired_is_nothing_to_the_next_process_and_what_is_left_is_all() {
+    fn next_process_finds_left_slabs_but_not_retired_ones() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let dir = Path::new("/memory");
             let cache = TailCache::lasting(0, dir, Path::new("/d"), None).unwrap();
             let left = || {
-                left_memory::LeftMemory::find(dir, Path::new("/d"))[0]
+                left_memory::OrphanedMemory::find(dir, Path::new("/d"))[0]
                     .chunks(|_| true)
                     .unwrap()
                     .len()
             };
-            let told = || {
+            let published = || {
                 let mut slab = cache.take_as(&ChunkWriter::with_capacity(SLAB_BYTES));
                 slab.append(b"records");
                 slab.set_label(&[7; runtime::lasting::LABEL_BYTES]);
-                slab.tell(7);
+                slab.publish(7);
                 slab
             };
-            let (one, other) = (told(), told());
+            let (one, other) = (published(), published());
             assert_eq!(left(), 2);
             cache.retire(one);
             assert_eq!(left(), 1);
             cache.leave(&other);
             drop(other);
-            // Nobody here gets that memory again.
-            let all: Vec<ChunkWriter> = (0..8).map(|_| told()).collect();
-            assert_eq!(left(), 4, "there are four");
-            assert_eq!(all.iter().filter(|slab| slab.lasts()).count(), 3);
+            // This process never reuses the memory of the slab that was left.
+            let all: Vec<ChunkWriter> = (0..8).map(|_| published()).collect();
+            assert_eq!(left(), 4, "the shared memory has four slabs");
+            assert_eq!(all.iter().filter(|slab| slab.is_in_shared_memory()).count(), 3);
         };
         machine.block_on(body).unwrap();
     }
@@ -391,10 +401,10 @@ mod tests {
         machine.block_on(body).unwrap();
     }
 
-    /// Within the budget nothing asks for the oldest slabs: those of logs that are gone go all the same. And what is
-    /// dropped again and again takes no memory.
+    /// Within the budget nothing is evicted, but the eviction queue must still drop the entries of
+    /// dropped logs. Repeatedly discarded appends must not accumulate memory.
     #[test]
-    fn logs_and_refusals_that_come_and_go_leave_nothing_behind() {
+    fn dropped_logs_and_rejected_appends_leak_no_memory() {
         let disk = Disk::default();
         let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
         let body = async {

@@ -1,8 +1,8 @@
-//! Cutting a log at its end: for a replica that has what its leader does not.
+//! Truncates the end of a log, for a replica that has diverged from its leader.
 //!
-//! What was behind a cut never comes back. The journal knows of the cut before any file changes, so that a start
-//! finishes it, and that it is done before anything is appended, so that no start does it again
-//! (`docs/internals/storage-format.md`).
+//! Truncated records never reappear. The journal records the truncation before any file changes, so
+//! that recovery can finish it. It records the completion before any append, so that recovery does
+//! not repeat it (`docs/internals/storage-format.md`).
 
 use crate::StorageError;
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
@@ -18,51 +18,55 @@ use runtime::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Beside the segments: what follows from records, up to an offset that may not be there any more.
+/// The side files that are derived from records. A truncation removes them, because they may cover
+/// truncated offsets.
 pub(crate) const DERIVED_FILES: [&str; 2] = ["producers", CLEANED_FILE];
 
 impl Log {
-    /// Cuts the log so that nothing at or behind `to` is left, durably. Whole batches go, and a compacted segment as a
-    /// whole. Returns where the log ends then: at or below `to`. Nobody may append meanwhile.
+    /// Durably removes all records at or after `to`. It removes whole batches, and a compacted
+    /// segment as a whole. Returns the new log end offset, which is at most `to`. The caller must
+    /// not append meanwhile.
     ///
     /// # Errors
-    /// `Full`: nothing was cut. `Unusable`: the log does not go back so far. Any other: it is offline, and the next
-    /// start finishes the cut or has not heard of it.
+    /// `Full`: nothing was truncated. `Unusable`: the target is below the log start offset. If the
+    /// batches at the target cannot be read, nothing was truncated either. After other permanent
+    /// errors, the log is offline, and recovery finishes the truncation if the journal has recorded
+    /// it.
     ///
     /// # Panics
-    /// If something is appended meanwhile.
+    /// If a batch is appended meanwhile.
     pub async fn truncate(&self, to: Offset) -> Result<Offset, StorageError> {
         if to >= self.log_end() {
             return Ok(self.log_end());
         }
-        let _others = self.exclude_others().await;
+        let _others = self.block_cleanup().await;
         self.begin_removing().await;
         let mut refused = None;
         let result = match self.sync_all().await {
             Err(error) => Err(error),
-            // What cannot be read now is no reason to give the log up.
-            Ok(()) => match self.place_of(to).await {
+            // A failed read is no reason to take the log offline.
+            Ok(()) => match self.truncation_point(to).await {
                 Err(why) => {
                     refused = Some(why);
                     Ok(false)
                 }
-                Ok((place, last_block)) => self.cut_at(place, last_block).await,
+                Ok((place, last_block)) => self.truncate_at(place, last_block).await,
             },
         };
         {
             let mut state = self.state.borrow_mut();
-            assert!(state.removing > 0 && state.readers == 0, "cutting excludes reading");
+            assert!(state.removing > 0 && state.readers == 0, "truncation excludes reading");
             state.removing -= 1;
         }
         let is_begun = result.as_ref().is_ok_and(|is_begun| *is_begun);
         self.end_flush(result.map(drop))?;
         if is_begun {
-            self.note_done().await?;
+            self.journal_truncated().await?;
         }
         refused.map_or_else(|| Ok(self.log_end()), Err)
     }
 
-    /// Puts everything that was appended into its segments, synced.
+    /// Writes and fsyncs all appended records in the segments.
     async fn sync_all(&self) -> Result<(), StorageError> {
         if self.is_offline() {
             return Err(StorageError::Offline);
@@ -71,18 +75,25 @@ impl Log {
             self.flush_segment(true).await?;
         }
         let state = self.state.borrow();
-        assert_eq!(state.synced.offset, state.log_end, "all of a log is synced before it is cut");
+        assert_eq!(
+            state.synced.offset, state.log_end,
+            "a log is fully synced before it is truncated"
+        );
         state.check();
         Ok(())
     }
 
-    /// True if the journal is to be told that it is done.
-    async fn cut_at(&self, place: LogPosition, last_block: Vec<u8>) -> Result<bool, StorageError> {
-        assert_eq!(self.deletes.get(), 0, "nothing is deleted while a log is cut");
+    /// Truncates the log at `place`. Returns true if the journal must then record the completion.
+    async fn truncate_at(
+        &self,
+        place: LogPosition,
+        last_block: Vec<u8>,
+    ) -> Result<bool, StorageError> {
+        assert_eq!(self.deletes.get(), 0, "no deletion runs during a truncation");
         let before = self.log_end();
-        let has_journal = self.note_begun(place).await?;
-        assert_eq!(before, self.log_end(), "nothing is appended while a log is cut");
-        let gone = self.cut_in_memory(place);
+        let has_journal = self.journal_truncating(place).await?;
+        assert_eq!(before, self.log_end(), "nothing is appended during a truncation");
+        let gone = self.truncate_in_memory(place);
         let paths = gone.iter().map(|segment| segment.log_path(&self.dir())).collect::<Vec<_>>();
         for segment in gone {
             segment.retire_slabs(&self.home().cache);
@@ -95,7 +106,7 @@ impl Log {
         let last_block_if_sent = was_sent.then_some(last_block.as_slice());
         let kept = KeptSegment { path: &path, end: place.position, last_block_if_sent };
         let kept = (place.position > 0).then_some(kept);
-        cut_files(&self.dir(), self.home().direct, &paths, kept).await?;
+        truncate_files(&self.dir(), self.home().direct, &paths, kept).await?;
         let mut state = self.state.borrow_mut();
         let index = state.written.segment;
         let active = &mut state.segments[index];
@@ -104,9 +115,9 @@ impl Log {
         Ok(has_journal)
     }
 
-    /// Where the batch begins that reaches to this offset or behind it, and what stands before it in its block: read
-    /// with the batches that it belongs to, for it is written again.
-    async fn place_of(&self, to: Offset) -> Result<(LogPosition, Vec<u8>), StorageError> {
+    /// Finds the start of the batch that holds `to`, and the bytes before it in its block. Those
+    /// are written again later, so they are read and verified with their batches.
+    async fn truncation_point(&self, to: Offset) -> Result<(LogPosition, Vec<u8>), StorageError> {
         let (index, segment, is_compacted) = {
             let state = self.state.borrow();
             let index = state.segment_of(to);
@@ -123,7 +134,7 @@ impl Log {
             let relative = to.since(found.base);
             let entries = found.index.as_ref().map_or(&[][..], SegmentIndex::entries);
             let after = entries.partition_point(|e| i64::from(e.relative_offset) <= relative);
-            // One entry earlier, which is more than a block.
+            // Start one index entry earlier, which is more than a block before the target.
             let from = after.checked_sub(2).map(|at| entries[at]);
             let at = from.map_or((0, 0), |e| (e.position, i64::from(e.relative_offset)));
             (at.0, found.base.plus(at.1), found.end)
@@ -132,14 +143,14 @@ impl Log {
         while position < end {
             let head = self.read_window(index, position, BATCH_HEADER_BYTES).await?;
             let total = RecordBatch::total_bytes(&head).unwrap_or(usize::MAX);
-            let is_damaged = || self.damaged(index, u64::from(position));
+            let corrupt = || self.report_corruption(index, u64::from(position));
             if total > (end - position) as usize {
-                return Err(is_damaged());
+                return Err(corrupt());
             }
             let bytes = self.read_window(index, position, total).await?;
             let whole = RecordBatch::split_first(&bytes).ok();
             let whole = whole.filter(|(b, _)| b.base_offset() == offset && b.crc_matches());
-            let (batch, _) = whole.ok_or_else(is_damaged)?;
+            let (batch, _) = whole.ok_or_else(corrupt)?;
             let next = batch.last_offset().plus(1);
             if next > to {
                 let in_block = (position - block_floor(position)) as usize;
@@ -152,11 +163,11 @@ impl Log {
             before.drain(..before.len() - kept);
             (position, offset) = (position + total as u32, next);
         }
-        Err(self.damaged(index, u64::from(end)))
+        Err(self.report_corruption(index, u64::from(end)))
     }
 
     fn checked(&self, place: LogPosition) -> Result<LogPosition, StorageError> {
-        assert!(place.segment <= place.offset, "a place lies in its segment");
+        assert!(place.segment <= place.offset, "the offset is at least its segment's base offset");
         if place.offset >= self.log_start() {
             return Ok(place);
         }
@@ -168,8 +179,8 @@ impl Log {
         )))
     }
 
-    /// The journal knows that the cut has begun. False if there is none.
-    async fn note_begun(&self, place: LogPosition) -> Result<bool, StorageError> {
+    /// Durably writes `Truncating` to the journal. Returns false if the journal is disabled.
+    async fn journal_truncating(&self, place: LogPosition) -> Result<bool, StorageError> {
         let Some(journal) = &self.home().journal else { return Ok(false) };
         let entry = Entry::note(EntryKind::Truncating, self.id, place);
         match journal.append(entry, &mut Vec::new()).await {
@@ -179,14 +190,15 @@ impl Log {
         }
     }
 
-    /// The journal knows that the cut is done.
-    async fn note_done(&self) -> Result<(), StorageError> {
+    /// Durably writes `Truncated` to the journal.
+    async fn journal_truncated(&self) -> Result<(), StorageError> {
         let Some(journal) = &self.home().journal else { return Ok(()) };
         let entry = Entry { kind: EntryKind::Truncated, ..self.synced_entry() };
-        match journal.insist(entry).await {
+        match journal.append_with_retries(entry).await {
             Journaled::Durable => Ok(()),
             Journaled::NoRoom => {
-                // A start would cut what is appended from now on.
+                // Go offline, because recovery would repeat the truncation and remove any later
+                // appends.
                 self.state.borrow_mut().offline = true;
                 Err(StorageError::Offline)
             }
@@ -197,12 +209,16 @@ impl Log {
         }
     }
 
-    /// Takes the segments out that go, and leaves of the one in which the log ends what its file says.
-    fn cut_in_memory(&self, place: LogPosition) -> Vec<LogSegment> {
+    /// Truncates the in-memory state, and returns the segments whose files must be removed. The new
+    /// active segment keeps no slabs, so it is read from its file.
+    fn truncate_in_memory(&self, place: LogPosition) -> Vec<LogSegment> {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let index = state.segments.partition_point(|segment| segment.base < place.segment);
-        assert_eq!(state.segments[index].base, place.segment, "a segment of this log");
+        assert_eq!(
+            state.segments[index].base, place.segment,
+            "the truncation point is in an existing segment"
+        );
         let mut gone: Vec<LogSegment> = state.segments.drain(index + 1..).collect();
         let mut active = LogSegment::new(place.segment);
         active.began_ms = state.segments[index].began_ms;
@@ -212,11 +228,18 @@ impl Log {
             (active.end, active.boundary, active.index) = (place.position, place.position, None);
             active.page_cache_end = state.segments[index].page_cache_end;
         }
-        assert!(place.position <= state.segments[index].end, "it is cut where it has bytes");
-        assert!(place.offset <= state.log_end, "a cut makes it shorter");
-        assert!(state.log_start <= place.offset, "what is kept is not cut");
+        assert!(
+            place.position <= state.segments[index].end,
+            "the truncation point is within its segment"
+        );
+        assert!(place.offset <= state.log_end, "a truncation never extends the log");
+        assert!(
+            state.log_start <= place.offset,
+            "the truncation point is at least the log start offset"
+        );
         let before = std::mem::replace(&mut state.segments[index], active);
-        // Its slabs go; its file too, if nothing of it stays.
+        // Its slabs are retired in any case. Its file is removed only if the truncation leaves
+        // nothing of it.
         gone.insert(0, before);
         let reached = Reached { segment: index, position: place.position, offset: place.offset };
         (state.written, state.synced) = (reached, reached);
@@ -226,9 +249,9 @@ impl Log {
         state.epochs_stored = false;
         state.check();
         state.segments[index].check();
-        assert_eq!(state.segments.len(), index + 1, "nothing follows the cut");
+        assert_eq!(state.segments.len(), index + 1, "no segment follows the truncation point");
         self.cleaned_to.set(None);
-        self.cut_from.set(self.cut_from.get().into_iter().chain([place.segment]).min());
+        self.rewritten_from.set(self.rewritten_from.get().into_iter().chain([place.segment]).min());
         self.count_slabs(state);
         if place.position > 0 {
             let kept = gone.remove(0);
@@ -246,10 +269,10 @@ pub(crate) struct KeptSegment<'a> {
     pub(crate) last_block_if_sent: Option<&'a [u8]>,
 }
 
-/// Cuts the files of a log: removes these segments, the last one first, and leaves so many bytes of the one that is
-/// kept. All of it is durable then. A power cut at any step leaves a log, perhaps a longer one, and nothing that knows
-/// more than it: without a journal no start would finish the cut.
-pub(crate) async fn cut_files(
+/// Durably removes the segments in `gone`, the last one first, and truncates `kept`. A power loss
+/// at any step leaves a valid, possibly longer log, and no index or side file that covers more than
+/// that log. This matters without a journal, where recovery would not finish the truncation.
+pub(crate) async fn truncate_files(
     dir: &Path,
     direct: bool,
     gone: &[PathBuf],
@@ -265,7 +288,7 @@ pub(crate) async fn cut_files(
     for path in gone.iter().rev() {
         remove(&path.with_extension("idx"))?;
         remove(path)?;
-        // Else this one could come back, and one before it not.
+        // Sync each removal, or this segment could reappear while an earlier one stays removed.
         sync_names(dir).await?;
     }
     if let Some(KeptSegment { path, end, last_block_if_sent }) = kept {

@@ -209,7 +209,8 @@ impl Verifier {
         }
     }
 
-    /// Gives the current batch up, and continues at the next index entry or at the segment's end.
+    /// Skips the current batch as corrupt, and continues at the next index entry or at the
+    /// segment's end.
     pub(crate) fn skip(&mut self, bounds: &Bounds<'_>) {
         // Between gaps, a batch that seems out of order may follow one whose offset is too high.
         self.corrupt_from.get_or_insert(if self.has_gaps { self.previous } else { self.batch });

@@ -151,7 +151,7 @@ impl Log {
     ) -> Option<Span> {
         let state = self.state.borrow();
         let segment = &state.segments[index];
-        if offset < state.log_start || segment.compacted.is_some() || segment.damaged_at.is_some() {
+        if offset < state.log_start || segment.compacted.is_some() || segment.corrupt_at.is_some() {
             return None;
         }
         assert!(segment.base <= offset, "the segment contains the offset");

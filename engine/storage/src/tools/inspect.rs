@@ -1,4 +1,4 @@
-//! Files of a data directory in words, and what is wrong with them.
+//! Describes a file of a log directory as text, and reports its defects, for `weir inspect`.
 
 use crate::StorageError;
 use crate::directory::catalog::Catalog;
@@ -17,21 +17,21 @@ use model::{Compression, LeaderEpoch, Offset, RecordBatch, crc32c};
 use runtime::buffer::ChunkWriter;
 use runtime::file::{File, OpenOptions};
 use runtime::fs;
-use runtime::left_memory::LeftMemory;
+use runtime::left_memory::OrphanedMemory;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
-/// How far behind a bad batch a good one is looked for.
+/// How far after an invalid batch to search for a valid one.
 const SEARCH_BYTES: usize = 8 * 1024 * 1024;
 
-/// What a file says of itself.
+/// The description of one file.
 #[derive(Debug, Default)]
 pub struct Inspected {
-    /// Several lines.
+    /// The description, in several lines.
     pub text: String,
-    /// What is wrong; empty if nothing is.
-    pub damage: Vec<String>,
+    /// The defects that were found, if any.
+    pub defects: Vec<String>,
 }
 
 macro_rules! say {
@@ -40,10 +40,10 @@ macro_rules! say {
     };
 }
 
-/// Reads one file and says what is in it; with `details` every batch, frame and entry.
+/// Reads and describes one file. With `details`, it lists every batch, frame and entry.
 ///
 /// # Errors
-/// It cannot be read, or is none of a data directory's files.
+/// The file is unreadable, or is not one of a log directory's file types.
 pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageError> {
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut out = Inspected::default();
@@ -52,7 +52,7 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
         return Ok(out);
     }
     if name.starts_with(runtime::lasting::NAME) {
-        kept(path, details, &mut out)?;
+        tail_cache(path, details, &mut out)?;
         return Ok(out);
     }
     let bytes = fs::read(path).await.map_err(|error| StorageError::of(path, "read", &error))?;
@@ -65,7 +65,7 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
         Some(b"WEIRCLND") => cleaned(&bytes, &mut out),
         Some(b"WEIRSTRT") => start(&bytes, &mut out),
         _ if name.ends_with(".idx") || name == "epochs" || name.starts_with("catalog") => {
-            out.damage.push("the file header is not valid for this file type".to_owned());
+            out.defects.push("the file header is not valid for this file type".to_owned());
         }
         _ if path.parent().is_some_and(|dir| dir.ends_with("journal")) => {
             journal(&bytes, details, &mut out);
@@ -82,7 +82,7 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
     Ok(out)
 }
 
-/// A time as people write it, UTC.
+/// Formats a time in ISO 8601, in UTC.
 #[must_use]
 pub fn time_of(unix_ms: i64) -> String {
     if unix_ms < 0 {
@@ -153,14 +153,14 @@ async fn segment(
     }
     out.text.push_str(&lines);
     if length > u64::from(walked.end) {
-        tell_rest(path, &file, length, &walked, out).await?;
+        describe_rest(path, &file, length, &walked, out).await?;
     }
-    tell_index(path, walked.end, &rebuilt, out).await;
+    describe_index(path, walked.end, &rebuilt, out).await;
     Ok(())
 }
 
-/// What follows behind the last batch.
-async fn tell_rest(
+/// Describes the bytes after the last valid batch.
+async fn describe_rest(
     path: &Path,
     file: &File,
     length: u64,
@@ -171,9 +171,9 @@ async fn tell_rest(
     if walked.rest_is_empty {
         say!(out, "  then {rest} bytes of preallocated space");
     } else {
-        let follows = good_batch_behind(path, file, walked.end, walked.log_end).await?;
+        let follows = next_valid_batch(path, file, walked.end, walked.log_end).await?;
         let place = format!("byte {} (offset {})", walked.end, walked.log_end);
-        out.damage.push(match follows {
+        out.defects.push(match follows {
             Some((position, offset)) => format!(
                 "{place}: the batch is invalid; a valid batch with offset {offset} follows at \
                  byte {position}"
@@ -187,20 +187,20 @@ async fn tell_rest(
     Ok(())
 }
 
-/// Whether a segment's index is that of its batches.
-async fn tell_index(path: &Path, end: u32, rebuilt: &SegmentIndex, out: &mut Inspected) {
+/// Reports whether a segment's stored index matches its batches.
+async fn describe_index(path: &Path, end: u32, rebuilt: &SegmentIndex, out: &mut Inspected) {
     let index_path = path.with_extension("idx");
     if let Ok(bytes) = fs::read(&index_path).await {
         match SegmentIndex::decode(&bytes, u64::from(end)) {
             Some(stored) if stored.agrees_with(rebuilt) => {
                 say!(out, "  the index matches the segment")
             }
-            Some(_) => out.damage.push(format!(
+            Some(_) => out.defects.push(format!(
                 "the index {} does not match the segment; remove the index, and the broker \
                  rebuilds it",
                 index_path.display()
             )),
-            None => out.damage.push(format!(
+            None => out.defects.push(format!(
                 "the index {} is corrupt or belongs to another log; remove it, and the broker \
                  rebuilds it",
                 index_path.display()
@@ -209,8 +209,8 @@ async fn tell_index(path: &Path, end: u32, rebuilt: &SegmentIndex, out: &mut Ins
     }
 }
 
-/// The first whole batch behind `from` with an offset above what is missing.
-async fn good_batch_behind(
+/// Finds the first valid batch after position `from` whose base offset is above `missing`.
+async fn next_valid_batch(
     path: &Path,
     file: &File,
     from: u32,
@@ -222,7 +222,7 @@ async fn good_batch_behind(
     read.map_err(|error| StorageError::of(path, "read", &error))?;
     let bytes = writer.bytes();
     let found = (0..bytes.len()).find_map(|at| {
-        // The magic byte first: most positions are ruled out by it.
+        // Check the magic byte first, which rules out most positions.
         if bytes.get(at + 16) != Some(&2) {
             return None;
         }
@@ -233,7 +233,7 @@ async fn good_batch_behind(
     Ok(found)
 }
 
-/// The body of a file that ends with a CRC over it.
+/// The body of a file that ends with its CRC, if the CRC matches.
 fn checked(bytes: &[u8]) -> Option<&[u8]> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     (u32::from_be_bytes(*crc) == crc32c::checksum(body)).then_some(body)
@@ -246,7 +246,7 @@ fn producers(bytes: &[u8], out: &mut Inspected) {
     };
     match checked(bytes).and_then(number) {
         Some((end, known)) => say!(out, "producers known at offset {end}: {known}"),
-        None => out.damage.push(
+        None => out.defects.push(
             "the producer snapshot is corrupt; the broker reads the whole log at its next startup"
                 .to_owned(),
         ),
@@ -257,7 +257,7 @@ fn cleaned(bytes: &[u8], out: &mut Inspected) {
     let offset = |body: &[u8]| Some(i64::from_be_bytes(body.get(8..16)?.try_into().ok()?));
     match checked(bytes).and_then(offset) {
         Some(offset) => say!(out, "compacted up to offset {offset}"),
-        None => out.damage.push(
+        None => out.defects.push(
             "the compaction checkpoint is corrupt; the broker compacts the whole log again"
                 .to_owned(),
         ),
@@ -266,7 +266,7 @@ fn cleaned(bytes: &[u8], out: &mut Inspected) {
 
 fn superblock(bytes: &[u8], out: &mut Inspected) {
     match Superblock::decode(bytes) {
-        Err(why) => out.damage.push(why),
+        Err(why) => out.defects.push(why),
         Ok(superblock) => {
             say!(
                 out,
@@ -297,7 +297,7 @@ fn superblock(bytes: &[u8], out: &mut Inspected) {
 
 fn catalog(bytes: &[u8], details: bool, out: &mut Inspected) {
     let Some(catalog) = Catalog::decode(bytes) else {
-        out.damage.push("the checksum does not match".to_owned());
+        out.defects.push("the checksum does not match".to_owned());
         return;
     };
     say!(
@@ -318,7 +318,7 @@ fn catalog(bytes: &[u8], details: bool, out: &mut Inspected) {
 
 fn index(bytes: &[u8], details: bool, out: &mut Inspected) {
     let Some(index) = SegmentIndex::decode(bytes, u64::MAX) else {
-        out.damage.push(
+        out.defects.push(
             "the checksum or lengths do not match; remove the file, and the broker rebuilds it"
                 .into(),
         );
@@ -344,13 +344,13 @@ fn index(bytes: &[u8], details: bool, out: &mut Inspected) {
 fn start(bytes: &[u8], out: &mut Inspected) {
     match decode_start(bytes) {
         Some(offset) => say!(out, "log start offset {offset}"),
-        None => out.damage.push("the checksum does not match".to_owned()),
+        None => out.defects.push("the checksum does not match".to_owned()),
     }
 }
 
 fn epochs(bytes: &[u8], out: &mut Inspected) {
     let Some(epochs) = LeaderEpochs::decode(bytes) else {
-        out.damage.push(
+        out.defects.push(
             "the checksum does not match; remove the file, and the broker rebuilds it".into(),
         );
         return;
@@ -361,19 +361,19 @@ fn epochs(bytes: &[u8], out: &mut Inspected) {
     }
 }
 
-fn kept(path: &Path, details: bool, out: &mut Inspected) -> Result<(), StorageError> {
-    let damaged = std::cell::Cell::new(0);
+fn tail_cache(path: &Path, details: bool, out: &mut Inspected) -> Result<(), StorageError> {
+    let corrupt = std::cell::Cell::new(0);
     let is_whole = |label: &_| {
-        damaged.set(damaged.get() + usize::from(!is_label(label)));
+        corrupt.set(corrupt.get() + usize::from(!is_label(label)));
         is_label(label)
     };
     let read =
-        LeftMemory::open(path).and_then(|memory| Ok((memory.chunks(is_whole)?, memory.owner)));
+        OrphanedMemory::open(path).and_then(|memory| Ok((memory.chunks(is_whole)?, memory.owner)));
     let (chunks, owner) = read.map_err(|error| StorageError::of(path, "read", &error))?;
-    if damaged.get() > 0 {
-        out.damage.push(format!(
+    if corrupt.get() > 0 {
+        out.defects.push(format!(
             "the descriptors of {} slabs are corrupt; recovery skips these slabs",
-            damaged.get()
+            corrupt.get()
         ));
     }
     let slabs: Vec<_> = chunks.iter().filter_map(KeptSlab::of).collect();
@@ -412,8 +412,9 @@ fn journal(bytes: &[u8], details: bool, out: &mut Inspected) {
         count(EntryKind::LogStart),
         if count(EntryKind::PreviousDone) > 0 { "; older files are obsolete" } else { "" }
     );
-    for at in &found.rotten {
-        out.damage.push(format!("a frame at byte {at} is unreadable, and later frames are intact"));
+    for at in &found.corrupt {
+        out.defects
+            .push(format!("a frame at byte {at} is unreadable, and later frames are intact"));
     }
     let last = found.frames.len() - 1;
     for (number, (at, frame)) in found.frames.iter().enumerate() {
@@ -434,9 +435,9 @@ fn journal(bytes: &[u8], details: bool, out: &mut Inspected) {
                     entry.len
                 );
             }
-            if !frame.is_whole(index, &bytes[*at..*at + frame.bytes]) {
+            if !frame.is_intact(index, &bytes[*at..*at + frame.bytes]) {
                 let torn = if number == last { " (torn, if no later file follows)" } else { "" };
-                out.damage.push(format!(
+                out.defects.push(format!(
                     "the data of {} at byte {} is corrupt{torn}",
                     entry.partition,
                     at + data

@@ -1,6 +1,7 @@
-//! Looks through a whole data directory without changing it; cuts what an operator gave up.
+//! Checks a whole log directory without changing it, and removes the data that the operator chose
+//! to discard, for `weir repair`.
 //!
-//! The broker must be stopped: the caller holds the directory's lock.
+//! The broker must be stopped, and the caller holds the directory's lock.
 
 use crate::StorageError;
 use crate::directory::data_dir::DataDir;
@@ -27,56 +28,57 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Size of a journal file that a repair leaves; the next start makes it as large as configured.
+/// The size of the journal files that a repair writes. The broker later resizes them as configured.
 const JOURNAL_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Damage of one partition.
+/// The corruption of one partition.
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// Which.
+    /// The corrupt partition.
     pub partition: TopicPartition,
-    /// What is wrong, and where.
+    /// The defect and its location.
     pub what: StorageError,
-    /// Records below are whole: what a cut keeps.
+    /// The records below this offset are intact, and a truncation keeps them.
     pub keeps_below: Offset,
-    /// Records were acknowledged as durable up to here, as far as anyone knows.
+    /// The highest offset below which records are known to have been durable.
     pub known_below: Offset,
-    /// The segment and the position at which a cut would cut; `None`: nothing to cut, only the
-    /// memory of what is missing.
-    cut: Option<(Offset, u32)>,
+    /// The segment's base offset and the position at which to truncate. It is `None` if no file
+    /// needs truncating, and only the journal's record of the loss must be cleared.
+    truncate_at: Option<(Offset, u32)>,
 }
 
-/// What was looked at.
+/// The result of checking a log directory.
 #[derive(Debug, Default)]
 pub struct Examined {
-    /// Damage, by partition.
+    /// The corruption that was found, at most one finding per partition.
     pub findings: Vec<Finding>,
-    /// Partitions.
+    /// The number of partitions that were checked.
     pub partitions: usize,
-    /// Segments.
+    /// The number of segments that were checked.
     pub segments: usize,
-    /// Bytes of their batches.
+    /// The size of their valid batches.
     pub bytes: u64,
-    /// Batches that are whole and hold what no reader gets past, as their clients sent it.
+    /// The batches with a valid CRC whose records no consumer can decode, because the client sent
+    /// them that way.
     pub unreadable: Vec<Unreadable>,
 }
 
-/// Batches of a partition whose records cannot be read.
+/// The batches of one partition whose records cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable {
-    /// Which.
+    /// The partition of these batches.
     pub partition: TopicPartition,
-    /// The first one's base offset.
+    /// The base offset of the first such batch.
     pub first: Offset,
-    /// How many.
+    /// The number of such batches.
     pub batches: u64,
 }
 
-/// Reads every batch of every partition under `data_dir` and compares with what the journals know, of which
-/// `known` must be there.
+/// Reads every batch of every partition under `data_dir`, and compares the logs with the journals.
+/// The journals in `known` must exist.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub async fn examine(
     data_dir: &Path,
     known: &KnownJournals,
@@ -119,7 +121,8 @@ async fn examine_partition(
         let segment = LogSegment::of(&files, base);
         let path = segment.log_path(dir);
         let finding = |position: u32, keeps: Offset, what| {
-            // Of a compacted segment, whose name says where it ends, nothing is kept.
+            // Nothing of a corrupt compacted segment is kept, because its name fixes its end
+            // offset.
             let whole = segment.compacted.is_some();
             Finding {
                 partition,
@@ -130,7 +133,7 @@ async fn examine_partition(
                 },
                 keeps_below: if whole { base } else { keeps },
                 known_below: known_below.max(bases.last().copied().unwrap_or_default()),
-                cut: Some((base, if whole { 0 } else { position })),
+                truncate_at: Some((base, if whole { 0 } else { position })),
             }
         };
         if base != next {
@@ -141,7 +144,7 @@ async fn examine_partition(
         examined.bytes += u64::from(walked.end);
         next = walked.log_end;
         match bases.get(number + 1).copied() {
-            // Deleted, and about to be removed.
+            // This segment is below the log start offset, and about to be removed.
             Some(to) if to <= log_start => next = to,
             Some(to) if to != next => {
                 return Ok(Some(finding(walked.end, next, "the batch is invalid or out of order")));
@@ -161,7 +164,7 @@ async fn examine_partition(
     Ok(of_all_segments(partition, dir, notes, next, bases.is_empty()))
 }
 
-/// What is wrong with a partition whose segments are in order.
+/// Checks a partition whose segments are valid for a journal loss or for missing segments.
 fn of_all_segments(
     partition: TopicPartition,
     dir: &Path,
@@ -170,10 +173,15 @@ fn of_all_segments(
     has_none: bool,
 ) -> Option<Finding> {
     let known_below = notes.durable();
-    let finding =
-        |what: StorageError| Finding { partition, what, keeps_below: end, known_below, cut: None };
-    if let Some(damage) = &notes.damage {
-        return Some(finding(damage.clone()));
+    let finding = |what: StorageError| Finding {
+        partition,
+        what,
+        keeps_below: end,
+        known_below,
+        truncate_at: None,
+    };
+    if let Some(error) = &notes.corruption {
+        return Some(finding(error.clone()));
     }
     let log_start = notes.log_start.unwrap_or_default();
     if has_none && with_journal(log_start, notes) < known_below {
@@ -184,7 +192,7 @@ fn of_all_segments(
     None
 }
 
-/// Where the log ends once what is still only in the journal is put behind `end`.
+/// The log end offset after the journaled appends that continue `end` are applied.
 fn with_journal(end: Offset, notes: &PartitionNotes) -> Offset {
     notes.appends.iter().fold(
         end,
@@ -199,30 +207,31 @@ fn files_of(dir: &Path) -> Result<SegmentFiles, StorageError> {
     Ok(SegmentFiles::of(&names))
 }
 
-/// An empty file beside the segments of a log that `mend` has truncated. The next start removes it,
+/// An empty side file of a log that `repair_partitions` has truncated. The next start removes it,
 /// after a tiered partition has taken back what the bucket has.
 pub const TRUNCATED_FILE: &str = "truncated";
 
-/// What an operator gave up of a partition.
+/// The data of a partition that the operator chose to discard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GivenUp {
-    /// All from its damage on.
-    FromDamage,
-    /// The records of batches that cannot be read: the batches stay, empty.
+pub enum Discard {
+    /// Everything from the first corruption on.
+    FromCorruption,
+    /// The records of the batches that cannot be decoded. The batches stay, empty.
     Unreadable,
 }
 
-/// Cuts partitions in front of their damage, or empties their unreadable batches, and makes the journals forget what
-/// is lost. What goes is copied to `quarantine` first. Everything else stays as it is.
+/// Truncates the selected partitions before their corruption, or empties their undecodable batches,
+/// and clears the lost data from the journals. Discarded data is first copied to `quarantine`.
+/// Other partitions keep all their data. Returns the quarantine directories.
 ///
 /// # Errors
-/// The disk's.
-pub async fn mend(
+/// An I/O error.
+pub async fn repair_partitions(
     data_dir: &Path,
-    given_up: &BTreeMap<TopicPartition, GivenUp>,
+    discards: &BTreeMap<TopicPartition, Discard>,
     found: &Replay,
 ) -> Result<Vec<PathBuf>, StorageError> {
-    // A cluster must not count on what is given up here.
+    // The cluster must no longer assume that this broker has all acknowledged data.
     notes::remove(data_dir, STOPPED_IN_EPOCH).await?;
     let cache = TailCache::new(0);
     let start = found.start_of(0);
@@ -234,16 +243,17 @@ pub async fn mend(
     for partition in names.iter().filter_map(|name| TopicPartition::parse(name)) {
         let notes = &found.notes_of(partition);
         let bare = PartitionNotes { log_start: notes.log_start, ..PartitionNotes::default() };
-        let given_up = given_up.get(&partition);
-        if given_up.is_some() {
+        let discard = discards.get(&partition);
+        if discard.is_some() {
             let dir = home.partition_path(partition);
             let mut bases = files_of(&dir)?.bases;
             apply(&home, &dir, notes, &mut bases).await?;
         }
-        let notes = match given_up {
+        let notes = match discard {
             None => notes,
-            Some(GivenUp::FromDamage) => {
-                // The journal may have mended the end: what is cut is looked for again, as far as the log must go.
+            Some(Discard::FromCorruption) => {
+                // The journaled bytes may have repaired the end, so search for the corruption
+                // again, up to the durable offset.
                 let dir = home.partition_path(partition);
                 notes::put(&[&dir], TRUNCATED_FILE, "").await?;
                 let known = PartitionNotes { missed_below: Some(notes.durable()), ..bare.clone() };
@@ -251,14 +261,14 @@ pub async fn mend(
                 let again =
                     examine_partition(partition, &dir, (&known, synced(notes)), &mut ignored)
                         .await?;
-                if let Some((base, position)) = again.and_then(|finding| finding.cut) {
+                if let Some((base, position)) = again.and_then(|finding| finding.truncate_at) {
                     kept.push(quarantine(data_dir, &dir, partition, base, position).await?);
                 }
                 &bare
             }
-            Some(GivenUp::Unreadable) => {
-                // Its segments are about to be written anew: from now on no journal says where in them anything
-                // lies, only how far the log must go.
+            Some(Discard::Unreadable) => {
+                // The segments are about to be rewritten, so the journal must no longer record
+                // positions in them, only the durable offset.
                 let known = PartitionNotes { missed_below: Some(notes.durable()), ..bare };
                 journal.carry(partition, known.carried(partition));
                 continue;
@@ -277,10 +287,10 @@ pub async fn mend(
         log.close().await?;
     }
     journal.close().await?;
-    // All that the journals knew is in this one now, and no start is to look for another.
-    DataDir::note_repaired(data_dir, journal.known().into_iter().collect()).await?;
+    // This journal now has the state of all the others, so recovery must not require those.
+    DataDir::record_repair(data_dir, journal.known().into_iter().collect()).await?;
     remove_journals_but_the_first(data_dir, found).await?;
-    for (partition, _) in given_up.iter().filter(|(_, what)| **what == GivenUp::Unreadable) {
+    for (partition, _) in discards.iter().filter(|(_, what)| **what == Discard::Unreadable) {
         kept.extend(
             empty_unreadable(data_dir, &home.partition_path(*partition), *partition).await?,
         );
@@ -288,7 +298,7 @@ pub async fn mend(
     Ok(kept)
 }
 
-/// All that was in them is in the journal of shard 0 now.
+/// Removes the journals of all shards but 0, whose journal now has their state.
 async fn remove_journals_but_the_first(
     data_dir: &Path,
     found: &Replay,
@@ -302,16 +312,17 @@ async fn remove_journals_but_the_first(
     fs::sync_dir(&dir).await.map_err(|error| StorageError::of(&dir, "sync", &error))
 }
 
-/// Copies what memory has of a partition that is to be cut, and says where to: a start drops what does not follow on the cut.
+/// Copies the shared-memory slabs of a partition that is to be truncated to `quarantine`, and
+/// returns the directory. Recovery drops batches that do not continue the truncated log.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error.
 pub async fn quarantine_kept(
     data_dir: &Path,
     partition: TopicPartition,
     slabs: &[KeptSlab],
 ) -> Result<PathBuf, StorageError> {
-    assert!(!slabs.is_empty(), "there is something to keep");
+    assert!(!slabs.is_empty(), "there is at least one slab");
     let to = quarantine_dir(data_dir, partition)?;
     for KeptSlab { segment, position, bytes } in slabs {
         let path = to.join(format!("{:020}-{position}-{}.memory", segment.0, bytes.len()));
@@ -322,16 +333,16 @@ pub async fn quarantine_kept(
     Ok(to)
 }
 
-/// A new directory for what goes of a partition.
+/// Creates a directory under `quarantine` for a partition's discarded data.
 fn quarantine_dir(data_dir: &Path, partition: TopicPartition) -> Result<PathBuf, StorageError> {
     let to = data_dir.join("quarantine").join(format!("{partition}-{}", clock::unix_ms()));
     fs::create_dir_all(&to).map_err(|error| StorageError::of(&to, "mkdir", &error))?;
     Ok(to)
 }
 
-/// The segments, once what was replaced cannot come back and what was known of the log, which may not be so any more,
-/// is gone.
-fn forget_known(dir: &Path) -> Result<SegmentFiles, StorageError> {
+/// Removes superseded segments, so that they cannot become valid again, and the side files that the
+/// repair may outdate. Returns the segment files.
+fn remove_stale_files(dir: &Path) -> Result<SegmentFiles, StorageError> {
     let files = files_of(dir)?;
     let known = ["producers", "cleaned"].map(str::to_owned);
     for name in files.obsolete.iter().chain(&known) {
@@ -340,20 +351,21 @@ fn forget_known(dir: &Path) -> Result<SegmentFiles, StorageError> {
     Ok(files)
 }
 
-/// Where a batch that cannot be read lies, and what takes its place.
+/// The positions of an undecodable batch, and the empty batch that replaces it.
 struct Emptied {
     from: u32,
     to: u32,
     with: Vec<u8>,
 }
 
-/// Puts an empty batch in the place of each one that cannot be read: offsets and producers' sequences stay as they are.
+/// Replaces each undecodable batch with an empty one, which preserves offsets and producer
+/// sequences.
 async fn empty_unreadable(
     data_dir: &Path,
     dir: &Path,
     partition: TopicPartition,
 ) -> Result<Option<PathBuf>, StorageError> {
-    let (files, mut to) = (forget_known(dir)?, None);
+    let (files, mut to) = (remove_stale_files(dir)?, None);
     let mut scratch = Vec::new();
     for &base in &files.bases {
         let segment = LogSegment::of(&files, base);
@@ -385,7 +397,7 @@ async fn empty_unreadable(
         };
         copy(&path, &segment.log_path(to)).await?;
         fs::sync_dir(to).await.map_err(|error| StorageError::of(to, "sync", &error))?;
-        // It counts once it has the segment's name: all of it, or nothing.
+        // Write a temporary file, so that the rename replaces the segment atomically.
         let unfinished = path.with_extension(format!("log.{UNFINISHED}"));
         let _ = fs::remove_file(&unfinished);
         let target = open_file(&unfinished, false, true)?;
@@ -413,7 +425,8 @@ async fn empty_unreadable(
     Ok(to)
 }
 
-/// Copies what lies behind a cut, then cuts.
+/// Copies the affected segments to `quarantine`, and then truncates the log at `position` of
+/// segment `base`.
 async fn quarantine(
     data_dir: &Path,
     dir: &Path,
@@ -422,7 +435,7 @@ async fn quarantine(
     position: u32,
 ) -> Result<PathBuf, StorageError> {
     let to = quarantine_dir(data_dir, partition)?;
-    let files = forget_known(dir)?;
+    let files = remove_stale_files(dir)?;
     let bases = files.bases.clone();
     for base in bases.iter().filter(|other| **other >= base) {
         let segment = LogSegment::of(&files, *base);
@@ -440,7 +453,7 @@ async fn quarantine(
             if goes {
                 continue;
             }
-            // The log begins where it did, with nothing in it.
+            // Keep an empty first segment, so that the log start offset does not change.
             path = LogSegment::new(*later).log_path(dir);
         }
         let file = open_file(&path, false, segment.compacted.is_some())?;
@@ -461,7 +474,8 @@ async fn copy(from: &Path, to: &Path) -> Result<(), StorageError> {
     target.sync(false).await.map_err(|error| StorageError::of(to, "fsync", &error))
 }
 
-/// Copies a range, as far as the file goes, to a position; returns the one behind it.
+/// Copies a range, up to the end of the source file, to position `at` of the target. Returns the
+/// position after it.
 async fn copy_range(
     (source, from): (&File, &Path),
     range: Range<u64>,

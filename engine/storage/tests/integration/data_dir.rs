@@ -1,4 +1,4 @@
-//! A data directory across versions of the format: read, brought up, or refused by number.
+//! Tests that a log directory of each format version is read, upgraded or refused.
 
 use model::BrokerId;
 use model::crc32c;
@@ -16,12 +16,12 @@ fn copies() -> [std::path::PathBuf; 2] {
     [0, 1].map(|copy| Path::new("/d").join(format!("superblock.{copy}")))
 }
 
-/// Makes these copies look as if a program of that version had written them.
+/// Rewrites these superblock copies as if a release with that format version had written them.
 async fn set_version(copies: &[std::path::PathBuf], version: u32) {
     for copy in copies {
         let mut bytes = runtime::fs::read(copy).await.unwrap();
         if version < 4 {
-            // Those before did not know journals, and were no longer than they had to be.
+            // Before version 4, a superblock had no list of journals and no padding.
             bytes.truncate(65);
         }
         bytes[VERSION_AT..VERSION_AT + 4].copy_from_slice(&version.to_be_bytes());
@@ -47,7 +47,7 @@ fn on_a_disk(body: impl Future<Output = ()> + 'static) {
 }
 
 #[test]
-fn an_older_directory_is_read_and_both_copies_are_brought_up() {
+fn older_directory_is_read_and_both_superblocks_are_upgraded() {
     for version in 2..=5 {
         on_a_disk(async move {
             for _ in 0..2 {
@@ -56,12 +56,12 @@ fn an_older_directory_is_read_and_both_copies_are_brought_up() {
             }
             let mut dir = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
             let journals = vec![KnownJournal { shard: 0, id: 7, sequence: 1 }];
-            dir.note_journals(journals.clone()).await.unwrap();
+            dir.record_journals(journals.clone()).await.unwrap();
             dir.close_clean().await.unwrap();
             set_version(&copies(), version).await;
             let mut opened = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
             assert!(opened.was_clean() && opened.superblock().incarnation == 4);
-            // Those before version 4 named no journals.
+            // Versions before 4 list no journals.
             let named = if version < 4 { Vec::new() } else { journals };
             assert_eq!(opened.superblock().journals.journals, named, "of version {version}");
             assert_eq!(formats().await, [5, 5]);
@@ -77,7 +77,7 @@ fn an_older_directory_is_read_and_both_copies_are_brought_up() {
 }
 
 #[test]
-fn another_version_is_refused_by_its_number_even_beside_a_copy_that_could_be_read() {
+fn unsupported_format_version_is_refused_even_if_the_other_copy_is_readable() {
     on_a_disk(async {
         for _ in 0..2 {
             DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().close_clean().await.unwrap();
@@ -101,13 +101,14 @@ fn another_version_is_refused_by_its_number_even_beside_a_copy_that_could_be_rea
 }
 
 #[test]
-fn a_directory_without_superblocks_that_holds_something_is_not_taken_for_new() {
+fn directory_with_partitions_but_no_superblock_is_corrupt_not_new() {
     on_a_disk(async {
         let first =
             DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().superblock().incarnation;
         for copy in copies() {
             runtime::fs::remove_file(&copy).unwrap();
-            // One copy is enough; and the other may have known of one start more.
+            // One copy is enough. The incarnation skips one, because the lost copy may have been
+            // newer.
             let next =
                 DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().superblock().incarnation;
             assert!(next > first + 1, "{next}");
@@ -126,9 +127,9 @@ fn a_directory_without_superblocks_that_holds_something_is_not_taken_for_new() {
     });
 }
 
-/// What the disk did not take is not taken for noted: the journals are noted when it is tried again.
+/// A failed write must not count as recorded, or the retry would skip it.
 #[test]
-fn journals_whose_note_failed_are_noted_when_it_is_tried_again() {
+fn journal_list_is_written_again_after_a_failed_superblock_write() {
     for verb in [Verb::Write, Verb::Sync] {
         let disk = Disk::default();
         let simulation = Simulation::new(disk.clone(), 1);
@@ -137,9 +138,9 @@ fn journals_whose_note_failed_are_noted_when_it_is_tried_again() {
             let journals = vec![KnownJournal { shard: 0, id: 7, sequence: 1 }];
             let path = "superblock".to_owned();
             disk.add_fault(Fault { verb, path, after: 0, times: 1, errno: 12 });
-            assert!(dir.note_journals(journals.clone()).await.is_err(), "{verb:?}");
+            assert!(dir.record_journals(journals.clone()).await.is_err(), "{verb:?}");
             assert_eq!(disk.clear_faults(), 1);
-            dir.note_journals(journals.clone()).await.unwrap();
+            dir.record_journals(journals.clone()).await.unwrap();
             drop(dir);
             let (_lock, superblock) = DataDir::hold(Path::new("/d")).await.unwrap();
             assert_eq!(superblock.journals.journals, journals, "{verb:?}");

@@ -1,4 +1,5 @@
-//! What a start makes of its data directories, in the twin: catalogs that are behind, partitions that nobody knows.
+//! Tests recovery of log directories on the simulated runtime: outdated catalogs, unknown
+//! partitions, and moves between directories.
 
 use model::record_batch::BatchBuilder;
 use model::{
@@ -18,7 +19,7 @@ use storage::directory::data_dirs::{Found, Place, Recovery, find};
 use storage::directory::log_manager::{LogManagerConfig, SharedDir, begin_journals};
 use storage::{Log, LogManager, TailCache};
 
-fn on_twin<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
+fn simulate<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
     let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
     machine.block_on(body).unwrap()
 }
@@ -27,19 +28,19 @@ fn id(topic: u8, partition: i32) -> TopicPartition {
     TopicPartition { topic_id: TopicId([topic; 16]), partition: PartitionIndex(partition) }
 }
 
-async fn make(dir: &str, id: TopicPartition, holds: bool) -> PathBuf {
+async fn create_partition(dir: &str, id: TopicPartition, has_records: bool) -> PathBuf {
     let path = Path::new(dir).join("partitions").join(id.to_string());
     fs::create_dir_all(&path).unwrap();
-    if holds {
+    if has_records {
         fs::replace(&path.join("00000000000000000000.log"), &[1; 4096]).await.unwrap();
     }
     path
 }
 
 #[test]
-fn what_no_catalog_knows_is_kept_and_told_and_what_holds_records_is_known_again() {
+fn recovery_keeps_unknown_partitions_and_relists_those_with_records() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
         drop(find(&paths, BrokerId(1)).await.unwrap());
         let topic = Topic {
@@ -53,46 +54,46 @@ fn what_no_catalog_knows_is_kept_and_told_and_what_holds_records_is_known_again(
         catalog.topics.push(topic);
         catalog.deleted.push(TopicId([3; 16]));
         assert!(catalog.store(&[&paths[0]]).await.unwrap().is_empty());
-        make("/a", id(1, 0), true).await;
-        let grown = make("/b", id(1, 1), true).await;
-        let unused = make("/b", id(1, 5), false).await;
-        let unknown = make("/a", id(2, 0), true).await;
-        let never = make("/a", id(2, 1), false).await;
-        let deleted = make("/b", id(3, 0), true).await;
+        create_partition("/a", id(1, 0), true).await;
+        let grown = create_partition("/b", id(1, 1), true).await;
+        let unused = create_partition("/b", id(1, 5), false).await;
+        let unknown = create_partition("/a", id(2, 0), true).await;
+        let never = create_partition("/a", id(2, 1), false).await;
+        let deleted = create_partition("/b", id(3, 0), true).await;
         let found = find(&paths, BrokerId(1)).await.unwrap();
         let is_there = |path: &Path| fs::list(path).is_ok();
         assert!(is_there(&grown) && is_there(&unknown), "records are kept");
         assert!(!is_there(&unused) && !is_there(&never) && !is_there(&deleted));
-        assert_eq!(found.catalog.topics[0].partitions, 2, "the catalog was behind");
+        assert_eq!(found.catalog.topics[0].partitions, 2, "the partition count was raised");
         let places: Vec<_> = found.places.into_iter().collect();
         assert_eq!(places, [(id(1, 0), Place::In(0)), (id(1, 1), Place::In(1))]);
         let told = found.warnings.join("\n");
         assert!(told.contains(&TopicId([2; 16]).to_string()), "{told}");
-        assert_eq!(found.catalog.deleted.len(), 1, "another copy may still have it");
-        // What is in two places is in neither.
+        assert_eq!(found.catalog.deleted.len(), 1, "another copy may still list the deleted topic");
+        // A partition with records in two directories has no usable location.
         drop(found.dirs);
-        make("/b", id(1, 0), true).await;
+        create_partition("/b", id(1, 0), true).await;
         let found = find(&paths, BrokerId(1)).await.unwrap();
         assert!(matches!(found.places[&id(1, 0)], Place::InSeveral(_)));
-        assert!(found.catalog.deleted.is_empty(), "nothing of it is left anywhere");
+        assert!(found.catalog.deleted.is_empty(), "no directory holds the deleted topic");
     });
 }
 
 #[test]
-fn a_directory_that_is_away_keeps_its_deleted_topics_from_being_forgotten() {
+fn deleted_topics_stay_listed_while_a_directory_is_missing() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
         drop(find(&paths, BrokerId(1)).await.unwrap());
         let mut catalog = Catalog::load(&[&paths[0]]).await.unwrap();
         catalog.generation += 1;
         catalog.deleted.push(TopicId([3; 16]));
         assert!(catalog.store(&[&paths[0]]).await.unwrap().is_empty());
-        let deleted = make("/b", id(3, 0), true).await;
-        let unused = make("/a", id(9, 0), false).await;
+        let deleted = create_partition("/b", id(3, 0), true).await;
+        let unused = create_partition("/a", id(9, 0), false).await;
         let alone = find(&paths[..1], BrokerId(1)).await.unwrap();
         assert_eq!(alone.catalog.deleted, [TopicId([3; 16])]);
-        assert!(fs::list(&unused).is_ok(), "the catalog that is away may know its topic");
+        assert!(fs::list(&unused).is_ok(), "the missing directory's catalog may list the topic");
         assert!(!alone.is_complete());
         drop(alone);
         find(&paths, BrokerId(1)).await.unwrap();
@@ -100,23 +101,24 @@ fn a_directory_that_is_away_keeps_its_deleted_topics_from_being_forgotten() {
     });
 }
 
-/// What a start puts in place and cannot make durable stays in the journal, which is not begun anew.
+/// If recovery cannot sync what it replayed, the old journal must stay valid and keep those
+/// records.
 #[test]
-fn a_directory_that_fails_while_logs_are_opened_keeps_its_journal() {
-    (0..8).for_each(a_start_that_cannot_sync_keeps_the_journal);
+fn directory_that_fails_during_recovery_keeps_its_journal() {
+    (0..8).for_each(check_failed_recovery_sync);
 }
 
-fn a_start_that_cannot_sync_keeps_the_journal(seed: u64) {
+fn check_failed_recovery_sync(seed: u64) {
     let disk = Disk::default();
     let life = async |fails: bool| {
         let mut found = find(&[PathBuf::from("/a")], BrokerId(1)).await.unwrap();
         if found.catalog.topics.is_empty() {
             store_t(&mut found.catalog).await;
-            make("/a", id_of_t(), false).await;
+            create_partition("/a", id_of_t(), false).await;
             fs::sync_dir(Path::new("/a/partitions")).await.unwrap();
             found.places.insert(id_of_t(), Place::In(0));
         }
-        let Begun { mut dirs, shared, recovery, manager } = begin(found);
+        let TestNode { mut dirs, shared, recovery, manager } = begin(found);
         if fails {
             let (verb, path, errno) = (Verb::Sync, "/a".to_owned(), 5);
             disk.add_fault(Fault { verb, path, after: 0, times: 1, errno });
@@ -129,7 +131,8 @@ fn a_start_that_cannot_sync_keeps_the_journal(seed: u64) {
         let log = Rc::clone(&opened[0].log);
         if !fails && log.log_end() == Offset::ZERO {
             append(&log, b"journaled").await;
-            // As long as another directory waits for space this is tried again: what runs goes on as it is.
+            // A broker repeats this call while another directory waits for space. A running journal
+            // must be unaffected.
             let on_failure = |_: usize, error: &storage::StorageError| panic!("{error}");
             begin_journals(&mut dirs, 1, on_shard, on_failure).await;
         }
@@ -137,12 +140,12 @@ fn a_start_that_cannot_sync_keeps_the_journal(seed: u64) {
         drop((opened, log));
         end
     };
-    assert_eq!(on_twin(&disk, life(false)), Offset(1));
+    assert_eq!(simulate(&disk, life(false)), Offset(1));
     disk.kill();
-    on_twin(&disk, life(true));
+    simulate(&disk, life(true));
     disk.clear_faults();
     disk.power_cut(seed);
-    assert_eq!(on_twin(&disk, life(false)), Offset(1), "what was acknowledged is there");
+    assert_eq!(simulate(&disk, life(false)), Offset(1), "the acknowledged record survives");
 }
 
 fn id_of_t() -> TopicPartition {
@@ -156,15 +159,15 @@ async fn store_t(catalog: &mut Catalog) {
     assert!(catalog.store(&[Path::new("/a")]).await.unwrap().is_empty());
 }
 
-struct Begun {
+struct TestNode {
     dirs: Vec<DataDir>,
     shared: Vec<SharedDir>,
     recovery: Recovery,
     manager: LogManager,
 }
 
-/// The only shard of a node with what was found.
-fn begin(found: Found) -> Begun {
+/// Builds a node with one shard from the directories that were found.
+fn begin(found: Found) -> TestNode {
     let (dirs, recovery) = found.split();
     let shared = |(dir, reserve): &(DataDir, Arc<_>)| SharedDir {
         path: dir.path().to_owned(),
@@ -183,10 +186,10 @@ fn begin(found: Found) -> Begun {
     };
     let cache = TailCache::new(1 << 20);
     let manager = LogManager::new(&shared, &recovery.replays, &cache, &config);
-    Begun { dirs, shared, recovery, manager }
+    TestNode { dirs, shared, recovery, manager }
 }
 
-/// Appends a record, durably.
+/// Appends a record and makes it durable.
 async fn append(log: &Log, value: &[u8]) {
     let mut builder = BatchBuilder::default();
     builder.begin(1);
@@ -197,28 +200,30 @@ async fn append(log: &Log, value: &[u8]) {
     while log.flush(true).await.unwrap().durable < log.log_end() {}
 }
 
-/// A cluster's controllers move a partition away, and back: the journals still know the log that went.
+/// A reassignment removes a partition and later returns it, while the journal still has entries of
+/// the old log.
 #[test]
-fn a_partition_that_comes_back_begins_anew() {
+fn recreated_partition_ignores_the_journal_entries_of_its_predecessor() {
     let disk = Disk::default();
     let settings = LogSettings::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let mut found = find(&[PathBuf::from("/a")], BrokerId(1)).await.unwrap();
         store_t(&mut found.catalog).await;
-        let Begun { mut dirs, manager, .. } = begin(found);
+        let TestNode { mut dirs, manager, .. } = begin(found);
         let on_shard = async |_, step| manager.step(&step, &[]).await;
         begin_journals(&mut dirs, 1, on_shard, |_, error| panic!("{error}")).await;
-        // Whoever read from it may still have it.
+        // A reader may still hold the old log.
         let mut held = Vec::new();
         for (lives, records) in [(1, 9), (2, 2)] {
-            manager.make(&[id_of_t()], |_| lives > 1).await.unwrap();
+            manager.prepare(&[id_of_t()], |_| lives > 1).await.unwrap();
             let log = manager.create(id_of_t(), settings).unwrap();
             for _ in 0..records {
                 append(&log, format!("of log {lives}").as_bytes()).await;
             }
             if lives == 1 {
                 log.delete_below(Offset(5)).await.unwrap();
-                // Too large for the journal: that is to be told how far the segments are synced, and has not been yet.
+                // This append bypasses the journal, so its `Synced` entry is still queued when the
+                // log is removed.
                 append(&log, &[b'x'; 300_000]).await;
                 manager.remove(&log).await.unwrap();
                 manager.sync_removed().await.unwrap();
@@ -227,9 +232,9 @@ fn a_partition_that_comes_back_begins_anew() {
         }
     });
     disk.power_cut(1);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let found = find(&[PathBuf::from("/a")], BrokerId(1)).await.unwrap();
-        let Begun { recovery, manager, .. } = begin(found);
+        let TestNode { recovery, manager, .. } = begin(found);
         let opened = manager.open(vec![(id_of_t(), settings)], &recovery).await;
         assert!(manager.refusals().is_empty(), "{:?}", manager.refusals()[0].error);
         let log = &opened[0].log;
@@ -237,12 +242,16 @@ fn a_partition_that_comes_back_begins_anew() {
         let mut read = Vec::new();
         log.read_disk(Offset(0), 1 << 20, Offset(2), &mut read).await.unwrap();
         let bytes = read.iter().flat_map(|piece| piece.to_vec()).collect::<Vec<u8>>();
-        assert!(!bytes.windows(8).any(|at| at == b"of log 1"), "records of the log that went");
+        assert!(
+            !bytes.windows(8).any(|at| at == b"of log 1"),
+            "no record of the removed log appears"
+        );
     });
 }
 
-/// A node with these of two directories, and the log of its one partition unless that is refused.
-async fn start_with(dirs: &[&str]) -> (Begun, Option<Rc<Log>>) {
+/// Starts a node with these directories. Also returns the log of its one partition, unless that is
+/// offline.
+async fn start_with(dirs: &[&str]) -> (TestNode, Option<Rc<Log>>) {
     let paths: Vec<PathBuf> = dirs.iter().map(PathBuf::from).collect();
     let mut begun = begin(find(&paths, BrokerId(1)).await.unwrap());
     let settings = LogSettings { segment_bytes: 8_000, ..LogSettings::default() };
@@ -254,12 +263,12 @@ async fn start_with(dirs: &[&str]) -> (Begun, Option<Rc<Log>>) {
 
 const BOTH: [&str; 2] = ["/a", "/b"];
 
-/// The partition is in /a, with the records 0 to 5.
+/// Creates a disk with the partition in `/a`, holding the records 0 to 5.
 fn with_six_records() -> Disk {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         store_t(&mut find(&BOTH.map(PathBuf::from), BrokerId(1)).await.unwrap().catalog).await;
-        make("/a", id_of_t(), false).await;
+        create_partition("/a", id_of_t(), false).await;
         let (_node, log) = start_with(&BOTH).await;
         for mark in 0..6 {
             append(log.as_ref().unwrap(), &[mark; 3_000]).await;
@@ -269,7 +278,7 @@ fn with_six_records() -> Disk {
     disk
 }
 
-/// What each record of a log is filled with.
+/// The byte with which each record of a log is filled.
 async fn marks_of(log: &Log) -> Vec<u8> {
     let mut marks = Vec::new();
     for offset in (log.log_start().0..log.log_end().0).map(Offset) {
@@ -280,22 +289,23 @@ async fn marks_of(log: &Log) -> Vec<u8> {
     marks
 }
 
-fn remains_of_moves() -> Vec<String> {
+fn move_leftovers() -> Vec<String> {
     let names = BOTH.iter().flat_map(|dir| fs::list(&Path::new(dir).join("partitions")).unwrap());
     names.filter(|name| name.contains('.')).collect()
 }
 
-/// Moves the log while it is written to, and stops the machine at a step. True if that was behind the end.
-fn a_move_is_stopped(step: u64, seed: u64) -> bool {
+/// Moves the log during appends, crashes at `step`, and checks recovery. Returns true if the move
+/// finished before that step.
+fn crash_during_move(step: u64, seed: u64) -> bool {
     let disk = with_six_records();
     let (start, end, noted) = (Cell::new(0), Cell::new(6), Cell::new(0));
-    let twin = Simulation::new(disk.clone(), seed).stopping_at(step);
-    let ended = Runtime::new(Io::Simulated(twin)).unwrap().block_on(async {
+    let simulation = Simulation::new(disk.clone(), seed).stopping_at(step);
+    let ended = Runtime::new(Io::Simulated(simulation)).unwrap().block_on(async {
         let (node, log) = start_with(&BOTH).await;
         let log = log.unwrap();
         log.delete_below(Offset(3)).await.unwrap();
         start.set(3);
-        let is_there = || node.manager.number_of(&log) == 1;
+        let is_there = || node.manager.dir_index_of(&log) == 1;
         let writes = async {
             while !is_there() {
                 append(&log, &[end.get(); 3_000]).await;
@@ -304,7 +314,7 @@ fn a_move_is_stopped(step: u64, seed: u64) -> bool {
         };
         let notes = async {
             while !is_there() {
-                log.store_beside("note", &[noted.get() + 1]).await.unwrap();
+                log.store_side_file("note", &[noted.get() + 1]).await.unwrap();
                 noted.set(noted.get() + 1);
             }
         };
@@ -317,18 +327,18 @@ fn a_move_is_stopped(step: u64, seed: u64) -> bool {
     } else {
         disk.kill()
     }
-    // What one directory alone makes of it must not cost what both know.
+    // A start with only one of the directories must not lose what a start with both could recover.
     for dirs in [&BOTH[..1], &BOTH[1..], &BOTH].into_iter().skip(seed as usize / 2) {
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (_node, log) = start_with(dirs).await;
             assert!(log.is_some() || dirs != BOTH, "step {step}, seed {seed}");
             let Some(log) = log else { return };
             let (first, last) = (log.log_start().0 as u8, log.log_end().0 as u8);
             assert!((start.get()..=3).contains(&first) && last >= end.get(), "step {step}");
             assert_eq!(marks_of(&log).await, (first..last).collect::<Vec<_>>());
-            let note = log.load_beside("note").await.unwrap().map_or(0, |note| note[0]);
+            let note = log.load_side_file("note").await.unwrap().map_or(0, |note| note[0]);
             assert!(note >= noted.get(), "step {step}, seed {seed}");
-            assert!(dirs != BOTH || remains_of_moves().is_empty(), "{:?}", remains_of_moves());
+            assert!(dirs != BOTH || move_leftovers().is_empty(), "{:?}", move_leftovers());
             append(&log, &[last; 3_000]).await;
             end.set(last + 1);
         });
@@ -340,20 +350,20 @@ fn a_move_is_stopped(step: u64, seed: u64) -> bool {
 #[test]
 fn a_move_that_is_stopped_at_any_step_loses_nothing() {
     for seed in [0, 1, 4] {
-        let steps = (1..).find(|step| a_move_is_stopped(*step, seed)).unwrap();
+        let steps = (1..).find(|step| crash_during_move(*step, seed)).unwrap();
         assert!(steps > 100, "{steps}");
     }
 }
 
 #[test]
-fn what_is_cut_or_deleted_during_a_move_and_after_it_stays_away() {
+fn records_truncated_or_deleted_during_or_after_a_move_do_not_reappear() {
     let disk = with_six_records();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (node, log) = start_with(&BOTH).await;
-        let (log, told) = (log.unwrap(), RefCell::new(Vec::new()));
+        let (log, progress) = (log.unwrap(), RefCell::new(Vec::new()));
         let meanwhile = async |_, copied: storage::Copied| {
-            told.borrow_mut().push(copied.below.0);
-            if told.borrow().len() == 3 {
+            progress.borrow_mut().push(copied.below.0);
+            if progress.borrow().len() == 3 {
                 log.truncate(Offset(3)).await.unwrap();
                 for mark in [13, 14, 15] {
                     append(&log, &[mark; 3_000]).await;
@@ -362,15 +372,15 @@ fn what_is_cut_or_deleted_during_a_move_and_after_it_stays_away() {
             }
         };
         assert!(node.manager.move_log(&log, 1, &|| true, meanwhile).await.unwrap());
-        assert_eq!(*told.borrow(), [0, 2, 4]);
+        assert_eq!(*progress.borrow(), [0, 2, 4]);
         log.truncate(Offset(5)).await.unwrap();
         assert!(!node.manager.move_log(&log, 0, &|| false, async |_, _| ()).await.unwrap());
-        assert!(remains_of_moves().is_empty());
+        assert!(move_leftovers().is_empty());
     });
     disk.power_cut(1);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (node, log) = start_with(&BOTH).await;
         let log = log.unwrap();
-        assert_eq!((node.manager.number_of(&log), marks_of(&log).await), (1, vec![2, 13, 14]));
+        assert_eq!((node.manager.dir_index_of(&log), marks_of(&log).await), (1, vec![2, 13, 14]));
     });
 }

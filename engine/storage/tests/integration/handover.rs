@@ -48,7 +48,7 @@ async fn shard(shard: usize) -> LogManager {
 }
 
 async fn create(shard: &LogManager) -> Rc<Log> {
-    shard.make(&[ID], |_| false).await.unwrap();
+    shard.prepare(&[ID], |_| false).await.unwrap();
     shard.create(ID, LogSettings::default()).unwrap()
 }
 

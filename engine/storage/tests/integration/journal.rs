@@ -1,4 +1,4 @@
-//! What a start reads in journals: frames made by hand, in the twin.
+//! Tests journal replay with hand-built frames, on the simulated runtime.
 
 use model::limits::DISK_BLOCK_BYTES;
 use model::{Offset, PartitionIndex, TopicId, TopicPartition, crc32c};
@@ -14,14 +14,14 @@ use storage::{Replay, replay_known};
 const PARTITION: TopicPartition =
     TopicPartition { topic_id: TopicId([4; 16]), partition: PartitionIndex(0) };
 
-/// A file of the journal: each frame appends some bytes for the partition.
-struct Made {
+/// A hand-built journal file, in which each frame has one append for the partition.
+struct JournalFile {
     bytes: Vec<u8>,
     last: u32,
     starts: Vec<usize>,
 }
 
-fn file(sequence: u64, previous: u32, offsets: std::ops::Range<i64>, is_done: bool) -> Made {
+fn file(sequence: u64, previous: u32, offsets: std::ops::Range<i64>, is_done: bool) -> JournalFile {
     marked_file(sequence, previous, offsets, is_done.then(Entry::previous_done))
 }
 
@@ -31,8 +31,8 @@ fn marked_file(
     mut previous: u32,
     offsets: std::ops::Range<i64>,
     mut mark: Option<Entry>,
-) -> Made {
-    let mut made = Made { bytes: Vec::new(), last: 0, starts: Vec::new() };
+) -> JournalFile {
+    let mut made = JournalFile { bytes: Vec::new(), last: 0, starts: Vec::new() };
     for (number, offset) in offsets.enumerate() {
         let data = vec![offset as u8; 300];
         let at = LogPosition {
@@ -80,21 +80,22 @@ fn replayed_with(known: &KnownJournals, files: &[(u64, &[u8])]) -> Replay {
 
 fn durable(found: &Replay) -> (i64, bool) {
     let notes = found.partitions.get(&PARTITION).cloned().unwrap_or_default();
-    (notes.durable().0, notes.damage.is_some())
+    (notes.durable().0, notes.corruption.is_some())
 }
 
 #[test]
-fn what_is_torn_is_the_last_frame_and_all_else_that_is_bad_has_rotted() {
+fn bad_last_frame_is_torn_and_any_other_bad_frame_is_corrupt() {
     let first = file(1, 0, 0..3, true);
     let second = file(2, first.last, 3..5, false);
     let read = |first: &[u8], second: &[u8]| durable(&replayed(&[(1, first), (2, second)]));
     assert_eq!(read(&first.bytes, &second.bytes), (5, false));
-    let with = |made: &Made, frame: usize, at: usize| {
+    let with = |made: &JournalFile, frame: usize, at: usize| {
         let mut bytes = made.bytes.clone();
         bytes[made.starts[frame] + at] ^= 1;
         bytes
     };
-    // Head and bytes of each frame. The last one of all may have been torn: its record is gone.
+    // Flip a bit in the head, table and data of each frame. Only the very last frame counts as
+    // torn, and loses its record.
     for at in [3, 70, 200] {
         for frame in 0..3 {
             assert!(read(&with(&first, frame, at), &second.bytes).1, "frame {frame}, byte {at}");
@@ -102,19 +103,19 @@ fn what_is_torn_is_the_last_frame_and_all_else_that_is_bad_has_rotted() {
         assert!(read(&first.bytes, &with(&second, 0, at)).1, "byte {at}");
         assert_eq!(read(&first.bytes, &with(&second, 1, at)), (4, false), "byte {at}");
     }
-    // A file that is cut short at a frame, and the file before it gone.
+    // A file that is truncated at a frame boundary, and a missing predecessor.
     assert!(read(&first.bytes[..first.starts[2]], &second.bytes).1);
     assert!(durable(&replayed(&[(2, &second.bytes)])).1);
-    // Once it says that older ones are done with, they do not count, whole or not.
+    // After `PreviousDone`, older files are ignored, even if they are corrupt.
     let second = file(2, first.last, 3..5, true);
     assert_eq!(read(&with(&first, 1, 3), &second.bytes), (5, false));
     assert_eq!(replayed(&[(2, &second.bytes)]).start_of(0).sequence, 3);
 }
 
-/// The snapshot that begins a file has rotted, and a later frame says that older files are done with:
-/// what only those know still counts, and is suspect.
+/// The snapshot at the start of a file is corrupt, and a later frame has `PreviousDone`. The older
+/// files are still replayed, and their partitions are marked corrupt.
 #[test]
-fn a_rotten_snapshot_does_not_hide_what_older_files_know() {
+fn corrupt_snapshot_does_not_hide_the_entries_of_older_files() {
     let first = file(1, 0, 0..3, true);
     let mut second = file(2, first.last, 3..5, false);
     let done = {
@@ -128,19 +129,22 @@ fn a_rotten_snapshot_does_not_hide_what_older_files_know() {
     second.bytes.extend_from_slice(&done);
     let read = |second: &[u8]| durable(&replayed(&[(1, &first.bytes), (2, second)]));
     assert_eq!(read(&second.bytes), (5, false));
-    let mut rotten = second.bytes.clone();
-    rotten[70] ^= 1;
-    // Only the older file is left to say so: the other frames are not of this partition.
-    let found = replayed(&[(1, &first.bytes), (2, &rotten)]);
+    let mut corrupt = second.bytes.clone();
+    corrupt[70] ^= 1;
+    // Only the older file still has the partition's first appends.
+    let found = replayed(&[(1, &first.bytes), (2, &corrupt)]);
     let notes = &found.partitions[&PARTITION];
-    assert!(notes.damage.is_some());
-    assert!(notes.appends.iter().any(|append| append.end == Offset(1)), "the first file counts");
+    assert!(notes.corruption.is_some());
+    assert!(
+        notes.appends.iter().any(|append| append.end == Offset(1)),
+        "the first file is replayed"
+    );
 }
 
-/// A start that was cut short while it wrote its first file: that file says nothing, the ones before
-/// it still count, and the next start writes over it.
+/// A start crashed while it wrote its first file. That file is ignored, the older ones stay valid,
+/// and the next start overwrites it.
 #[test]
-fn a_snapshot_that_was_never_finished_does_not_count() {
+fn uncommitted_snapshot_is_ignored_and_overwritten() {
     let first = file(1, 0, 0..3, true);
     let second = file(2, first.last, 3..5, false);
     let third = file(3, 0, 5..6, false);
@@ -153,7 +157,7 @@ fn a_snapshot_that_was_never_finished_does_not_count() {
 }
 
 #[test]
-fn any_bytes_are_read_without_panic_or_much_memory() {
+fn arbitrary_journal_bytes_are_scanned_without_panic_or_excess_memory() {
     let whole = file(1, 0, 0..6, true).bytes;
     let mut random = Random::new(11);
     for _ in 0..4_000 {
@@ -172,10 +176,10 @@ fn any_bytes_are_read_without_panic_or_much_memory() {
     }
 }
 
-/// The mark that ends a start's snapshot has rotted, and acknowledged records lie behind it: that is no snapshot that
-/// was never finished.
+/// The frame that commits a start's snapshot is corrupt, and acknowledged records follow it.
+/// Recovery must not mistake that for an uncommitted snapshot.
 #[test]
-fn a_rotten_end_of_a_snapshot_is_told() {
+fn corrupt_commit_mark_of_a_snapshot_is_reported() {
     let first = file(1, 0, 0..3, true);
     let second = file(2, first.last, 3..5, false);
     let at = LogPosition { segment: Offset(0), position: 1500, offset: Offset(5) };
@@ -199,7 +203,7 @@ fn a_rotten_end_of_a_snapshot_is_told() {
         |third: &[u8]| durable(&replayed(&[(1, &first.bytes), (2, &second.bytes), (3, third)]));
     assert_eq!(read(&third), (6, false));
     third[starts[1] + 70] ^= 1;
-    assert!(read(&third).1, "the record behind it was durable: the damage is told");
+    assert!(read(&third).1, "a durable record follows, so the corruption is reported");
 }
 
 /// Start 4 retired the shard and crashed while it removed the files. Start 5 used the shard again,

@@ -1,4 +1,5 @@
-//! Every loader of a small file, fed anything: no panic, and no more memory than the file has bytes.
+//! Feeds arbitrary bytes to the decoders of small files. They must not panic, and their allocations
+//! must be bounded by the file's size.
 
 use model::crc32c;
 use runtime::random::Random;
@@ -10,15 +11,16 @@ use storage::log::leader_epochs::LeaderEpochs;
 #[global_allocator]
 static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
 
-/// Random fields behind the right magic, with a right checksum: what only the counts can refuse.
+/// The files have a valid magic and checksum but random fields, so only the checks of the fields
+/// can reject them.
 #[test]
-fn any_file_with_a_right_checksum_is_read_or_refused() {
+fn random_file_with_a_valid_checksum_is_decoded_or_rejected_without_panic() {
     let rounds = std::env::var("WEIR_RUNS").ok().and_then(|n| n.parse().ok()).unwrap_or(40_000);
     let mut random = Random::new(5);
     let (mut read, mut refused) = (0u64, 0u64);
     for _ in 0..rounds {
         let mut bytes = vec![0; random.below(200) as usize];
-        // Small numbers look like counts that fit; large ones must not be believed.
+        // Small numbers make plausible counts. Large ones must be rejected.
         for byte in &mut bytes {
             *byte = if random.one_in(4) { random.next_u64() as u8 } else { random.below(3) as u8 };
         }

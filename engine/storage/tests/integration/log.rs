@@ -1,4 +1,5 @@
-//! A log through its door, in the simulated twin: lookups, damage, budgets, the journal's price.
+//! Tests a log through its public API, mostly on the simulated runtime: lookups, corruption, memory
+//! budgets and the cost of the journal.
 use model::limits::DISK_BLOCK_BYTES;
 use model::record_batch::{BatchBuilder, stored_prefix};
 use model::{
@@ -38,7 +39,7 @@ fn batch(random: &mut Random) -> Vec<u8> {
     builder.finish(Compression::None).to_vec()
 }
 
-/// A directory as a start finds it: journals replayed, logs not opened yet.
+/// Opens the directory as a start does: the journals are replayed, and no log is open yet.
 async fn start(cache: &Rc<TailCache>) -> (Rc<LogDir>, storage::Replay) {
     let data = Path::new("/d");
     runtime::fs::create_dir_all(&data.join("partitions")).unwrap();
@@ -60,7 +61,7 @@ async fn append(log: &Log, bytes: &[u8]) {
     log.append(view, log.log_end(), LeaderEpoch(1)).unwrap();
 }
 
-fn on_twin<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
+fn simulate<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
     let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
     machine.block_on(body).unwrap()
 }
@@ -100,14 +101,16 @@ async fn filled(cache: &Rc<TailCache>, batches: u64) -> (Rc<Log>, Vec<i64>) {
 }
 
 #[test]
-fn offsets_and_times_are_found_exactly_across_segments_journaled_ones_too() {
+fn lookups_by_offset_and_timestamp_are_exact_across_segments_and_the_journal() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (log, times) = filled(&TailCache::new(600_000), 500).await;
         let (end, unpacked) = (log.log_end(), Budget::new(usize::MAX));
         for (offset, &time) in times.iter().enumerate().step_by(13).chain([(1499, &times[1499])]) {
-            for (asked, expected) in [(time, offset), (time - 1, offset), (time + 1, offset + 1)] {
-                let found = log.find_timestamp(asked, end, &unpacked).await.unwrap();
+            for (timestamp, expected) in
+                [(time, offset), (time - 1, offset), (time + 1, offset + 1)]
+            {
+                let found = log.find_timestamp(timestamp, end, &unpacked).await.unwrap();
                 assert_eq!(
                     found.map(|f| f.offset.0 as usize),
                     (expected < times.len()).then_some(expected)
@@ -116,12 +119,12 @@ fn offsets_and_times_are_found_exactly_across_segments_journaled_ones_too() {
             let offset = Offset(offset as i64);
             let bytes = read(&log, offset, end).await.unwrap();
             let (batch, rest) = RecordBatch::split_first(&bytes).unwrap();
-            assert!(rest.is_empty(), "one byte asked for: one whole batch comes");
+            assert!(rest.is_empty(), "a read of one byte returns one whole batch");
             assert!(batch.base_offset() <= offset && offset <= batch.last_offset());
         }
         assert_eq!(log.find_timestamp(i64::MAX, end, &unpacked).await.unwrap(), None);
         assert_eq!(log.max_timestamp().await.unwrap(), *times.last().unwrap());
-        // Deleting inside a batch: what is left is found, what is gone is not.
+        // After a deletion inside a batch, only the remaining records are found.
         log.delete_below(Offset(700)).await.unwrap();
         assert_eq!(
             log.find_timestamp(0, end, &Budget::new(usize::MAX)).await.unwrap().unwrap().offset,
@@ -131,20 +134,20 @@ fn offsets_and_times_are_found_exactly_across_segments_journaled_ones_too() {
     });
 }
 
-/// No checksum covers the offset that a batch begins at. One that reads lower than it was written would make a reader
-/// pass over its records.
+/// The CRC does not cover a batch's base offset. If corruption lowers it, a consumer would skip
+/// records.
 #[test]
-fn a_batch_that_claims_another_offset_is_damage_and_not_passed_over() {
+fn batch_with_a_wrong_base_offset_is_reported_as_corrupt_not_skipped() {
     let disk = Disk::default();
-    on_twin(&disk, async { filled(&TailCache::new(0), 20).await.0.log_end() });
+    simulate(&disk, async { filled(&TailCache::new(0), 20).await.0.log_end() });
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "log");
     let segment = disk.files().into_iter().map(|(path, _)| path).find(is_segment).unwrap();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, found) = start(&TailCache::new(0)).await;
         let log = reopened(&home, &found).await.unwrap();
         let end = log.log_end();
         let first = read(&log, Offset(0), end).await.unwrap();
-        // 3 to 5 are said to be 2 to 4.
+        // The batch with offsets 3 to 5 now claims 2 to 4.
         disk.flip_bit(&segment, first.len() as u64 + 7, 0);
         let refused = read(&log, Offset(5), end).await.unwrap_err();
         assert!(matches!(refused, StorageError::Corrupt { .. }), "{refused}");
@@ -154,12 +157,12 @@ fn a_batch_that_claims_another_offset_is_damage_and_not_passed_over() {
     });
 }
 
-/// That records were deleted is promised as records are: a last frame that says so and has rotted is damage, and not one
-/// that was never finished.
+/// A deletion is acknowledged as records are. If its frame is corrupt, recovery must not mistake
+/// that for a torn write.
 #[test]
-fn a_deletion_that_rots_at_the_journals_end_is_told() {
+fn corrupt_log_start_entry_at_the_end_of_the_journal_is_reported() {
     let disk = Disk::default();
-    let (path, position) = on_twin(&disk, async {
+    let (path, position) = simulate(&disk, async {
         let (log, _) = filled(&TailCache::new(0), 20).await;
         timer::sleep(Duration::from_secs(1)).await;
         log.delete_below(Offset(7)).await.unwrap();
@@ -169,20 +172,21 @@ fn a_deletion_that_rots_at_the_journals_end_is_told() {
         timer::sleep(Duration::from_secs(1)).await;
         (path, position)
     });
-    let has_damage = || {
-        on_twin(&disk, async {
+    let is_corrupt = || {
+        simulate(&disk, async {
             let (_, found) = start(&TailCache::new(0)).await;
-            found.partitions[&partition(0)].damage.is_some()
+            found.partitions[&partition(0)].corruption.is_some()
         })
     };
-    assert!(!has_damage());
+    assert!(!is_corrupt());
     disk.flip_bit(&path, position + 70, 0);
-    assert!(has_damage());
+    assert!(is_corrupt());
 }
 
-/// A power cut may undo that a file became longer, and keep what was written into the block in which it ends now.
+/// A power loss may undo the growth of a file, but keep the bytes written to the block in which it
+/// now ends.
 #[test]
-fn what_a_power_cut_left_behind_the_end_of_a_file_does_not_come_back() {
+fn stale_bytes_past_the_end_of_a_file_do_not_reappear_after_a_power_loss() {
     let small = |offset: i64| {
         let mut builder = BatchBuilder::default();
         builder.begin(1_000);
@@ -194,13 +198,13 @@ fn what_a_power_cut_left_behind_the_end_of_a_file_does_not_come_back() {
     };
     let disk = Disk::default();
     let log_end = || {
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, found) = start(&TailCache::new(0)).await;
-            home.set_cut_short(true);
+            home.set_unclean(true);
             reopened(&home, &found).await.unwrap().log_end()
         })
     };
-    let path = on_twin(&disk, async {
+    let path = simulate(&disk, async {
         let (home, _) = start(&TailCache::new(0)).await;
         let dir = home.partition_path(partition(0));
         runtime::fs::create_dir_all(&dir).unwrap();
@@ -210,15 +214,16 @@ fn what_a_power_cut_left_behind_the_end_of_a_file_does_not_come_back() {
     });
     disk.lose_length(&path, small(0).len() as u64);
     assert_eq!(log_end(), Offset(1));
-    // A later write makes the file longer, and is lost itself.
+    // A later write extends the file, but its data is lost.
     disk.lose_length(&path, DISK_BLOCK_BYTES as u64);
     assert_eq!(log_end(), Offset(1));
 }
 
-/// Batches made by hand: (seed, epoch, offsets skipped before it). Returns how many a start takes.
+/// Builds a segment from batches given as (seed, epoch, offsets skipped before it). Returns how
+/// many of them recovery accepts.
 fn taken(batches: &[(u64, i32, i64)]) -> usize {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (mut bytes, mut offset, mut ends) = (Vec::new(), Offset::ZERO, vec![Offset::ZERO]);
         for (seed, epoch, skipped) in batches {
             let made = batch(&mut Random::new(*seed));
@@ -239,10 +244,10 @@ fn taken(batches: &[(u64, i32, i64)]) -> usize {
     })
 }
 
-/// Any bytes in a segment: a start takes a beginning of them or none, and whatever it takes can be
-/// read; inspect has words for the rest.
+/// With arbitrary bytes in a segment, recovery accepts a possibly empty prefix, all of which is
+/// readable. `inspect` handles the file too.
 #[test]
-fn any_segment_is_opened_without_panic() {
+fn arbitrary_segment_is_opened_without_panic() {
     let rounds = std::env::var("WEIR_RUNS").ok().and_then(|n| n.parse().ok()).unwrap_or(400);
     let mut random = Random::new(21);
     let mut taken = 0;
@@ -257,7 +262,7 @@ fn any_segment_is_opened_without_panic() {
         }
         for _ in 0..=random.below(4) {
             let at = random.below(bytes.len() as u64) as usize;
-            // Headers are where counts and lengths are.
+            // Prefer the header, which has the counts and lengths.
             let at = if random.one_in(2) { at % 61 } else { at };
             match random.below(4) {
                 0 => bytes[at] ^= 1 << random.below(8),
@@ -267,7 +272,7 @@ fn any_segment_is_opened_without_panic() {
             }
         }
         let disk = Disk::default();
-        taken += on_twin(&disk, async {
+        taken += simulate(&disk, async {
             let (home, found) = start(&TailCache::new(0)).await;
             let dir = home.partition_path(partition(0));
             runtime::fs::create_dir_all(&dir).unwrap();
@@ -283,21 +288,22 @@ fn any_segment_is_opened_without_panic() {
             end.0
         });
     }
-    assert!(taken > rounds, "some of them begin well: {taken}");
+    assert!(taken > rounds, "some segments have a valid prefix: {taken}");
 }
 
 #[test]
-fn a_batch_counts_if_its_offset_follows_and_its_epoch_is_not_lower() {
+fn recovery_accepts_a_batch_only_with_the_next_offset_and_no_lower_epoch() {
     assert_eq!(taken(&[(1, 5, 0), (2, 5, 0), (3, 6, 0)]), 3);
-    // What an earlier start left behind the end has a lower epoch than what precedes it.
+    // Stale bytes that an earlier start left after the log end have a lower epoch than their
+    // predecessor.
     assert_eq!(taken(&[(1, 5, 0), (2, 5, 0), (3, 3, 0)]), 2);
     assert_eq!(taken(&[(1, 5, 0), (2, 5, 4), (3, 5, 0)]), 1);
 }
 
-/// Records that were only written, or only journaled, when the program died bring their epoch with them; it is
-/// still known when the start that found them is long over.
+/// Recovery learns a leader epoch from records that were only written or journaled before a crash.
+/// Later starts, which do not scan those records, must still know it.
 #[test]
-fn an_epoch_that_a_start_found_is_known_to_the_starts_after_it() {
+fn recovered_leader_epoch_is_known_to_later_starts() {
     for durable in [false, true] {
         let disk = Disk::default();
         let one = batch(&mut Random::new(5));
@@ -316,25 +322,25 @@ fn an_epoch_that_a_start_found_is_known_to_the_starts_after_it() {
             let last = Offset(log.log_end().0 - 1);
             (log.epoch_of(Offset(0)), log.epoch_of(last), last)
         };
-        on_twin(&disk, grown(Some(1), true));
+        simulate(&disk, grown(Some(1), true));
         disk.kill();
-        let (.., last) = on_twin(&disk, grown(Some(2), false));
+        let (.., last) = simulate(&disk, grown(Some(2), false));
         for _ in 0..3 {
             disk.kill();
-            let found = on_twin(&disk, grown(None, false));
+            let found = simulate(&disk, grown(None, false));
             assert_eq!(found, (Some(LeaderEpoch(1)), Some(LeaderEpoch(2)), last), "{durable}");
         }
     }
 }
 
-/// A full disk refuses what comes after a record that memory alone holds, while there is no more memory of that kind:
-/// the record is there after the end of the process.
+/// A record is only in shared memory when a full disk rejects later appends and the shared memory
+/// is used up. It must still survive a process crash.
 #[test]
-fn memory_alone_holds_a_record_through_a_full_disk_and_the_end_of_the_process() {
+fn record_in_shared_memory_survives_a_full_disk_and_a_process_crash() {
     let disk = Disk::default();
     let (data, memory) = (Path::new("/d"), Path::new("/memory"));
     let made = batch(&mut Random::new(7));
-    let kept = on_twin(&disk, async {
+    let kept = simulate(&disk, async {
         runtime::fs::create_dir_all(&data.join("partitions")).unwrap();
         let home = LogDir::new(
             data,
@@ -350,7 +356,7 @@ fn memory_alone_holds_a_record_through_a_full_disk_and_the_end_of_the_process() 
         };
         let (log, other) = (opened(0).await, opened(1).await);
         append(&log, &made).await;
-        assert!(!log.keep(), "its segment has no place for it yet");
+        assert!(!log.keep(), "the segment has no allocated space yet");
         log.flush(false).await.unwrap();
         append(&log, &made).await;
         assert!(log.keep());
@@ -369,7 +375,7 @@ fn memory_alone_holds_a_record_through_a_full_disk_and_the_end_of_the_process() 
     });
     disk.kill();
     disk.set_capacity(None);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let left = LeftTails::find(&[(data.to_owned(), TopicId::default())], Some(memory)).await;
         let home = LogDir::new(data, true, &TailCache::new(0), None, Arc::default());
         let notes = storage::PartitionNotes { kept: left.of(partition(0)), ..Default::default() };
@@ -379,9 +385,9 @@ fn memory_alone_holds_a_record_through_a_full_disk_and_the_end_of_the_process() 
 }
 
 #[test]
-fn a_file_shorter_than_what_was_synced_is_refused_and_left_as_it_is() {
+fn segment_shorter_than_its_synced_length_is_refused_and_left_unchanged() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (log, _) = filled(&TailCache::new(600_000), 60).await;
         log.close().await.unwrap();
         log.home().journal().unwrap().close().await.unwrap();
@@ -389,12 +395,12 @@ fn a_file_shorter_than_what_was_synced_is_refused_and_left_as_it_is() {
     disk.kill();
     let segment =
         Path::new("/d/partitions").join(partition(0).to_string()).join("00000000000000000000.log");
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let options = OpenOptions { write: true, ..OpenOptions::default() };
         File::open(&segment, options).unwrap().set_len(20_000).unwrap();
     });
     for _ in 0..2 {
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, found) = start(&TailCache::new(0)).await;
             let notes = found.partitions.get(&partition(0)).cloned().unwrap_or_default();
             let refused = Log::open(&home, partition(0), SETTINGS, &notes).await.err();
@@ -409,11 +415,11 @@ fn a_file_shorter_than_what_was_synced_is_refused_and_left_as_it_is() {
     }
 }
 
-/// Every file of a directory is said in words, whole as it is, and damaged once a bit is flipped.
+/// `inspect` describes each intact file of a directory, and reports it as corrupt after a bit flip.
 #[test]
-fn inspect_tells_what_a_file_holds_and_what_is_wrong_with_it() {
+fn inspect_describes_each_file_and_reports_corruption() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (log, _) = filled(&TailCache::new(600_000), 200).await;
         log.close().await.unwrap();
         log.home().journal().unwrap().close().await.unwrap();
@@ -421,7 +427,9 @@ fn inspect_tells_what_a_file_holds_and_what_is_wrong_with_it() {
     disk.kill();
     let name_of = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
     let look = |path: &Path| {
-        on_twin(&disk, async { inspect(path, true).await.map(|found| (found.text, found.damage)) })
+        simulate(&disk, async {
+            inspect(path, true).await.map(|found| (found.text, found.defects))
+        })
     };
     let mut kinds = std::collections::BTreeSet::new();
     for (path, len) in disk.files() {
@@ -432,15 +440,15 @@ fn inspect_tells_what_a_file_holds_and_what_is_wrong_with_it() {
             "log" => ("segment with base offset", len / 2),
             "idx" => ("index of", 30),
             "epochs" => ("epoch 1 from offset 0", 9),
-            // The first frame, if the file has any.
+            // In a journal file, corrupt the first frame, if there is one.
             _ if text.contains("without frames") => continue,
             _ => ("journal ", 40),
         };
         assert!(text.contains(word), "{name}: {text}");
         disk.flip_bit(&path, at, 2);
-        let told = look(&path)
+        let is_reported = look(&path)
             .is_ok_and(|(text, damage)| !damage.is_empty() || text.contains("without frames"));
-        assert!(told, "{name}: the flipped bit is noticed");
+        assert!(is_reported, "{name}: the flipped bit is noticed");
         disk.flip_bit(&path, at, 2);
         kinds.insert(word);
     }
@@ -448,15 +456,18 @@ fn inspect_tells_what_a_file_holds_and_what_is_wrong_with_it() {
 }
 
 #[test]
-fn old_records_go_by_age_and_by_size_and_the_newest_stay() {
+fn retention_deletes_the_oldest_segments_by_size_and_by_age() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (log, times) = filled(&TailCache::new(600_000), 500).await;
         let (end, now) = (log.log_end(), runtime::clock::unix_ms());
         let retain = |age_ms, bytes, now| log.retain(Retention { age_ms, bytes }, now, end);
         assert_eq!(retain(None, None, now).await.unwrap(), None);
         assert_eq!(retain(Some(3_600_000), None, 3_599_000).await.unwrap(), None);
-        let kept = retain(None, Some(700_000), now).await.unwrap().expect("some go by size");
+        let kept = retain(None, Some(700_000), now)
+            .await
+            .unwrap()
+            .expect("retention by size deletes a segment");
         assert!(log.size_bytes() >= 700_000 && log.size_bytes() < 1_200_000 && kept < end);
         assert_eq!(
             log.find_timestamp(0, end, &Budget::new(usize::MAX)).await.unwrap().unwrap().offset,
@@ -472,10 +483,10 @@ fn old_records_go_by_age_and_by_size_and_the_newest_stay() {
     });
 }
 
-/// What is compacted lies in memory here, so nothing but the turns it gives holds a compaction up. On
-/// the real ring: in the twin no time passes while it computes.
+/// The segments are cached, so compaction never waits for a read and must yield explicitly. This
+/// uses the real runtime, because simulated time does not pass during computation.
 #[test]
-fn compaction_gives_everything_else_its_turns() {
+fn compaction_yields_to_other_tasks_between_slices() {
     let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-turns").unwrap();
     let path = dir.path().to_owned();
     let body = async move {
@@ -489,7 +500,7 @@ fn compaction_gives_everything_else_its_turns() {
         while log.is_dirty(true) {
             log.flush(true).await.unwrap();
         }
-        // How many slices were computed since someone else last had a turn, and the most of all.
+        // Count the slices since another task last ran, and their maximum.
         let (since, done) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
         let (taken, ended) = (Rc::clone(&since), Rc::clone(&done));
         runtime::spawn(async move {
@@ -514,8 +525,8 @@ fn compaction_gives_everything_else_its_turns() {
             map_bytes: 1 << 20,
             last_batches: BTreeMap::new(),
             aborted: Vec::new(),
-            stops: &|| false,
-            rest: &rest,
+            is_cancelled: &|| false,
+            pause: &rest,
         };
         let read = log.size_bytes();
         let compacted = log.compact(&plan, async |_: &[Offset]| Ok(())).await.unwrap();
@@ -527,9 +538,9 @@ fn compaction_gives_everything_else_its_turns() {
 }
 
 #[test]
-fn a_failing_disk_takes_the_directory_offline() {
+fn failed_write_takes_the_directory_offline() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (log, _) = filled(&TailCache::new(600_000), 60).await;
         disk.set_failing(Some(5));
         append(&log, &batch(&mut Random::new(1))).await;
@@ -537,19 +548,20 @@ fn a_failing_disk_takes_the_directory_offline() {
         assert!(error.to_string().contains("failed"), "{error}");
         assert!(log.is_offline() && log.home().health().is_offline());
         disk.set_failing(None);
-        // Never retried: the kernel may have dropped what it could not write.
+        // The write is never retried, because the kernel may have dropped the pages that it could
+        // not write.
         assert!(matches!(log.flush(true).await, Err(StorageError::Offline)));
     });
 }
 
-/// Rot in what was known durable: the log refuses, names the place and changes nothing, until an
-/// operator decides. Rot behind it, or none: it opens.
+/// If durable bytes are corrupt, the log does not open, names the location and changes nothing,
+/// until the operator acts. Bad bytes after the durable offset are a torn write, and the log opens.
 #[test]
-fn rot_is_refused_and_a_torn_end_is_cut() {
+fn corrupt_durable_data_is_refused_and_a_torn_tail_is_truncated() {
     let path = Path::new("/d/partitions").join(partition(0).to_string());
     let segment = path.join("00000000000000000000.log");
     let disk = Disk::default();
-    let end = on_twin(&disk, async {
+    let end = simulate(&disk, async {
         let (home, found) = start(&TailCache::new(600_000)).await;
         let log = reopened(&home, &found).await.unwrap();
         for number in 0..20 {
@@ -560,11 +572,11 @@ fn rot_is_refused_and_a_torn_end_is_cut() {
         log.log_end()
     });
     disk.kill();
-    // The bytes are in the journal and not yet in the segment: rot there names the journal.
+    // The bytes are only in the journal so far, so the error names the journal.
     let journal = Path::new("/d/journal/0.1");
     disk.flip_bit(journal, 9000, 3);
     for _ in 0..2 {
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, found) = start(&TailCache::new(0)).await;
             let error = reopened(&home, &found).await.err().expect("refused");
             assert!(error.to_string().contains("/d/journal/0.1: corrupt at byte"), "{error}");
@@ -572,28 +584,28 @@ fn rot_is_refused_and_a_torn_end_is_cut() {
         disk.kill();
     }
     disk.flip_bit(journal, 9000, 3);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, found) = start(&TailCache::new(0)).await;
         let log = reopened(&home, &found).await.unwrap();
         assert_eq!(log.log_end(), end);
         append(&log, &batch(&mut Random::new(99))).await;
-        // Written only: not promised to survive a torn write.
+        // This batch is not fsynced, so it may be lost to a torn write.
         log.flush(false).await.unwrap();
     });
     disk.kill();
     let len = disk.files().iter().find(|(path, _)| *path == segment).unwrap().1;
     let last = (0..len).rev().find(|at| disk.byte_at(&segment, *at) != Some(0)).unwrap();
     disk.flip_bit(&segment, last, 0);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, found) = start(&TailCache::new(0)).await;
         let log = reopened(&home, &found).await.unwrap();
-        assert_eq!(log.log_end(), end, "the torn end is cut, nothing else");
+        assert_eq!(log.log_end(), end, "only the torn tail is truncated");
     });
     disk.kill();
     disk.flip_bit(&segment, last / 2, 1);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, found) = start(&TailCache::new(0)).await;
-        // The start does not read what it knows to be synced; whoever reads it is told.
+        // Recovery does not read synced bytes, so a later read reports the corruption.
         let log = reopened(&home, &found).await.unwrap();
         let mut told = 0;
         for offset in 0..end.0 {
@@ -610,18 +622,18 @@ fn rot_is_refused_and_a_torn_end_is_cut() {
 }
 
 #[test]
-fn a_log_that_ends_before_what_is_known_durable_is_refused() {
+fn log_that_ends_below_its_durable_offset_is_refused() {
     let disk = Disk::default();
-    let end = on_twin(&disk, async { filled(&TailCache::new(600_000), 30).await.0.log_end() });
+    let end = simulate(&disk, async { filled(&TailCache::new(600_000), 30).await.0.log_end() });
     disk.kill();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, found) = start(&TailCache::new(0)).await;
         let mut notes = found.partitions[&partition(0)].clone();
         notes.missed_below = Some(end.plus(1));
         let open = Log::open(&home, partition(0), SETTINGS, &notes);
         let refused = open.await.err().expect("refused");
         assert!(matches!(refused, StorageError::Corrupt { .. }), "{refused}");
-        // It stays refused, because the next journal says the same.
+        // It stays offline, because the next journal repeats the durable offset.
         let carried = notes.carried(partition(0));
         assert!(carried.iter().any(|known| known.entry.at.offset == end.plus(1)));
         notes.missed_below = Some(end);
@@ -633,9 +645,9 @@ fn a_log_that_ends_before_what_is_known_durable_is_refused() {
 }
 
 #[test]
-fn the_tail_cache_keeps_its_budget_however_long_it_runs() {
+fn tail_cache_stays_within_its_budget_under_sustained_appends() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let cache = TailCache::new(8 * 128 * 1024);
         let (home, _) = start(&cache).await;
         let mut logs = Vec::new();
@@ -651,7 +663,7 @@ fn the_tail_cache_keeps_its_budget_however_long_it_runs() {
                 log.flush(true).await.unwrap();
             }
         }
-        // One append may need several slabs at once; nothing else goes beyond the budget.
+        // Only an append that needs several slabs at once exceeds the budget.
         assert!(cache.bytes_made() <= 16 * 128 * 1024, "{} bytes", cache.bytes_made());
         drop(logs);
         timer::sleep(Duration::from_secs(1)).await;
@@ -659,11 +671,11 @@ fn the_tail_cache_keeps_its_budget_however_long_it_runs() {
     });
 }
 
-/// Many partitions that sync a little share one write.
+/// Small durable appends to many partitions share journal writes.
 #[test]
-fn a_thousand_small_syncs_are_a_few_frames() {
+fn thousand_small_durable_flushes_take_few_journal_frames() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, _) = start(&TailCache::new(64 << 20)).await;
         let logs: Vec<_> =
             (0..1024).map(|n| Log::create(&home, partition(n), SETTINGS).unwrap()).collect();
@@ -685,7 +697,7 @@ fn a_thousand_small_syncs_are_a_few_frames() {
             }
             done.until(|| (left.get() == 0).then_some(())).await;
             let frames = journal.frames() - before;
-            // The first round also makes each log's file of epochs, at its own pace.
+            // The first round is a warm-up, in which each log may also create its files.
             assert!(round == 0 || frames <= 64, "{frames} frames for 1024 syncs");
         }
     });

@@ -1,6 +1,6 @@
 //! Preallocated space follows the writes of a log, stays within the budget, and gives way to records.
 
-use crate::space::{append, batch, flush_all, on_twin, partition, start};
+use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::LogSettings;
 use runtime::fs;
 use runtime::simulated::Disk;
@@ -31,7 +31,7 @@ async fn logs(home: &Rc<LogDir>, count: i32, batches: usize, bytes: usize) -> Ve
 
 #[test]
 fn small_partitions_take_a_few_blocks_each() {
-    on_twin(&Disk::default(), async {
+    simulate(&Disk::default(), async {
         let _logs = logs(&start(false).await.0, 500, 1, 1000).await;
         assert!(used_bytes() <= 500 * 25 * 1024, "{}", used_bytes());
     });
@@ -39,7 +39,7 @@ fn small_partitions_take_a_few_blocks_each() {
 
 #[test]
 fn busy_partitions_share_five_percent_of_the_volume_and_return_it() {
-    on_twin(&Disk::default(), async {
+    simulate(&Disk::default(), async {
         let home = start(false).await.0;
         let budget = home.reserve().preallocation();
         budget.fit_to(20 << 20, 20 << 20);
@@ -54,7 +54,7 @@ fn busy_partitions_share_five_percent_of_the_volume_and_return_it() {
 
 #[test]
 fn idle_log_releases_its_space_and_a_busy_one_keeps_it() {
-    on_twin(&Disk::default(), async {
+    simulate(&Disk::default(), async {
         let logs = logs(&start(false).await.0, 2, 20, 100_000).await;
         let mut is_excessive = [false; 2];
         for _ in 0..8 {
@@ -68,7 +68,7 @@ fn idle_log_releases_its_space_and_a_busy_one_keeps_it() {
 #[test]
 fn write_to_a_full_disk_takes_the_preallocated_space_of_other_logs() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let home = start(false).await.0;
         let logs = logs(&home, 3, 20, 100_000).await;
         let weak: Vec<_> = logs.iter().map(Rc::downgrade).collect();

@@ -1,6 +1,6 @@
 //! Retention and segment rolls follow the timestamps of records, not the time of the local write.
 
-use crate::space::{append, flush_all, on_twin, partition, start};
+use crate::space::{append, flush_all, partition, simulate, start};
 use model::record_batch::BatchBuilder;
 use model::{Compression, LogSettings, Offset, Retention};
 use runtime::clock;
@@ -19,7 +19,7 @@ fn batch_at(timestamp: i64, bytes: usize) -> Vec<u8> {
 
 #[test]
 fn replica_that_was_just_copied_deletes_its_expired_records() {
-    on_twin(&Disk::default(), async {
+    simulate(&Disk::default(), async {
         let (home, now) = (start(false).await.0, clock::unix_ms());
         let log = Log::create(&home, partition(0), HOURLY).unwrap();
         for age_hours in [10, 8, 6, 4, 2] {
@@ -33,7 +33,7 @@ fn replica_that_was_just_copied_deletes_its_expired_records() {
 
 #[test]
 fn records_without_timestamps_expire_by_the_time_of_their_write() {
-    on_twin(&Disk::default(), async {
+    simulate(&Disk::default(), async {
         let (home, now) = (start(false).await.0, clock::unix_ms());
         let log = Log::create(&home, partition(0), HOURLY).unwrap();
         append(&log, &batch_at(-1, 10));
@@ -48,7 +48,7 @@ fn records_without_timestamps_expire_by_the_time_of_their_write() {
 #[test]
 fn restart_does_not_postpone_the_roll_of_the_active_segment() {
     for bytes in [10, 10_000] {
-        on_twin(&Disk::default(), async {
+        simulate(&Disk::default(), async {
             let (home, now) = (start(false).await.0, clock::unix_ms());
             let log = Log::create(&home, partition(0), HOURLY).unwrap();
             append(&log, &batch_at(now - 2 * HOUR_MS, bytes));

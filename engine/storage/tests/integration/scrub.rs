@@ -1,6 +1,6 @@
 //! A scrub finds every flipped bit, and nothing in a log that changes while it runs.
 
-use crate::space::{append, batch, flush_all, on_twin, partition, start};
+use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::{LogSettings, Offset, RecordBatch};
 use runtime::fs;
 use runtime::random::Random;
@@ -39,7 +39,7 @@ async fn scrub(log: &Log) -> (Vec<Range<i64>>, usize) {
 #[test]
 fn every_flipped_bit_of_a_batch_is_found_with_its_offset() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let log = log_of([20_000, 20_000, 30, 20_000, 20_000, 300_000, 30]).await;
         assert_eq!(scrub(&log).await, (Vec::new(), 0));
         let size = |bytes| batch(&vec![0; bytes]).len() as u64;
@@ -62,13 +62,13 @@ fn every_flipped_bit_of_a_batch_is_found_with_its_offset() {
 #[test]
 fn marked_range_is_repaired_by_the_original_batches() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let log = log_of([80_000; 10]).await;
         let original = fs::read(&first_segment("log")).await.unwrap();
         disk.flip_bit(&first_segment("log"), 150_000, 3);
         let step = log.scrub(&mut Scrub::new(Offset::ZERO..Offset(9))).await.unwrap();
         assert!(log.mark_for_repair(&step.corruptions[0]));
-        assert_eq!(log.rotten_from().await.unwrap(), Some(Offset(1)));
+        assert_eq!(log.corrupt_from().await.unwrap(), Some(Offset(1)));
         let (_, from_second) = RecordBatch::split_first(&original).unwrap();
         assert!(matches!(log.refill(from_second).await.unwrap(), Refilled::Bytes(1..)));
         assert_eq!(scrub(&log).await, (Vec::new(), 0));
@@ -78,7 +78,7 @@ fn marked_range_is_repaired_by_the_original_batches() {
 #[test]
 fn corrupt_index_is_rewritten_and_lost_or_unreadable_bytes_are_found() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let log = log_of([100_000; 10]).await;
         let index = fs::read(&first_segment("idx")).await.unwrap();
         disk.flip_bit(&first_segment("idx"), 30, 1);
@@ -97,7 +97,7 @@ fn corrupt_index_is_rewritten_and_lost_or_unreadable_bytes_are_found() {
 #[test]
 fn truncation_deletion_and_appends_between_steps_cause_no_finding() {
     for seed in 0..30 {
-        on_twin(&Disk::default(), async {
+        simulate(&Disk::default(), async {
             let mut random = Random::new(seed);
             let log = log_of((0..30).map(|n| 1 + n * 7_000)).await;
             let mut pass = Scrub::new(Offset::ZERO..Offset(i64::MAX));

@@ -1,4 +1,5 @@
-//! Space and what frees it, in the twin: full disks, deletion under whoever works on a log, offsets far apart.
+//! Tests disk space and deletion on the simulated runtime: full disks, deletion of a log that is in
+//! use, and large offset ranges.
 
 use model::record_batch::BatchBuilder;
 use model::{
@@ -40,7 +41,7 @@ pub(crate) async fn flush_all(log: &Log, durable: bool) {
     }
 }
 
-pub(crate) fn on_twin<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
+pub(crate) fn simulate<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
     let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
     machine.block_on(body).unwrap()
 }
@@ -57,12 +58,12 @@ pub(crate) async fn start(with_journal: bool) -> (Rc<LogDir>, Replay) {
     (LogDir::new(data, true, &cache, journal, Arc::default()), found)
 }
 
-/// A disk without space and a journal that is used up: deleting, which alone gives space back, still works, and a
-/// start after it finds nothing that was deleted.
+/// Deletion is the only way to free space, so it must work when the disk and the journal are both
+/// full. The deleted records must not return after a restart.
 #[test]
 fn records_are_deleted_when_disk_and_journal_are_full() {
     let disk = Disk::default();
-    let (deleted, kept) = on_twin(&disk, async {
+    let (deleted, kept) = simulate(&disk, async {
         let (home, _) = start(true).await;
         let old = Log::create(&home, partition(0), SETTINGS).unwrap();
         let large = LogSettings { segment_bytes: 1 << 30, ..SETTINGS };
@@ -75,7 +76,7 @@ fn records_are_deleted_when_disk_and_journal_are_full() {
         }
         timer::sleep(Duration::from_millis(100)).await;
         disk.set_capacity(Some(1));
-        // Large ones, then small ones: until the last block of the journal is used.
+        // Append large batches and then small ones, until the journal's last block is used.
         for bytes in [20_000, 100] {
             while {
                 append(&new, &batch(&vec![2; bytes]));
@@ -85,7 +86,7 @@ fn records_are_deleted_when_disk_and_journal_are_full() {
         for at in [4, 10] {
             old.delete_below(Offset(at)).await.unwrap();
         }
-        // It goes on by itself once there is space.
+        // The log resumes by itself once there is space.
         disk.set_capacity(None);
         timer::sleep(Duration::from_secs(3)).await;
         append(&new, &batch(&[3; 100]));
@@ -94,7 +95,7 @@ fn records_are_deleted_when_disk_and_journal_are_full() {
     });
     assert!(deleted >= Offset(10));
     disk.power_cut(3);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, found) = start(true).await;
         for (number, start, end) in [(0, deleted, Offset(20)), (1, Offset(0), kept)] {
             let notes = found.notes_of(partition(number));
@@ -104,20 +105,21 @@ fn records_are_deleted_when_disk_and_journal_are_full() {
     });
 }
 
-/// All of a log is deleted while the journal has room for nothing else: the next start does not look for what went.
+/// All records of a log are deleted while the journal has room for nothing else. Recovery must not
+/// look for the deleted segments.
 #[test]
-fn a_log_that_was_deleted_whole_opens_again() {
-    // At once; or in so many steps that the blocks kept for that are used up too.
-    // (Of its files some come back with a power cut: not in every one.)
+fn fully_deleted_log_opens_after_a_power_loss() {
+    // Delete at once, or in enough steps to use up the reserved blocks too. Only some seeds make
+    // deleted files reappear after the power loss.
     for seed in 0..6 {
-        a_log_deleted_in_steps_opens_again(1, seed);
+        check_deletion_in_steps(1, seed);
     }
-    a_log_deleted_in_steps_opens_again(30, 0);
+    check_deletion_in_steps(30, 0);
 }
 
-fn a_log_deleted_in_steps_opens_again(steps: i64, seed: u64) {
+fn check_deletion_in_steps(steps: i64, seed: u64) {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, _) = start(true).await;
         let old = Log::create(&home, partition(0), SETTINGS).unwrap();
         let large = LogSettings { segment_bytes: 1 << 30, ..SETTINGS };
@@ -139,7 +141,7 @@ fn a_log_deleted_in_steps_opens_again(steps: i64, seed: u64) {
                 new.flush(true).await.is_ok()
             } {}
         }
-        // There is space again; the journal finds out a second later.
+        // There is space again, but the journal backs off for another second.
         disk.set_capacity(None);
         for at in end.0 + 1 - steps.min(end.0)..=end.0 {
             old.delete_below(Offset(at)).await.unwrap();
@@ -147,7 +149,7 @@ fn a_log_deleted_in_steps_opens_again(steps: i64, seed: u64) {
     });
     let end = Offset(steps.max(2));
     disk.power_cut(seed);
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, found) = start(true).await;
         let notes = found.notes_of(partition(0));
         let (log, _) = Log::open(&home, partition(0), SETTINGS, &notes).await.unwrap();
@@ -155,10 +157,10 @@ fn a_log_deleted_in_steps_opens_again(steps: i64, seed: u64) {
     });
 }
 
-/// A process is killed while it writes where a log begins, the next one starts, and then the power goes: what the start
-/// removed was deleted for good, or it removed nothing.
+/// A process is killed while it journals a log start offset, the next one recovers, and then the
+/// power fails. If recovery removed segments, the new log start offset must be durable.
 #[test]
-fn a_start_believes_the_journal_only_once_it_is_durable() {
+fn recovery_acts_on_the_journal_only_after_syncing_it() {
     for (step, seed) in (0..40).flat_map(|step| (0..2).map(move |seed| (step, seed))) {
         let disk = Disk::default();
         let filled = async {
@@ -173,7 +175,7 @@ fn a_start_believes_the_journal_only_once_it_is_durable() {
             timer::sleep(Duration::from_millis(100)).await;
             log.close().await.unwrap();
         };
-        on_twin(&disk, filled);
+        simulate(&disk, filled);
         disk.kill();
         let simulation = Simulation::new(disk.clone(), 1).stopping_at(60 + step);
         let machine = Runtime::new(Io::Simulated(simulation)).unwrap();
@@ -188,13 +190,13 @@ fn a_start_believes_the_journal_only_once_it_is_durable() {
         });
         drop(machine);
         disk.kill();
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, found) = start(true).await;
             let notes = found.notes_of(partition(0));
             drop(Log::open(&home, partition(0), SETTINGS, &notes).await.unwrap());
         });
         disk.power_cut(seed);
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, found) = start(true).await;
             let notes = found.notes_of(partition(0));
             let opened = Log::open(&home, partition(0), SETTINGS, &notes).await;
@@ -205,12 +207,12 @@ fn a_start_believes_the_journal_only_once_it_is_durable() {
     }
 }
 
-/// Without a journal a file beside the segments says where a log begins.
+/// Without a journal, the `start` file records the log start offset.
 #[test]
-fn where_a_log_begins_is_known_without_a_journal() {
+fn log_start_offset_is_durable_without_a_journal() {
     for at in [5, 3] {
         let disk = Disk::default();
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, _) = start(false).await;
             let log = Log::create(&home, partition(0), SETTINGS).unwrap();
             home.sync_names().await.unwrap();
@@ -221,7 +223,7 @@ fn where_a_log_begins_is_known_without_a_journal() {
             log.delete_below(Offset(at)).await.unwrap();
         });
         disk.power_cut(at as u64);
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, _) = start(false).await;
             let none = PartitionNotes::default();
             let (log, _) = Log::open(&home, partition(0), SETTINGS, &none).await.unwrap();
@@ -230,12 +232,13 @@ fn where_a_log_begins_is_known_without_a_journal() {
     }
 }
 
-/// Of the files of a log that was deleted whole some come back with a power cut, others not: offsets go on all the same.
+/// After all records were deleted, a power loss brings back only some of the segments. The log must
+/// still continue at its old end offset.
 #[test]
-fn deleted_segments_that_come_back_are_not_the_logs_end() {
+fn deleted_segments_that_reappear_do_not_lower_the_log_end_offset() {
     for seed in 0..16 {
         let disk = Disk::default();
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, _) = start(false).await;
             let log = Log::create(&home, partition(0), SETTINGS).unwrap();
             home.sync_names().await.unwrap();
@@ -246,7 +249,7 @@ fn deleted_segments_that_come_back_are_not_the_logs_end() {
             log.delete_below(Offset(12)).await.unwrap();
         });
         disk.power_cut(seed);
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, _) = start(false).await;
             let none = PartitionNotes::default();
             let (log, _) = Log::open(&home, partition(0), SETTINGS, &none).await.unwrap();
@@ -255,11 +258,11 @@ fn deleted_segments_that_come_back_are_not_the_logs_end() {
     }
 }
 
-/// A segment rolls before an offset in it, relative to its base, needs more than 31 bits.
+/// A segment rolls before an offset relative to its base needs more than 31 bits.
 #[test]
-fn offsets_far_apart_are_found() {
+fn segment_rolls_before_relative_offsets_overflow() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let (home, _) = start(true).await;
         let settings = LogSettings { segment_bytes: 1 << 30, segment_ms: i64::MAX };
         let log = Log::create(&home, partition(0), settings).unwrap();
@@ -272,7 +275,7 @@ fn offsets_far_apart_are_found() {
             builder.begin(1);
             builder.push(1, None, Some(&value), &[]);
             let mut bytes = builder.finish(Compression::Gzip).to_vec();
-            // As many records as a compressed batch may claim.
+            // The most records that a compressed batch may claim.
             let count = (model::limits::DECOMPRESSED_BYTES_MAX / 7) as i32;
             bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
             bytes[57..61].copy_from_slice(&count.to_be_bytes());
@@ -299,12 +302,13 @@ fn offsets_far_apart_are_found() {
     assert!(bases.len() > 1 && bases.windows(2).all(|pair| pair[1] - pair[0] <= 1 << 31));
 }
 
-/// Whoever works on a log when its partition is deleted meets missing files: that is nobody's failure.
+/// Operations that are running when a partition is deleted find its files missing. That is not a
+/// disk failure.
 #[test]
-fn a_log_deleted_under_its_flush_takes_nothing_offline() {
+fn deleting_a_log_during_a_flush_takes_nothing_offline() {
     for after_us in (0..3_000).step_by(50) {
         let disk = Disk::default();
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, _) = start(true).await;
             let log = Log::create(&home, partition(0), SETTINGS).unwrap();
             home.journal().unwrap().begin().await.unwrap();
@@ -329,12 +333,13 @@ fn a_log_deleted_under_its_flush_takes_nothing_offline() {
     }
 }
 
-/// Too many open files, or no space, for what is only moved on to its segment refuses nobody.
+/// A lack of space or file descriptors while journaled bytes move to their segment rejects no
+/// append.
 #[test]
-fn what_is_journaled_is_safe_while_its_segment_cannot_be_written() {
+fn journaled_records_are_durable_while_their_segment_cannot_be_written() {
     for errno in [ENOSPC, EMFILE] {
         let disk = Disk::default();
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, _) = start(true).await;
             let log = Log::create(&home, partition(0), SETTINGS).unwrap();
             home.sync_names().await.unwrap();
@@ -349,7 +354,7 @@ fn what_is_journaled_is_safe_while_its_segment_cannot_be_written() {
                 assert_eq!(flushed.durable, Offset(number), "errno {errno}");
                 timer::sleep(Duration::from_millis(30)).await;
             }
-            // Nothing else is to be done: that it could not be moved is told to nobody.
+            // With no new appends, the flush does not report that the segment write failed.
             timer::sleep(Duration::from_secs(2)).await;
             assert!(log.flush(false).await.is_ok());
             assert!(!log.is_offline());
@@ -359,7 +364,7 @@ fn what_is_journaled_is_safe_while_its_segment_cannot_be_written() {
             flush_all(&log, true).await;
         });
         disk.power_cut(errno as u64);
-        on_twin(&disk, async {
+        simulate(&disk, async {
             let (home, found) = start(true).await;
             let notes = found.notes_of(partition(0));
             let (log, _) = Log::open(&home, partition(0), SETTINGS, &notes).await.unwrap();
@@ -377,7 +382,7 @@ fn fill(disk: &Disk) {
 #[test]
 fn reserve_outlasts_many_writes_on_a_disk_that_others_keep_full() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         start(false).await;
         disk.set_capacity(Some(4 << 20));
         let (reserve, path) = (storage::Reserve::of(Path::new("/d")), Path::new("/d/state"));
@@ -397,7 +402,7 @@ fn reserve_outlasts_many_writes_on_a_disk_that_others_keep_full() {
 fn existing_note_changes_on_a_disk_without_any_space() {
     use storage::directory::notes;
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         start(false).await;
         let dirs = [Path::new("/d")];
         notes::put(&dirs, notes::STOPPED_IN_EPOCH, "99").await.unwrap();

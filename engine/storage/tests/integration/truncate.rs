@@ -1,5 +1,5 @@
-//! A log that is cut at its end: without a journal, together with compaction, and what is refused. One that is
-//! refilled where it has rotted.
+//! Tests log truncation (without a journal, during compaction, and to invalid offsets), and the
+//! repair of corrupt batches from another replica.
 
 use model::record_batch::BatchBuilder;
 use model::{
@@ -19,7 +19,7 @@ use storage::{
 };
 
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 20_000, segment_ms: i64::MAX };
-/// Records of a batch.
+/// The number of records in each batch.
 const RECORDS: i64 = 3;
 
 fn id() -> TopicPartition {
@@ -32,7 +32,7 @@ fn home() -> Rc<LogDir> {
     LogDir::new(data, true, &TailCache::new(1 << 20), None, Arc::default())
 }
 
-/// Appends a batch whose values hold this number.
+/// Appends a batch whose values are filled with `number`.
 fn append(log: &Log, number: u8, epoch: i32) {
     let mut builder = BatchBuilder::default();
     builder.begin(0);
@@ -60,7 +60,7 @@ async fn filled(home: &Rc<LogDir>, batches: u8) -> Rc<Log> {
     log
 }
 
-/// The number and the epoch of each batch.
+/// The base offset, number and leader epoch of each batch.
 async fn read_all(log: &Log) -> Vec<(i64, u8, i32)> {
     let (mut found, mut at) = (Vec::new(), log.log_start());
     while at < log.log_end() {
@@ -79,23 +79,23 @@ async fn read_all(log: &Log) -> Vec<(i64, u8, i32)> {
     found
 }
 
-fn on_twin<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
+fn simulate<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
     let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
     machine.block_on(body).unwrap()
 }
 
 #[test]
-fn whole_batches_go_and_others_come_in_their_place() {
+fn truncation_removes_whole_batches_and_new_appends_replace_them() {
     for cut in [1, 2, 3, 20, 58, 59, 60, 61, 90, 118, 119] {
         let disk = Disk::default();
         let kept = cut / RECORDS;
-        let expected = on_twin(&disk, async {
+        let expected = simulate(&disk, async {
             let log = filled(&home(), 40).await;
-            log.store_beside("producers", b"of what goes").await.unwrap();
+            log.store_side_file("producers", b"of what goes").await.unwrap();
             let end = log.truncate(Offset(cut)).await.unwrap();
-            assert_eq!(end, Offset(kept * RECORDS), "the batch that holds {cut} goes");
+            assert_eq!(end, Offset(kept * RECORDS), "the batch that holds {cut} is removed");
             assert_eq!((log.log_end(), log.flushed().durable), (end, end));
-            assert_eq!(log.load_beside("producers").await.unwrap(), None);
+            assert_eq!(log.load_side_file("producers").await.unwrap(), None);
             assert!(log.epoch_of(end).is_none_or(|epoch| epoch.0 < 9), "no epoch begins there");
             for number in 100..110 {
                 append(&log, number, 9);
@@ -106,30 +106,31 @@ fn whole_batches_go_and_others_come_in_their_place() {
         });
         let new = (0..10).map(|n| ((kept + n) * RECORDS, 100 + n as u8, 9));
         let old = (0..kept).map(|n| (n * RECORDS, n as u8, 1 + n as i32 / 10));
-        assert_eq!(expected, old.chain(new).collect::<Vec<_>>(), "cut at {cut}");
+        assert_eq!(expected, old.chain(new).collect::<Vec<_>>(), "truncated at {cut}");
         disk.power_cut(cut as u64);
-        let after = on_twin(&disk, async {
+        let after = simulate(&disk, async {
             let notes = Replay::default().notes_of(id());
             let (log, _) = Log::open(&home(), id(), SETTINGS, &notes).await.unwrap();
             read_all(&log).await
         });
-        assert_eq!(after, expected, "and a start finds the same");
+        assert_eq!(after, expected, "recovery finds the same batches");
     }
 }
 
-/// Without a journal nothing else says that a log was to be cut: what a stop leaves must be a log.
+/// Without a journal, nothing records that a truncation was in progress, so a crash at any step
+/// must leave a valid log.
 #[test]
-fn a_stop_in_the_middle_of_a_cut_leaves_a_whole_log_without_a_journal_too() {
+fn crash_during_truncation_without_a_journal_leaves_a_valid_log() {
     let notes = || Replay::default().notes_of(id());
     let open = async || Log::open(&home(), id(), SETTINGS, &notes()).await.unwrap().0;
     let (mut stopped, mut between) = (0, 0);
     for step in 0..60 {
         for seed in 0..8 {
             let disk = Disk::default();
-            let before = on_twin(&disk, async {
+            let before = simulate(&disk, async {
                 let log = filled(&home(), 60).await;
                 log.close().await.unwrap();
-                log.store_beside("producers", b"up to the end").await.unwrap();
+                log.store_side_file("producers", b"up to the end").await.unwrap();
                 read_all(&log).await
             });
             let simulation = Simulation::new(disk.clone(), seed).stopping_at(step);
@@ -137,41 +138,48 @@ fn a_stop_in_the_middle_of_a_cut_leaves_a_whole_log_without_a_journal_too() {
             let ended = machine.block_on(async { open().await.truncate(Offset(31)).await });
             drop(machine);
             disk.power_cut(seed);
-            let after = on_twin(&disk, async {
+            let after = simulate(&disk, async {
                 let log = open().await;
                 let found = read_all(&log).await;
                 if found.len() < 60 {
-                    let derived = log.load_beside("producers").await.unwrap();
-                    assert_eq!(derived, None, "it knew of what is gone (step {step}, seed {seed})");
+                    let derived = log.load_side_file("producers").await.unwrap();
+                    assert_eq!(
+                        derived, None,
+                        "the producer snapshot covers truncated records (step {step}, seed {seed})"
+                    );
                 }
                 found
             });
             assert!(after.len() >= 10, "step {step}, seed {seed}: {after:?}");
             assert_eq!(after, before[..after.len()], "step {step}, seed {seed}");
-            assert!(ended.is_err() || after.len() == 10, "what is done stays done");
+            assert!(ended.is_err() || after.len() == 10, "a completed truncation is durable");
             stopped += usize::from(ended.is_err());
             between += usize::from((11..60).contains(&after.len()));
         }
     }
-    assert!(stopped > 50 && between > 10, "{stopped} stops, {between} in the middle of a cut");
+    assert!(stopped > 50 && between > 10, "{stopped} stops, {between} during a truncation");
 }
 
 #[test]
-fn a_log_is_not_cut_back_to_where_it_does_not_begin() {
-    on_twin(&Disk::default(), async {
+fn truncation_below_the_log_start_offset_is_refused() {
+    simulate(&Disk::default(), async {
         let log = filled(&home(), 30).await;
         log.delete_below(Offset(40)).await.unwrap();
         let refused = log.truncate(Offset(39)).await;
         assert!(matches!(refused, Err(StorageError::Unusable(_))), "{refused:?}");
         assert_eq!(log.log_end(), Offset(90));
-        assert_eq!(log.truncate(Offset(90)).await.unwrap(), Offset(90), "nothing is behind it");
+        assert_eq!(
+            log.truncate(Offset(90)).await.unwrap(),
+            Offset(90),
+            "truncating to the end is a no-op"
+        );
         assert_eq!(log.truncate(Offset(42)).await.unwrap(), Offset(42));
         append(&log, 1, 1);
         flush(&log).await;
     });
 }
 
-/// Compacts all that it can, with these rests.
+/// A plan that compacts all closed segments, with `rest` as its pause.
 fn plan_for<'p>(log: &Log, rest: &'p dyn Fn() -> Duration) -> CompactionPlan<'p> {
     CompactionPlan {
         below: log.log_end(),
@@ -182,33 +190,33 @@ fn plan_for<'p>(log: &Log, rest: &'p dyn Fn() -> Duration) -> CompactionPlan<'p>
         map_bytes: 1 << 20,
         last_batches: BTreeMap::new(),
         aborted: Vec::new(),
-        stops: &|| false,
-        rest,
+        is_cancelled: &|| false,
+        pause: rest,
     }
 }
 
 #[test]
-fn a_gap_is_no_damage_and_an_offset_behind_its_segment_is() {
+fn compaction_gap_is_valid_but_an_offset_past_the_segment_is_corrupt() {
     let disk = Disk::default();
-    on_twin(&disk, async {
+    simulate(&disk, async {
         let log = filled(&home(), 40).await;
         let plan = plan_for(&log, &|| Duration::ZERO);
         log.compact(&plan, async |_: &[Offset]| Ok(())).await.unwrap();
         let mut out = Vec::new();
         assert_eq!(log.read_disk(Offset(3), 1, Offset(6), &mut out).await.unwrap(), 0);
-        assert!(!log.is_rotten());
+        assert!(!log.is_corrupt());
         let is_compacted =
             |path: &Path| path.file_name().unwrap().to_string_lossy().ends_with("-1.log");
         let (path, _) = disk.files().into_iter().find(|(path, _)| is_compacted(path)).unwrap();
         disk.flip_bit(&path, 3, 0);
         log.read_disk(Offset(3), 1, log.log_end(), &mut out).await.unwrap_err();
-        assert!(log.is_rotten() && out.is_empty());
+        assert!(log.is_corrupt() && out.is_empty());
     });
 }
 
 #[test]
-fn what_is_compacted_goes_as_a_whole_and_compaction_gives_way() {
-    on_twin(&Disk::default(), async {
+fn truncation_removes_whole_compacted_segments_and_cancels_compaction() {
+    simulate(&Disk::default(), async {
         let log = filled(&home(), 40).await;
         let is_cutting = Rc::new(Cell::new(false));
         let plan = |rest| plan_for(&log, rest);
@@ -220,13 +228,13 @@ fn what_is_compacted_goes_as_a_whole_and_compaction_gives_way() {
         }
         flush(&log).await;
         let end = log.truncate(Offset(50)).await.unwrap();
-        assert_eq!(end, Offset(0), "one segment stands for all of these");
+        assert_eq!(end, Offset(0), "one compacted segment covers all these offsets");
         assert!(read_all(&log).await.is_empty());
         for number in 0..40 {
             append(&log, number, 6);
         }
         flush(&log).await;
-        // A cut that is asked for while the log is compacted has not long to wait.
+        // A truncation that is requested during a compaction does not wait for all of it.
         let (cutting, cut) = (Rc::clone(&is_cutting), Rc::clone(&log));
         let rest = || {
             if !is_cutting.replace(true) {
@@ -239,13 +247,13 @@ fn what_is_compacted_goes_as_a_whole_and_compaction_gives_way() {
             Duration::from_millis(1)
         };
         let done = log.compact(&plan(&rest), async |_: &[Offset]| Ok(())).await.unwrap();
-        assert!(done.stopped, "it gave way");
+        assert!(done.stopped, "the truncation cancels the compaction");
         timer::sleep(Duration::from_secs(1)).await;
         assert!(!is_cutting.get());
         let left = read_all(&log).await;
         assert_eq!(left.last(), Some(&(57, 19, 6)));
         assert_eq!(left.len(), 20);
-        // Nor does one begin while the log is cut, and what it does not do excludes nobody.
+        // No compaction starts during a truncation, and the refused one does not block later ones.
         for number in 20..40 {
             append(&log, number, 7);
         }
@@ -256,19 +264,19 @@ fn what_is_compacted_goes_as_a_whole_and_compaction_gives_way() {
         let (cut, compacted) = runtime::both(cut, compacted).await;
         assert!(cut.unwrap() < end && compacted.unwrap().stopped);
         let done = log.compact(&plan(&no_rest), async |_: &[Offset]| Ok(())).await.unwrap();
-        assert!(!done.stopped, "once it is cut it may be");
+        assert!(!done.stopped, "compaction runs again after the truncation");
     });
 }
 
 #[test]
-fn a_log_is_not_cut_while_its_start_is_deleted() {
-    on_twin(&Disk::default(), async {
+fn truncation_and_deletion_of_records_exclude_each_other() {
+    simulate(&Disk::default(), async {
         let log = filled(&home(), 40).await;
         let (start, end) = (Offset(30), log.log_end());
         let (deleted, cut) = runtime::both(log.delete_below(start), log.truncate(Offset(20))).await;
         assert!(deleted.is_ok() && cut.is_err(), "{deleted:?} {cut:?}");
         assert_eq!((log.log_start(), log.log_end()), (start, end));
-        // And the other way round: what was to be deleted is not there any more.
+        // In the opposite order, the offset to delete up to no longer exists.
         let (cut, deleted) = runtime::both(log.truncate(Offset(40)), log.delete_below(end)).await;
         assert!(cut.is_ok() && deleted.is_err(), "{cut:?} {deleted:?}");
         assert_eq!(log.log_start(), start);
@@ -277,10 +285,10 @@ fn a_log_is_not_cut_while_its_start_is_deleted() {
     });
 }
 
-/// A backup copied over newer files: one file holds again what another one does.
+/// A backup was copied over newer files, so two segments overlap.
 #[test]
-fn files_of_different_times_are_told_as_damage() {
-    on_twin(&Disk::default(), async {
+fn overlapping_segments_are_reported_as_corrupt() {
+    simulate(&Disk::default(), async {
         let home = home();
         let log = filled(&home, 20).await;
         log.close().await.unwrap();
@@ -296,7 +304,7 @@ fn files_of_different_times_are_told_as_damage() {
     });
 }
 
-/// A closed log of 25 batches in four segments, and the bytes of each batch.
+/// Creates and closes a log of 25 batches in four segments. Returns the bytes of each batch.
 async fn closed() -> Vec<Vec<u8>> {
     let log = filled(&home(), 25).await;
     let bytes_of = |number: i64| {
@@ -313,8 +321,8 @@ async fn opened() -> Rc<Log> {
     Log::open(&home(), id(), SETTINGS, &PartitionNotes::default()).await.unwrap().0
 }
 
-/// The log, after bytes of a batch were written over and a read has met that.
-async fn rotten(disk: &Disk, batch: &[u8], at: u64, bytes: usize) -> Rc<Log> {
+/// Opens the log, corrupts bytes of a batch, and lets a read detect that.
+async fn corrupted(disk: &Disk, batch: &[u8], at: u64, bytes: usize) -> Rc<Log> {
     let log = opened().await;
     let base = RecordBatch::split_first(batch).unwrap().0.base_offset();
     let (segment, within) = (base.0 / RECORDS / 7, (base.0 / RECORDS % 7) as u64);
@@ -322,13 +330,14 @@ async fn rotten(disk: &Disk, batch: &[u8], at: u64, bytes: usize) -> Rc<Log> {
     files.retain(|(path, _)| path.extension().is_some_and(|end| end == "log"));
     disk.scribble(&files[segment as usize].0, within * batch.len() as u64 + at, &vec![0x55; bytes]);
     assert!(log.read_disk(base, 1, log.log_end(), &mut Vec::new()).await.is_err());
-    assert_eq!(log.rotten_from().await.unwrap(), Some(base));
+    assert_eq!(log.corrupt_from().await.unwrap(), Some(base));
     log
 }
 
 #[test]
-fn what_has_rotted_is_refilled_for_good() {
-    // Offset, length, epoch, count of offsets, a record, and several batches in a row.
+fn corrupt_batches_are_repaired_durably() {
+    // Corrupt the base offset, the length, the leader epoch, the last offset delta, a record, and
+    // several consecutive batches.
     let places = [(7, 1), (11, 1), (15, 1), (26, 1), (2_000, 1), (0, 6_000)];
     for (number, (at, bytes)) in [0, 3, 6, 22, 24].into_iter().flat_map(|n| places.map(|p| (n, p)))
     {
@@ -337,15 +346,15 @@ fn what_has_rotted_is_refilled_for_good() {
         let body = async {
             let batches = closed().await;
             let before = read_all(&*opened().await).await;
-            let log = rotten(&disk, &batches[number], at, bytes).await;
+            let log = corrupted(&disk, &batches[number], at, bytes).await;
             for last in number.. {
                 match log.refill(&batches[number..=last].concat()).await.unwrap() {
-                    Refilled::Lacks(next) => assert_eq!(next.0, (last as i64 + 1) * RECORDS),
+                    Refilled::NeedsMore(next) => assert_eq!(next.0, (last as i64 + 1) * RECORDS),
                     Refilled::Bytes(_) => break,
                     other => panic!("batch {number} at {at}: {other:?}"),
                 }
             }
-            assert_eq!((log.rotten_from().await.unwrap(), log.is_rotten()), (None, false));
+            assert_eq!((log.corrupt_from().await.unwrap(), log.is_corrupt()), (None, false));
             assert_eq!(read_all(&log).await, before);
             before
         };
@@ -356,11 +365,11 @@ fn what_has_rotted_is_refilled_for_good() {
 }
 
 #[test]
-fn batches_that_were_never_there_refill_nothing() {
+fn repair_rejects_batches_that_do_not_match_the_log() {
     let disk = Disk::default();
     let body = async {
         let batches = closed().await;
-        let log = rotten(&disk, &batches[3], 2_000, 1).await;
+        let log = corrupted(&disk, &batches[3], 2_000, 1).await;
         let changed = |at: usize| {
             let mut bytes = batches[3..].concat();
             bytes[at] ^= 2;
@@ -370,11 +379,12 @@ fn batches_that_were_never_there_refill_nothing() {
         compacted[..8].copy_from_slice(&batches[3][..8]);
         compacted[12..16].copy_from_slice(&batches[3][12..16]);
         compacted.extend(batches[4..].concat());
-        // Of another offset, of another epoch, rotten there too, and shorter.
+        // Batches with another offset, with another epoch, with corruption of their own, and of a
+        // shorter length.
         for other in [batches[4..].concat(), changed(15), changed(500), compacted] {
-            assert_eq!(log.refill(&other).await.unwrap(), Refilled::Unfit);
+            assert_eq!(log.refill(&other).await.unwrap(), Refilled::Mismatch);
         }
-        assert_eq!(log.rotten_from().await.unwrap(), Some(Offset(3 * RECORDS)));
+        assert_eq!(log.corrupt_from().await.unwrap(), Some(Offset(3 * RECORDS)));
     };
     Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap().block_on(body).unwrap();
 }

@@ -170,7 +170,7 @@ fn corruption_in_pages_that_were_verified_and_evicted_is_never_sent() {
             let intact = Vec::from_iter(0..position as i64 / 10_072);
             assert_eq!(consume(log, 0, BATCHES).await, intact);
             assert_eq!(sent(&range).await, (vec![], false));
-            assert!(log.is_rotten());
+            assert!(log.is_corrupt());
         });
     }
 }

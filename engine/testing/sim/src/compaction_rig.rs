@@ -1,9 +1,10 @@
-//! Compaction through many lives of one machine: keyed records, tombstones, transactions, power cuts at
-//! any step, small key maps, deletions in between.
+//! Simulates compaction across several lives (process runs) of one machine, with keyed records,
+//! tombstones, transactions, power losses at any step, small key maps and deletions.
 //!
-//! The oracle knows every record and how its transaction ended. After every start and every
-//! compaction: what a reader of committed records makes of the log, key by key, is what it would make
-//! of all of them; what is left is as it was written; every producer's sequence goes on.
+//! The oracle has every record and the outcome of its transaction. After every start and every
+//! compaction, the simulation checks three things: a read_committed consumer gets the same newest
+//! value for each key as it would without compaction, the remaining records are unchanged, and
+//! every producer's sequence continues.
 
 use model::record_batch::BatchBuilder;
 use model::{
@@ -27,17 +28,17 @@ use storage::{
 const DATA: &str = "/data";
 const LIVES: u64 = 6;
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 12_000, segment_ms: i64::MAX };
-/// What the rig's partition keeps its producers in, as the broker does.
+/// The side file for the producer snapshot, as in the broker.
 const PRODUCERS: &str = "producers";
 const TRANSACTIONAL: i64 = 3;
-/// Each life has producers of its own: those before are idle from then on.
+/// Each life has its own producers. Those of earlier lives stay idle.
 const PRODUCERS_PER_LIFE: i64 = 6;
-/// More than a small map has room for.
+/// The number of distinct keys, which is more than a small key map holds.
 const KEYS: u64 = 110;
-/// How long tombstones stay, in runs where they do.
+/// `delete.retention.ms` in the runs that retain tombstones.
 const RETENTION_MS: i64 = 1_500;
 
-/// What a run did, for reports and to show that it did something.
+/// The event counts of a run, for reports and to show that it exercised each case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Outcome {
@@ -45,24 +46,24 @@ pub struct Outcome {
     pub records: u64,
     pub compactions: u64,
     pub bytes_removed: u64,
-    /// Compactions that another change of the log, or the end of a life, put an end to.
-    pub given_up: u64,
+    /// The compactions that were cancelled.
+    pub cancelled: u64,
     pub aborted: u64,
     pub markers_forgotten: u64,
     pub checks: u64,
-    /// Reads at offsets of which the record is gone.
+    /// The reads at an offset whose record was compacted away.
     pub holes: u64,
     pub deleted: u64,
 }
 
 impl Outcome {
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.power_cuts += other.power_cuts;
         self.records += other.records;
         self.compactions += other.compactions;
         self.bytes_removed += other.bytes_removed;
-        self.given_up += other.given_up;
+        self.cancelled += other.cancelled;
         self.aborted += other.aborted;
         self.markers_forgotten += other.markers_forgotten;
         self.checks += other.checks;
@@ -81,7 +82,7 @@ struct Written {
     transactional: bool,
 }
 
-/// What was appended, and how far it was promised.
+/// The appended records, and the offsets up to which durability and deletion were acknowledged.
 #[derive(Default)]
 struct Oracle {
     records: BTreeMap<i64, Written>,
@@ -94,8 +95,9 @@ struct Oracle {
 }
 
 impl Oracle {
-    /// The log ends earlier after a stop: what was not promised may be gone.
-    fn cut(&mut self, end: i64) {
+    /// Truncates the model to the recovered log end offset. Only records that were not durable may
+    /// be lost.
+    fn truncate(&mut self, end: i64) {
         assert!(self.durable <= end && end <= self.end, "{} <= {end}", self.durable);
         self.records.split_off(&end);
         self.markers.split_off(&end);
@@ -103,7 +105,7 @@ impl Oracle {
         self.durable = end;
     }
 
-    /// The first record from `from` on whose transaction has not ended.
+    /// The offset of the first record from `from` on whose transaction is still open.
     fn first_undecided(&self, from: i64) -> Option<i64> {
         let open = |(offset, record): &(&i64, &Written)| {
             record.transactional
@@ -115,8 +117,8 @@ impl Oracle {
         self.records.range(from..).find(open).map(|(offset, _)| *offset)
     }
 
-    /// Each key's newest value, and when it was written, among records a reader of committed ones sees, below `stable`; no
-    /// value is a tombstone, or never written.
+    /// Each key's newest value and its timestamp, among the records below `stable` that a
+    /// read_committed consumer sees. A value of `None` is a tombstone.
     fn newest(&self, from: i64, stable: i64) -> BTreeMap<u8, (Option<u64>, i64)> {
         let mut newest = BTreeMap::new();
         for (offset, record) in self.records.range(from..stable) {
@@ -137,12 +139,12 @@ struct Machine {
     disk: Disk,
     oracle: RefCell<Oracle>,
     outcome: RefCell<Outcome>,
-    /// ms since the Unix epoch.
+    /// The simulated time, in milliseconds since the Unix epoch.
     now_ms: Cell<i64>,
     retention_ms: i64,
 }
 
-/// Lives a few lives; panics if a promise is broken.
+/// Runs one seed. Panics if a guarantee is violated.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
     let mut random = Random::new(seed);
@@ -159,7 +161,8 @@ pub fn run(seed: u64) -> Outcome {
         if !is_last {
             simulation = simulation.stopping_at(20 + random.below(1_500));
         }
-        let runtime = Runtime::new(Io::Simulated(simulation)).expect("the twin always starts");
+        let runtime =
+            Runtime::new(Io::Simulated(simulation)).expect("the simulated runtime always starts");
         let own = Random::new(random.next_u64());
         let life = Life { machine: Rc::clone(&machine), random: own, generation };
         let _ = runtime.block_on(life.run());
@@ -189,13 +192,16 @@ fn partition() -> TopicPartition {
 async fn read_at(log: &Log, offset: Offset, end: Offset) -> Vec<u8> {
     let mut out = Vec::new();
     if log.read_cached(offset, 20_000, end, &mut out) == Read::Miss {
-        log.read_disk(offset, 20_000, end, &mut out).await.expect("nothing rots here");
+        log.read_disk(offset, 20_000, end, &mut out)
+            .await
+            .expect("this simulation injects no corruption");
     }
     out.iter().flat_map(|piece| piece.to_vec()).collect()
 }
 
 impl Opened {
-    /// As a broker opens a partition: the log, then its producers from their snapshot on.
+    /// Opens the partition as a broker does: first the log, then the producer state from its
+    /// snapshot and the later batches.
     async fn open(has_snapshot: bool) -> Result<Self, StorageError> {
         let data = Path::new(DATA);
         let dir = DataDir::open(data, BrokerId(1)).await?;
@@ -209,11 +215,11 @@ impl Opened {
         home.sync_names().await?;
         home.sync_recovered().await?;
         journal.begin().await?;
-        let stored = log.load_beside(PRODUCERS).await?.filter(|_| has_snapshot);
+        let stored = log.load_side_file(PRODUCERS).await?.filter(|_| has_snapshot);
         let stored = stored.and_then(|bytes| Producers::decode(&bytes));
         let (mut producers, from) = stored.unwrap_or((Producers::default(), log.log_start()));
         let end = log.log_end();
-        assert!(from <= end, "a snapshot knows no more than the log");
+        assert!(from <= end, "the snapshot does not extend past the log end");
         if from < log.log_start() {
             producers.on_log_start_unread(log.log_start());
         }
@@ -237,8 +243,8 @@ impl Opened {
         self.producers.borrow().last_stable_offset(self.log.flushed().durable)
     }
 
-    /// What a reader of committed records makes of `from..stable`, as clients do it: with the list
-    /// of aborted transactions and the markers.
+    /// The newest value of each key in `from..stable` for a read_committed consumer. As a client
+    /// does, it filters with the list of aborted transactions and the markers.
     async fn newest(&self, from: Offset, stable: Offset) -> BTreeMap<u8, Option<u64>> {
         let mut aborted: Vec<_> = self.producers.borrow().aborted(from, stable).collect();
         aborted.sort_by_key(|aborted| aborted.first);
@@ -251,20 +257,20 @@ impl Opened {
             let producer = batch.producer().map(|producer| producer.id);
             if batch.is_control() {
                 if Marker::read(batch).is_some_and(|marker| !marker.commit) {
-                    hidden.remove(&producer.expect("a marker has one"));
+                    hidden.remove(&producer.expect("a marker has a producer"));
                 }
                 return;
             }
             if batch.is_transactional() && producer.is_some_and(|id| hidden.contains(&id)) {
                 return;
             }
-            for record in batch.records(&mut scratch).expect("it was written whole") {
-                let record = record.expect("it was written whole");
+            for record in batch.records(&mut scratch).expect("the batch is well-formed") {
+                let record = record.expect("the record is well-formed");
                 let at = batch.base_offset().plus(i64::from(record.offset_delta));
                 if at >= from && at < stable {
                     let value =
                         record.value.map(|v| u64::from_be_bytes(v[..8].try_into().expect("8")));
-                    newest.insert(record.key.expect("all have one")[0], value);
+                    newest.insert(record.key.expect("every record has a key")[0], value);
                 }
             }
         })
@@ -292,14 +298,14 @@ async fn each_batch(log: &Log, from: Offset, end: Offset, mut visit: impl FnMut(
 
 impl Life {
     async fn run(mut self) {
-        // Sometimes the snapshot is lost: all of it follows from the log.
+        // Sometimes the snapshot is lost, and the whole producer state is rebuilt from the log.
         let has_snapshot = !self.random.one_in(3);
         let Ok(opened) = Opened::open(has_snapshot).await else {
-            panic!("it opens after any stop")
+            panic!("the partition opens after any crash")
         };
         let opened = Rc::new(opened);
-        self.machine.oracle.borrow_mut().cut(opened.log.log_end().0);
-        self.forget_sequences(&opened);
+        self.machine.oracle.borrow_mut().truncate(opened.log.log_end().0);
+        self.reset_sequences(&opened);
         self.check(&opened).await;
         let open: Vec<ProducerId> = {
             let producers = opened.producers.borrow();
@@ -314,7 +320,7 @@ impl Life {
             if self.random.one_in(8) {
                 self.delete(&opened).await;
             }
-            // Appends go on while it compacts.
+            // The latest appends are flushed concurrently with the compaction.
             if compacts {
                 let other = Rc::clone(&opened);
                 let machine = Rc::clone(&self.machine);
@@ -329,8 +335,9 @@ impl Life {
         self.check(&opened).await;
     }
 
-    /// What was not durable is sent again: with the sequence that the log knows.
-    fn forget_sequences(&self, opened: &Opened) {
+    /// Resets each producer's next sequence to what the recovered log implies, and checks it
+    /// against the producer state.
+    fn reset_sequences(&self, opened: &Opened) {
         let mut oracle = self.machine.oracle.borrow_mut();
         let durable: BTreeMap<ProducerId, i32> = oracle
             .records
@@ -340,8 +347,8 @@ impl Life {
                 *counts.entry(id).or_default() += 1;
                 counts
             });
-        // Exactly the records that are there count, compacted away or not; unless the last one was
-        // deleted with the start of the log.
+        // A producer's sequence counts all its recovered records, even those compacted away. Its
+        // state may be missing only if its last record is below the log start offset.
         let shown: BTreeMap<ProducerId, i32> = opened
             .producers
             .borrow()
@@ -352,7 +359,7 @@ impl Life {
             let last = oracle.records.iter().rev().find(|(_, record)| record.producer == Some(*id));
             let known = shown.get(id).copied().unwrap_or(-1);
             if known >= 0 || last.is_some_and(|(offset, _)| *offset >= opened.log.log_start().0) {
-                assert_eq!(known + 1, *count, "{id} goes on elsewhere");
+                assert_eq!(known + 1, *count, "{id} continues at the wrong sequence");
             }
         }
         oracle.sequences = durable;
@@ -404,7 +411,7 @@ impl Life {
         self.put(opened, batch, base);
     }
 
-    /// The transaction of a producer ends, one way or the other.
+    /// Commits or aborts a producer's transaction, at random.
     fn end(&mut self, opened: &Opened, id: ProducerId) {
         let marker = Marker {
             producer: Producer { id, epoch: 0 },
@@ -422,13 +429,16 @@ impl Life {
     }
 
     fn put(&self, opened: &Opened, batch: RecordBatch<'_>, base: Offset) {
-        opened.log.append(batch, base, LeaderEpoch(1)).expect("the disk is well");
+        opened
+            .log
+            .append(batch, base, LeaderEpoch(1))
+            .expect("this simulation injects no disk fault");
         opened.producers.borrow_mut().on_batch(batch, base, 0);
     }
 
     async fn flush(&self, opened: &Opened) {
         let end = self.machine.oracle.borrow().end;
-        opened.flush().await.expect("the disk is well");
+        opened.flush().await.expect("this simulation injects no disk fault");
         let mut oracle = self.machine.oracle.borrow_mut();
         oracle.durable = oracle.durable.max(end);
         let mut producers = opened.producers.borrow_mut();
@@ -441,7 +451,11 @@ impl Life {
         let (from, to) = (opened.log.log_start().0, opened.stable().0);
         let start = from + self.random.below(((to - from) / 4).max(1) as u64) as i64;
         self.machine.oracle.borrow_mut().deleting = start;
-        opened.log.delete_below(Offset(start)).await.expect("the disk is well");
+        opened
+            .log
+            .delete_below(Offset(start))
+            .await
+            .expect("this simulation injects no disk fault");
         opened.producers.borrow_mut().on_log_start(Offset(start));
         self.machine.oracle.borrow_mut().deleted = start;
         self.machine.outcome.borrow_mut().deleted += 1;
@@ -456,28 +470,30 @@ impl Life {
             assert!(oracle.deleted <= start.0 && start.0 <= oracle.deleting.max(oracle.deleted));
             assert_eq!(log.log_end().0, oracle.end);
         }
-        // Deleting took the start of some keys' history: only what began behind it can be compared.
+        // Deletion has removed the older records of some keys, so compare only from the log start
+        // offset on.
         let found = opened.newest(start, stable).await;
         {
             let oracle = self.machine.oracle.borrow();
             let expected = oracle.newest(start.0, stable.0);
-            // A tombstone is there for whoever has read what it deletes.
+            // A recent tombstone must remain for consumers that have read the record that it
+            // deletes.
             for (key, (value, at_ms)) in &expected {
                 let is_fresh = self.machine.now_ms.get() - at_ms < RETENTION_MS - 500;
                 if value.is_none() && self.machine.retention_ms > 0 && is_fresh {
                     assert!(found.contains_key(key), "the tombstone of {key} went too early");
                 }
             }
-            // What is decided is visible.
+            // The last stable offset is that of the first open transaction.
             let undecided = oracle.first_undecided(stable.0);
             assert_eq!(stable.0, undecided.unwrap_or(oracle.end), "the last stable offset");
             let seen = |(key, value): (u8, Option<u64>)| Some((key, value?));
             let expected = expected.into_iter().map(|(key, (value, _))| (key, value));
             let expected: BTreeMap<u8, u64> = expected.filter_map(seen).collect();
             let found: BTreeMap<u8, u64> = found.into_iter().filter_map(seen).collect();
-            assert_eq!(found, expected, "what a reader makes of {start}..{stable}");
+            assert_eq!(found, expected, "the newest committed values in {start}..{stable}");
         }
-        // What is left is what was written, where it was written.
+        // The remaining records have their original content and offsets.
         let (mut scratch, mut last) = (Vec::new(), -1);
         let end = log.log_end();
         each_batch(log, start, end, |batch| {
@@ -489,8 +505,8 @@ impl Life {
                 assert_eq!(Marker::read(batch), known);
                 return;
             }
-            for record in batch.records(&mut scratch).expect("it was written whole") {
-                let record = record.expect("it was written whole");
+            for record in batch.records(&mut scratch).expect("the batch is well-formed") {
+                let record = record.expect("the record is well-formed");
                 let offset = batch.base_offset().0 + i64::from(record.offset_delta);
                 let written = &oracle.records[&offset];
                 let value = record.value.map(|v| u64::from_be_bytes(v[..8].try_into().expect("8")));
@@ -502,12 +518,13 @@ impl Life {
             }
         })
         .await;
-        // A reader may stand anywhere, also where nothing is left.
+        // A consumer may fetch at any offset, including one that was compacted away.
         for _ in 0..4 {
             if start < end {
                 let at = start.plus(self.random.below(end.since(start) as u64) as i64);
                 let bytes = read_at(log, at, end).await;
-                let (batch, _) = RecordBatch::split_first(&bytes).expect("something follows");
+                let (batch, _) = RecordBatch::split_first(&bytes)
+                    .expect("a read below the log end returns a batch");
                 assert!(batch.last_offset() >= at);
                 let hole = batch.base_offset() > at;
                 self.machine.outcome.borrow_mut().holes += u64::from(hole);
@@ -527,11 +544,11 @@ async fn compact(machine: &Machine, opened: &Opened, random: &mut Random) {
         };
         producers.aborted(opened.log.log_start(), opened.log.log_end()).map(span).collect()
     };
-    let gives_up = random.one_in(6).then(|| random.below(30));
-    let asked = Cell::new(0);
+    let cancel_after = random.one_in(6).then(|| random.below(30));
+    let calls = Cell::new(0);
     let stops = || {
-        asked.set(asked.get() + 1);
-        gives_up.is_some_and(|after| asked.get() > after)
+        calls.set(calls.get() + 1);
+        cancel_after.is_some_and(|after| calls.get() > after)
     };
     let plan = CompactionPlan {
         below: opened.stable(),
@@ -539,25 +556,26 @@ async fn compact(machine: &Machine, opened: &Opened, random: &mut Random) {
         min_lag_ms: 0,
         delete_retention_ms: machine.retention_ms,
         grace_ms: 0,
-        // Often less than the keys there are.
+        // The small map often cannot hold all keys.
         map_bytes: if random.one_in(2) { 64 * 24 } else { 100_000 },
         last_batches: opened.producers.borrow().last_batches().collect(),
         aborted,
-        stops: &stops,
-        rest: &|| std::time::Duration::ZERO,
+        is_cancelled: &stops,
+        pause: &|| std::time::Duration::ZERO,
     };
     let forget = async |markers: &[Offset]| {
         opened.producers.borrow_mut().forget_aborted(markers);
         machine.outcome.borrow_mut().markers_forgotten += markers.len() as u64;
-        // All of it durable, then the snapshot: it never knows more than the log.
+        // Make the log durable before the snapshot, so that the snapshot never extends past it.
         let end = opened.log.log_end();
         let bytes = opened.producers.borrow().encode(end);
         opened.flush().await?;
-        opened.log.store_beside(PRODUCERS, &bytes).await
+        opened.log.store_side_file(PRODUCERS, &bytes).await
     };
-    let done = opened.log.compact(&plan, forget).await.expect("the disk is well");
+    let done =
+        opened.log.compact(&plan, forget).await.expect("this simulation injects no disk fault");
     let mut outcome = machine.outcome.borrow_mut();
     outcome.compactions += 1;
-    outcome.given_up += u64::from(done.stopped);
+    outcome.cancelled += u64::from(done.stopped);
     outcome.bytes_removed += done.bytes_before - done.bytes_after.min(done.bytes_before);
 }

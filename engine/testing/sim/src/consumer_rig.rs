@@ -1,12 +1,14 @@
-//! Groups that speak the consumer protocol, the classic one, or both, in simulated time: members come, leave, freeze,
-//! change their protocol with a restart; answers are lost; topics grow; the coordinator crashes and forgets what was
-//! not durable; its log is written anew.
+//! Simulates a group whose members use the consumer protocol, the classic protocol, or both.
+//! Members join, leave, freeze, and restart with the other protocol. Responses are lost and the
+//! topic grows. The coordinator crashes and loses records that were not durable, and its log is
+//! compacted.
 //!
-//! Checked: a member begins to use a partition only when nobody else who is in the group uses it; no committed offset
-//! is lost or goes back; once the faults end, the group settles and every partition is read.
+//! It checks that a member starts to consume a partition only when no other member of the group
+//! consumes it, and that no committed offset is lost or decreases. Once the faults end, the group
+//! must become stable and consume every partition.
 
 use crate::coordinator_host::{CoordinatorHost, Next, ticket};
-use coordinator::{Answer, Client, ConsumerGroupConfig};
+use coordinator::{Client, ConsumerGroupConfig, DelayedResponse};
 use model::{ErrorCode, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::consumer_protocol::{assignment, partitions_of, subscription};
@@ -15,16 +17,16 @@ use wire::messages::*;
 const GROUP: &str = "g";
 const TOPIC: &str = "t";
 const ID: TopicId = TopicId([7; 16]);
-/// So many at first.
+/// The initial number of partitions.
 const PARTITIONS: i32 = 5;
 const SESSION_MS: i32 = 6_000;
 const REBALANCE_MS: i32 = 8_000;
 const HEARTBEAT_MS: u64 = 1_500;
-/// Chaos for so long, then quiet for so long.
+/// The duration of the phase with faults. A phase of `QUIET_MS` without faults follows.
 const CHAOS_MS: u64 = 90_000;
 const QUIET_MS: u64 = 60_000;
 
-/// What a run did, for the sum over seeds.
+/// The event counts of a run, which are summed over all seeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Outcome {
@@ -32,7 +34,7 @@ pub struct Outcome {
     pub commits: u64,
     pub fenced: u64,
     pub crashes: u64,
-    pub lost_answers: u64,
+    pub lost_responses: u64,
     pub rewrites: u64,
     pub replaced: u64,
     pub upgrades: u64,
@@ -41,13 +43,13 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.begun += other.begun;
         self.commits += other.commits;
         self.fenced += other.fenced;
         self.crashes += other.crashes;
-        self.lost_answers += other.lost_answers;
+        self.lost_responses += other.lost_responses;
         self.rewrites += other.rewrites;
         self.replaced += other.replaced;
         self.upgrades += other.upgrades;
@@ -62,24 +64,25 @@ enum Protocol {
     Consumer,
 }
 
-/// A consumer as a client library is one.
+/// A model of a consumer client.
 #[derive(Clone, Debug)]
 struct Member {
     protocol: Protocol,
     instance: Option<String>,
     id: String,
-    /// Its epoch, or generation; 0: it is to join.
+    /// Its member epoch or generation. 0 means that it must join.
     epoch: i32,
-    /// What it was told to have.
+    /// The partitions that the coordinator has assigned to it.
     assigned: BTreeSet<i32>,
-    /// What it reads, and where it is.
-    uses: BTreeMap<i32, i64>,
-    /// Until when its listener takes leave of what it is not to have any more.
+    /// The partitions that it consumes, with its position in each.
+    positions: BTreeMap<i32, i64>,
+    /// The time at which its rebalance listener finishes revoking partitions.
     revokes_until: u64,
-    /// It says everything with its next heartbeat: an answer was lost.
-    says_all: bool,
+    /// Whether its next heartbeat must have all fields, as on joining or after a lost response.
+    sends_full_heartbeat: bool,
     is_away: bool,
-    /// Of the classic protocol: joined, and to ask for its assignment; the members, if it leads.
+    /// In the classic protocol, set between JoinGroup and SyncGroup. For the leader, it has the
+    /// member ids.
     to_sync: Option<Vec<String>>,
     waits_for: Option<u64>,
     steps_at: u64,
@@ -90,19 +93,19 @@ struct Member {
 
 #[derive(Clone, Debug)]
 enum Request {
-    Beat(ConsumerGroupHeartbeatRequest),
+    ConsumerHeartbeat(ConsumerGroupHeartbeatRequest),
     Join(JoinGroupRequest),
     Sync(SyncGroupRequest),
-    OldBeat(HeartbeatRequest),
+    ClassicHeartbeat(HeartbeatRequest),
     Commit(OffsetCommitRequest),
     Fetch(Vec<i32>),
 }
 
 #[derive(Clone, Debug)]
 enum Response {
-    Beat(ConsumerGroupHeartbeatResponse),
-    Answer(Answer),
-    OldBeat(ErrorCode),
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
+    Answer(DelayedResponse),
+    ClassicHeartbeat(ErrorCode),
     Commit(BTreeMap<i32, i64>, ErrorCode),
     Fetch(BTreeMap<i32, i64>),
     Lost,
@@ -115,13 +118,13 @@ enum Event {
     Fault,
 }
 
-struct Rig {
+struct Simulator {
     host: CoordinatorHost<Event, Response>,
     partitions: i32,
     members: Vec<Member>,
-    /// The largest offset whose commit was acknowledged.
+    /// The highest acknowledged offset commit of each partition.
     acknowledged: BTreeMap<i32, i64>,
-    /// What each fetch under way must not be below.
+    /// The lowest offsets that each OffsetFetch in flight may return.
     floors: BTreeMap<u64, BTreeMap<i32, i64>>,
     was_consumer_group: bool,
     outcome: Outcome,
@@ -130,33 +133,33 @@ struct Rig {
 /// Runs one seed.
 ///
 /// # Panics
-/// When a guarantee does not hold.
+/// If a guarantee is violated.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
-    let mut rig = Rig::new(seed);
-    while rig.host.now < CHAOS_MS {
-        rig.host.at(rig.host.now, Event::Fault);
-        let until = rig.host.now + 200 + rig.host.below(6_000);
-        rig.go_on(until.min(CHAOS_MS));
+    let mut sim = Simulator::new(seed);
+    while sim.host.now < CHAOS_MS {
+        sim.host.at(sim.host.now, Event::Fault);
+        let until = sim.host.now + 200 + sim.host.below(6_000);
+        sim.run_until(until.min(CHAOS_MS));
     }
-    for member in 0..rig.members.len() {
-        rig.members[member].frozen_until = 0;
-        rig.members[member].is_away = false;
-        rig.step_later(rig.host.now + 1, member);
+    for member in 0..sim.members.len() {
+        sim.members[member].frozen_until = 0;
+        sim.members[member].is_away = false;
+        sim.step_later(sim.host.now + 1, member);
     }
-    rig.go_on(CHAOS_MS + QUIET_MS);
-    rig.check_settled();
-    rig.outcome
+    sim.run_until(CHAOS_MS + QUIET_MS);
+    sim.check_settled();
+    sim.outcome
 }
 
-impl Rig {
+impl Simulator {
     fn new(seed: u64) -> Self {
         let config = ConsumerGroupConfig {
             session_timeout_ms: SESSION_MS as u64,
             heartbeat_interval_ms: HEARTBEAT_MS as i32,
             ..Default::default()
         };
-        let mut rig = Self {
+        let mut sim = Self {
             host: CoordinatorHost::new(seed, 0x2545_f491_4f6c_dd1d, config),
             partitions: PARTITIONS,
             members: Vec::new(),
@@ -165,22 +168,22 @@ impl Rig {
             was_consumer_group: false,
             outcome: Outcome::default(),
         };
-        for number in 0..2 + rig.host.below(4) {
-            let is_static = rig.host.below(3) == 0;
-            // A third of the runs has one protocol only.
-            let protocol = match (seed % 3, rig.host.below(2)) {
+        for number in 0..2 + sim.host.below(4) {
+            let is_static = sim.host.below(3) == 0;
+            // A third of the runs use only the consumer protocol.
+            let protocol = match (seed % 3, sim.host.below(2)) {
                 (0, _) | (_, 0) => Protocol::Consumer,
                 _ => Protocol::Classic,
             };
-            rig.members.push(Member {
+            sim.members.push(Member {
                 protocol,
                 instance: is_static.then(|| format!("instance-{number}")),
                 id: String::new(),
                 epoch: 0,
                 assigned: BTreeSet::new(),
-                uses: BTreeMap::new(),
+                positions: BTreeMap::new(),
                 revokes_until: 0,
-                says_all: false,
+                sends_full_heartbeat: false,
                 is_away: false,
                 to_sync: None,
                 waits_for: None,
@@ -189,11 +192,11 @@ impl Rig {
                 arrives_at: 0,
                 frozen_until: 0,
             });
-            rig.begin_anew(rig.members.len() - 1);
-            let at = rig.host.below(3_000);
-            rig.step_later(at, rig.members.len() - 1);
+            sim.restart_member(sim.members.len() - 1);
+            let at = sim.host.below(3_000);
+            sim.step_later(at, sim.members.len() - 1);
         }
-        rig
+        sim
     }
 
     fn step_later(&mut self, at: u64, member: usize) {
@@ -205,7 +208,7 @@ impl Rig {
         BTreeMap::from([(TOPIC.to_owned(), (ID, self.partitions))])
     }
 
-    fn go_on(&mut self, until: u64) {
+    fn run_until(&mut self, until: u64) {
         while let Some(next) = self.host.advance(until, &self.topics()) {
             let Next::Event(event) = next else {
                 if matches!(next, Next::Timer) {
@@ -237,7 +240,8 @@ impl Rig {
             0 => self.crash(),
             1 => self.outcome.rewrites += u64::from(self.host.compact()),
             2 | 3 => {
-                // Its process dies; it comes back, perhaps with the other protocol.
+                // The member's process crashes. It restarts later, possibly with the other
+                // protocol.
                 self.leave_a_zombie(member);
                 if self.host.below(3) == 0 {
                     let m = &mut self.members[member];
@@ -246,7 +250,7 @@ impl Rig {
                         Protocol::Consumer => Protocol::Classic,
                     };
                 }
-                self.begin_anew(member);
+                self.restart_member(member);
                 self.come_back_later(member);
             }
             4 | 5 => {
@@ -261,7 +265,7 @@ impl Rig {
                 self.host.coordinator.on_topics(&topics);
                 self.take_effects(None);
             }
-            _ => self.lose_answer(member),
+            _ => self.lose_response(member),
         }
     }
 
@@ -271,19 +275,20 @@ impl Rig {
         self.step_later(back, member);
     }
 
-    /// A new process: nothing is left of the old one but its instance id.
-    fn begin_anew(&mut self, member: usize) {
+    /// Restarts a member's process, which keeps only its instance id.
+    fn restart_member(&mut self, member: usize) {
         let number = self.host.number();
         let m = &mut self.members[member];
         m.id = match m.protocol {
             Protocol::Consumer => format!("m{member}-{number}"),
             Protocol::Classic => String::new(),
         };
-        m.give_up_all();
+        m.reset_membership();
         m.waits_for = None;
     }
 
-    /// It leaves as it should: a static member of the consumer protocol says that it will be back.
+    /// Shuts a member down. With the consumer protocol it sends a leave heartbeat, with epoch -2 if
+    /// it is static.
     fn leave(&mut self, member: usize) {
         let m = self.members[member].clone();
         if m.epoch <= 0 || m.waits_for.is_some() || m.is_away {
@@ -298,17 +303,18 @@ impl Rig {
                 instance_id: m.instance.clone(),
                 ..Default::default()
             };
-            self.send(member, Request::Beat(request));
+            self.send(member, Request::ConsumerHeartbeat(request));
         }
-        self.begin_anew(member);
+        self.restart_member(member);
         self.come_back_later(member);
     }
 
-    /// What a member had sent arrives when another may have taken its place.
+    /// Delays an offset commit of a member, so that it arrives when another member may own the
+    /// partitions.
     fn leave_a_zombie(&mut self, member: usize) {
         let late = self.host.below(15_000);
         let m = &self.members[member];
-        if m.epoch <= 0 || m.uses.is_empty() {
+        if m.epoch <= 0 || m.positions.is_empty() {
             return;
         }
         let commit = commit_of(m);
@@ -318,19 +324,19 @@ impl Rig {
         self.host.at(at, Event::Arrives { member, request, life, what });
     }
 
-    /// The coordinator starts again: what was not durable may be gone.
+    /// Restarts the coordinator. Records that were not durable may be lost.
     fn crash(&mut self) {
         self.outcome.crashes += 1;
         self.host.crash(&self.topics());
         let topics = self.topics();
         self.host.coordinator.on_topics(&topics);
         self.take_effects(None);
-        (0..self.members.len()).for_each(|member| self.lose_answer(member));
+        (0..self.members.len()).for_each(|member| self.lose_response(member));
     }
 
-    fn lose_answer(&mut self, member: usize) {
+    fn lose_response(&mut self, member: usize) {
         if let Some(request) = self.members[member].waits_for {
-            self.outcome.lost_answers += 1;
+            self.outcome.lost_responses += 1;
             self.host.at(
                 self.host.now + 1,
                 Event::Returns { member, request, response: Response::Lost },
@@ -345,14 +351,14 @@ impl Rig {
             self.floors.insert(request, partitions.iter().filter_map(floor).collect());
         }
         let is_join = matches!(what, Request::Join(_) | Request::Sync(_));
-        let patience = if is_join { 20_000 } else { 5_000 };
+        let timeout_ms = if is_join { 20_000 } else { 5_000 };
         self.members[member].waits_for = Some(request);
         let at = (self.host.now + 1 + self.host.below(20)).max(self.members[member].arrives_at + 1);
         self.members[member].arrives_at = at;
         let life = self.host.life;
         self.host.at(at, Event::Arrives { member, request, life, what });
         let response = Response::Lost;
-        self.host.at(self.host.now + patience, Event::Returns { member, request, response });
+        self.host.at(self.host.now + timeout_ms, Event::Returns { member, request, response });
     }
 
     fn step(&mut self, number: usize) {
@@ -368,24 +374,24 @@ impl Rig {
         }
         m.is_away = false;
         if m.epoch <= 0 || m.to_sync.is_some() {
-            let request = m.joining();
+            let request = m.join_request();
             return self.send(number, request);
         }
-        m.uses.values_mut().for_each(|position| *position += moved);
-        let is_leaving = m.uses.keys().any(|partition| !m.assigned.contains(partition));
+        m.positions.values_mut().for_each(|position| *position += moved);
+        let is_leaving = m.positions.keys().any(|partition| !m.assigned.contains(partition));
         if is_leaving && m.revokes_until <= now {
             let assigned = &m.assigned;
-            m.uses.retain(|partition, _| assigned.contains(partition));
+            m.positions.retain(|partition, _| assigned.contains(partition));
             m.beats_at = now;
         }
         let new =
-            m.assigned.iter().filter(|p| !m.uses.contains_key(p)).copied().collect::<Vec<_>>();
-        if commits && !m.uses.is_empty() {
+            m.assigned.iter().filter(|p| !m.positions.contains_key(p)).copied().collect::<Vec<_>>();
+        if commits && !m.positions.is_empty() {
             let request = Request::Commit(commit_of(m));
             self.send(number, request);
         } else if m.beats_at <= now {
             m.beats_at = now + HEARTBEAT_MS;
-            let request = m.beating();
+            let request = m.heartbeat_request();
             self.send(number, request);
         } else if !is_leaving && !new.is_empty() {
             self.send(number, Request::Fetch(new));
@@ -395,16 +401,16 @@ impl Rig {
         }
     }
 
-    /// The coordinator does what a request asks.
+    /// Has the coordinator handle a request.
     fn serve(&mut self, member: usize, request: u64, what: Request) {
         let (now, topics) = (self.host.time(), self.topics());
         let client = Client { id: "c".to_owned(), host: "/h".to_owned() };
         let ticket = ticket(member, request);
         let c = &mut self.host.coordinator;
         let response = match what {
-            Request::Beat(beat) => {
-                Some(Response::Beat(c.consumer_heartbeat(now, 1, &beat, &client, &topics)))
-            }
+            Request::ConsumerHeartbeat(beat) => Some(Response::ConsumerHeartbeat(
+                c.consumer_heartbeat(now, 1, &beat, &client, &topics),
+            )),
             Request::Join(join) => {
                 c.join(now, 9, &join, &client, &topics, ticket);
                 None
@@ -413,7 +419,9 @@ impl Rig {
                 c.sync(now, &sync, &topics, ticket);
                 None
             }
-            Request::OldBeat(beat) => Some(Response::OldBeat(c.heartbeat(now, &beat))),
+            Request::ClassicHeartbeat(beat) => {
+                Some(Response::ClassicHeartbeat(c.heartbeat(now, &beat)))
+            }
             Request::Commit(commit) => {
                 let response = c.commit(now, 9, &commit, &topics);
                 let told = &response.topics[0].partitions;
@@ -442,7 +450,8 @@ impl Rig {
         self.take_effects(response.map(|response| (member, request, response)));
     }
 
-    /// Appends what the coordinator wants written and holds its answers until that is durable.
+    /// Appends the coordinator's records to the log, and holds its responses until those are
+    /// durable.
     fn take_effects(&mut self, direct: Option<(usize, u64, Response)>) {
         let shown = self.host.coordinator.describe_consumer_group(GROUP, &self.topics());
         let is_consumer_group = shown.error_code == 0;
@@ -462,7 +471,7 @@ impl Rig {
                     let promised = self.acknowledged.entry(*partition).or_insert(-1);
                     assert!(
                         *offset >= *promised,
-                        "partition {partition}: a commit of {offset} went through after {promised}: whoever sent it \
+                        "partition {partition}: a commit of {offset} went through after {promised}: its sender \
                          should have been fenced"
                     );
                     *promised = *offset;
@@ -484,23 +493,25 @@ impl Rig {
         let m = &mut self.members[number];
         match response {
             Response::Lost => {
-                m.says_all = true;
+                m.sends_full_heartbeat = true;
                 m.beats_at = now;
                 if m.protocol == Protocol::Classic && m.to_sync.take().is_some() {
                     m.epoch = 0;
                 }
             }
-            Response::Beat(beat) if beat.error_code == 0 => {
+            Response::ConsumerHeartbeat(beat) if beat.error_code == 0 => {
                 m.epoch = beat.member_epoch;
-                m.says_all = false;
+                m.sends_full_heartbeat = false;
                 if let Some(told) = beat.assignment {
                     let told = told.topic_partitions.iter().flat_map(|one| &one.partitions);
                     m.assigned = told.copied().collect();
                     m.revokes_until = now + takes_ms;
                 }
             }
-            Response::Beat(beat) => self.on_refused(number, ErrorCode::from_code(beat.error_code)),
-            Response::Answer(Answer::Join(joined)) => {
+            Response::ConsumerHeartbeat(beat) => {
+                self.on_error(number, ErrorCode::from_code(beat.error_code))
+            }
+            Response::Answer(DelayedResponse::Join(joined)) => {
                 match ErrorCode::from_code(joined.error_code) {
                     ErrorCode::None => {
                         let leads = joined.leader == joined.member_id && !joined.skip_assignment;
@@ -509,10 +520,10 @@ impl Rig {
                         (m.id, m.epoch) = (joined.member_id, joined.generation_id);
                     }
                     ErrorCode::MemberIdRequired => m.id = joined.member_id,
-                    error => self.on_refused(number, error),
+                    error => self.on_error(number, error),
                 }
             }
-            Response::Answer(Answer::Sync(synced)) => {
+            Response::Answer(DelayedResponse::Sync(synced)) => {
                 m.to_sync = None;
                 match ErrorCode::from_code(synced.error_code) {
                     ErrorCode::None => {
@@ -520,7 +531,7 @@ impl Rig {
                         m.assigned = told.into_values().flatten().collect();
                         m.beats_at = now + HEARTBEAT_MS;
                     }
-                    error => self.on_refused(number, error),
+                    error => self.on_error(number, error),
                 }
             }
             Response::Fetch(offsets) => {
@@ -531,21 +542,22 @@ impl Rig {
                         "partition {partition}: {floor} committed, {found} read"
                     );
                 }
-                self.begin_to_use(number, &offsets);
+                self.start_consuming(number, &offsets);
             }
-            Response::OldBeat(ErrorCode::None) | Response::Commit(_, ErrorCode::None) => {}
-            // A commit with an old epoch: the next heartbeat tells the new one.
+            Response::ClassicHeartbeat(ErrorCode::None) | Response::Commit(_, ErrorCode::None) => {}
+            // The commit had a stale epoch. The next heartbeat returns the new one.
             Response::Commit(_, ErrorCode::StaleMemberEpoch) => m.beats_at = now,
-            Response::OldBeat(error) | Response::Commit(_, error) => {
-                self.on_refused(number, error);
+            Response::ClassicHeartbeat(error) | Response::Commit(_, error) => {
+                self.on_error(number, error);
             }
         }
         let at = now + 1 + self.host.below(300);
         self.step_later(at, number);
     }
 
-    /// A member begins to read partitions: nobody else who is in the group may read them.
-    fn begin_to_use(&mut self, number: usize, offsets: &BTreeMap<i32, i64>) {
+    /// Lets a member start consuming partitions, and checks that no other member of the group
+    /// consumes them.
+    fn start_consuming(&mut self, number: usize, offsets: &BTreeMap<i32, i64>) {
         let shown = self.host.coordinator.describe_consumer_group(GROUP, &self.topics());
         let mut in_group: BTreeSet<String> =
             shown.members.into_iter().map(|member| member.member_id).collect();
@@ -556,7 +568,7 @@ impl Rig {
                 continue;
             }
             for (other, m) in self.members.iter().enumerate() {
-                let reads = other != number && !m.is_away && m.uses.contains_key(partition);
+                let reads = other != number && !m.is_away && m.positions.contains_key(partition);
                 assert!(
                     !(reads && in_group.contains(&m.id)),
                     "partition {partition} is read by {} and {}, at {} ms",
@@ -565,26 +577,27 @@ impl Rig {
                     self.host.now
                 );
             }
-            self.members[number].uses.insert(*partition, (*offset).max(0));
+            self.members[number].positions.insert(*partition, (*offset).max(0));
             self.outcome.begun += 1;
         }
     }
 
-    fn on_refused(&mut self, number: usize, error: ErrorCode) {
+    fn on_error(&mut self, number: usize, error: ErrorCode) {
         let m = &mut self.members[number];
-        m.give_up_all();
+        m.reset_membership();
         match error {
             ErrorCode::RebalanceInProgress => return,
-            // Its group goes the other way just now, or its old self is not out yet.
+            // The group is changing its protocol, or the member's previous instance has not left
+            // yet.
             ErrorCode::GroupIdNotFound | ErrorCode::UnreleasedInstanceId => {}
             ErrorCode::IllegalGeneration | ErrorCode::FencedMemberEpoch => {}
             ErrorCode::UnknownMemberId if m.protocol == Protocol::Classic => m.id.clear(),
             ErrorCode::UnknownMemberId => {}
             ErrorCode::FencedInstanceId => {
                 self.outcome.replaced += 1;
-                self.begin_anew(number);
+                self.restart_member(number);
             }
-            other => panic!("member {number} was answered {}", other.name()),
+            other => panic!("member {number} got the unexpected error {}", other.name()),
         }
         self.outcome.fenced += 1;
     }
@@ -594,34 +607,39 @@ impl Rig {
         let new = self.host.coordinator.describe_consumer_group(GROUP, &self.topics());
         let state = if new.error_code == 0 { new.group_state } else { old.group_state };
         assert_eq!(state, "Stable", "{:#?}", self.members);
-        let mut read: Vec<i32> = self.members.iter().flat_map(|m| m.uses.keys().copied()).collect();
+        let mut read: Vec<i32> =
+            self.members.iter().flat_map(|m| m.positions.keys().copied()).collect();
         read.sort_unstable();
         let wanted = if new.error_code == 0 { self.partitions } else { PARTITIONS };
-        // A classic leader here does not follow its topics.
+        // The simulated classic leader does not assign added partitions.
         read.retain(|partition| new.error_code == 0 || *partition < PARTITIONS);
         assert_eq!(read, (0..wanted).collect::<Vec<_>>(), "{:#?}", self.members);
         let all_consumer = self.members.iter().all(|m| m.protocol == Protocol::Consumer);
         if all_consumer {
-            let loads = self.members.iter().map(|m| m.uses.len());
+            let loads = self.members.iter().map(|m| m.positions.len());
             let (most, least) = (loads.clone().max(), loads.min());
-            assert!(most <= least.map(|least| least + 1), "not even: {:#?}", self.members);
+            assert!(
+                most <= least.map(|least| least + 1),
+                "unbalanced assignment: {:#?}",
+                self.members
+            );
         }
     }
 }
 
 impl Member {
-    fn give_up_all(&mut self) {
+    fn reset_membership(&mut self) {
         self.epoch = 0;
         self.assigned.clear();
-        self.uses.clear();
+        self.positions.clear();
         self.to_sync = None;
-        self.says_all = false;
+        self.sends_full_heartbeat = false;
     }
 
-    fn joining(&mut self) -> Request {
+    fn join_request(&mut self) -> Request {
         if self.protocol == Protocol::Consumer {
-            self.says_all = true;
-            return self.beating();
+            self.sends_full_heartbeat = true;
+            return self.heartbeat_request();
         }
         if let Some(members) = &self.to_sync {
             let one = |(seat, id): (usize, &String)| {
@@ -654,25 +672,25 @@ impl Member {
         })
     }
 
-    fn beating(&self) -> Request {
+    fn heartbeat_request(&self) -> Request {
         if self.protocol == Protocol::Classic {
-            return Request::OldBeat(HeartbeatRequest {
+            return Request::ClassicHeartbeat(HeartbeatRequest {
                 group_id: GROUP.to_owned(),
                 generation_id: self.epoch,
                 member_id: self.id.clone(),
                 group_instance_id: self.instance.clone(),
             });
         }
-        let partitions: Vec<i32> = self.uses.keys().copied().collect();
+        let partitions: Vec<i32> = self.positions.keys().copied().collect();
         let owned = TopicIdPartitions { topic_id: ID, partitions };
-        let owned = if self.uses.is_empty() { Vec::new() } else { vec![owned] };
-        Request::Beat(ConsumerGroupHeartbeatRequest {
+        let owned = if self.positions.is_empty() { Vec::new() } else { vec![owned] };
+        Request::ConsumerHeartbeat(ConsumerGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
             member_id: self.id.clone(),
             member_epoch: self.epoch,
             instance_id: self.instance.clone(),
-            rebalance_timeout_ms: self.says_all.then_some(REBALANCE_MS),
-            subscribed_topic_names: self.says_all.then(|| vec![TOPIC.to_owned()]),
+            rebalance_timeout_ms: self.sends_full_heartbeat.then_some(REBALANCE_MS),
+            subscribed_topic_names: self.sends_full_heartbeat.then(|| vec![TOPIC.to_owned()]),
             topic_partitions: Some(owned),
             ..Default::default()
         })
@@ -680,7 +698,7 @@ impl Member {
 }
 
 fn commit_of(member: &Member) -> OffsetCommitRequest {
-    let partitions = member.uses.iter().map(|(partition, position)| OffsetCommitPartition {
+    let partitions = member.positions.iter().map(|(partition, position)| OffsetCommitPartition {
         partition_index: *partition,
         committed_offset: *position,
         ..Default::default()

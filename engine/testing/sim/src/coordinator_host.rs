@@ -4,7 +4,7 @@
 //! response until the records before it are durable, and a crash loses a suffix of the others.
 
 use coordinator::{
-    Answer, ConsumerGroupConfig, CoordinatorConfig, GroupCoordinator, LogRecord, Now,
+    ConsumerGroupConfig, CoordinatorConfig, DelayedResponse, GroupCoordinator, LogRecord, Now,
     ShareGroupConfig, StreamsGroupConfig, Ticket, read_record,
 };
 use model::TopicId;
@@ -175,12 +175,16 @@ impl<E, R> CoordinatorHost<E, R> {
     }
 
     /// Appends the coordinator's new records, and holds its delayed responses and `direct`.
-    pub(crate) fn take_effects(&mut self, wrap: fn(Answer) -> R, direct: Option<(usize, u64, R)>) {
+    pub(crate) fn take_effects(
+        &mut self,
+        wrap: fn(DelayedResponse) -> R,
+        direct: Option<(usize, u64, R)>,
+    ) {
         let effects = self.coordinator.take_effects();
         let has_records = !effects.records.is_empty();
         self.log.extend(effects.records);
         let (end, log_number) = (self.log.len(), self.log_number);
-        for (Ticket(ticket), response) in effects.answers {
+        for (Ticket(ticket), response) in effects.responses {
             let (member, request) = (ticket >> REQUEST_BITS, ticket & ((1 << REQUEST_BITS) - 1));
             self.held.push_back((end, member as usize, request, wrap(response)));
         }

@@ -1,12 +1,12 @@
-//! The group coordinator in simulated time: random consumers, timeouts, lost connections, a log that
-//! is durable late, crashes that lose what was not, and rewriting of the log.
+//! Simulates the coordinator of classic groups, with random consumers, timeouts, lost connections,
+//! delayed durability, crashes that lose unsynced records, and log compaction.
 //!
-//! Checked: a partition has one owner in a generation; no committed offset is lost or goes back;
-//! every request is answered or its connection lost; once the faults end every living member is in a
-//! stable group that covers all partitions.
+//! It checks that a partition has one owner in each generation, that no committed offset is lost or
+//! decreases, and that every request gets a response or loses its connection. Once the faults end,
+//! every live member must be in a stable group that covers all partitions.
 
 use crate::coordinator_host::{CoordinatorHost, Next, ticket};
-use coordinator::{Answer, Client, ConsumerGroupConfig, GroupState};
+use coordinator::{Client, ConsumerGroupConfig, DelayedResponse, GroupState};
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeMap;
 use wire::messages::{
@@ -20,11 +20,11 @@ const TOPIC: &str = "t";
 const SESSION_MS: i32 = 6_000;
 const REBALANCE_MS: i32 = 8_000;
 const HEARTBEAT_MS: u64 = 1_500;
-/// Chaos for so long, then quiet for so long.
+/// The duration of the phase with faults. A phase of `QUIET_MS` without faults follows.
 const CHAOS_MS: u64 = 90_000;
 const QUIET_MS: u64 = 60_000;
 
-/// What a run did, for the sum over seeds.
+/// The event counts of a run, which are summed over all seeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Outcome {
@@ -41,7 +41,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.assignments += other.assignments;
         self.commits += other.commits;
@@ -58,9 +58,9 @@ impl Outcome {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Not running.
+    /// The member's process is not running.
     Away,
-    /// To join with its next step.
+    /// The member sends JoinGroup at its next step.
     Out,
     Joining,
     Syncing,
@@ -68,7 +68,7 @@ enum Phase {
     Owner,
 }
 
-/// A consumer as an ordinary client library is one.
+/// A model of an ordinary consumer client.
 struct Member {
     group: usize,
     instance: Option<String>,
@@ -77,14 +77,14 @@ struct Member {
     generation: i32,
     assigned: Vec<i32>,
     positions: BTreeMap<i32, i64>,
-    /// The request that is not answered yet.
+    /// The request in flight.
     waits_for: Option<u64>,
     beats_at: u64,
     steps_at: u64,
-    /// When its last request arrives. Requests of one member do not overtake each other: on two
-    /// connections they could, with Kafka too, and then an older commit may win.
+    /// The arrival time of its last request. A member's requests stay in order. On two connections
+    /// they could be reordered, with Kafka too, and an older commit could then win.
     arrives_at: u64,
-    /// Does not beat until then: a long garbage collection.
+    /// The member sends nothing until this time, as in a long garbage collection pause.
     frozen_until: u64,
 }
 
@@ -92,7 +92,7 @@ struct Member {
 enum Request {
     Join(JoinGroupRequest),
     Sync(SyncGroupRequest),
-    Beat(HeartbeatRequest),
+    Heartbeat(HeartbeatRequest),
     Commit(OffsetCommitRequest),
     Fetch(Vec<i32>),
     Leave(LeaveGroupRequest),
@@ -100,10 +100,10 @@ enum Request {
 
 #[derive(Clone, Debug)]
 enum Response {
-    Answer(Answer),
-    Beat(ErrorCode),
+    Answer(DelayedResponse),
+    Heartbeat(ErrorCode),
     Commit(Vec<(i32, i64)>, ErrorCode),
-    /// A tool moved an empty group's offsets.
+    /// An admin client has reset the offsets of an empty group.
     Moved(Vec<(i32, i64)>),
     Fetch(Vec<(i32, i64)>),
     Left,
@@ -111,27 +111,27 @@ enum Response {
 }
 
 enum Event {
-    /// A member does something.
+    /// A member performs its next action.
     Step(usize),
-    /// A member has waited long enough.
-    GivesUp { member: usize, request: u64 },
-    /// A request reaches the coordinator, unless it crashed since it was sent.
+    /// A member's request times out.
+    TimesOut { member: usize, request: u64 },
+    /// A request reaches the coordinator, unless that has crashed since the request was sent.
     Arrives { member: usize, request: u64, life: u64, what: Request },
     /// A response reaches its member.
     Returns { member: usize, request: u64, response: Response },
-    /// Something bad.
+    /// A random fault is injected.
     Fault,
 }
 
-struct Rig {
+struct Simulator {
     host: CoordinatorHost<Event, Response>,
     members: Vec<Member>,
     groups: usize,
-    /// Who owns a partition in a generation.
+    /// The owner of each partition, by group, generation, partition and coordinator life.
     owners: BTreeMap<(usize, i32, i32, u64), String>,
-    /// The largest offset whose commit was acknowledged.
+    /// The highest acknowledged offset commit of each group and partition.
     acknowledged: BTreeMap<(usize, i32), i64>,
-    /// What each fetch under way must not be below.
+    /// The lowest offsets that each OffsetFetch in flight may return.
     floors: BTreeMap<u64, BTreeMap<i32, i64>>,
     outcome: Outcome,
 }
@@ -147,31 +147,31 @@ fn group_name(group: usize) -> String {
 /// Runs one seed.
 ///
 /// # Panics
-/// When a guarantee does not hold.
+/// If a guarantee is violated.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
-    let mut rig = Rig::new(seed);
+    let mut sim = Simulator::new(seed);
     let mut faults = 0;
-    while rig.host.now < CHAOS_MS {
+    while sim.host.now < CHAOS_MS {
         faults += 1;
-        rig.host.at(rig.host.now, Event::Fault);
-        let until = rig.host.now + 200 + rig.host.below(6_000);
-        rig.go_on(until.min(CHAOS_MS), true);
+        sim.host.at(sim.host.now, Event::Fault);
+        let until = sim.host.now + 200 + sim.host.below(6_000);
+        sim.run_until(until.min(CHAOS_MS), true);
     }
     assert!(faults > 0);
-    for member in 0..rig.members.len() {
-        rig.members[member].frozen_until = 0;
+    for member in 0..sim.members.len() {
+        sim.members[member].frozen_until = 0;
     }
-    rig.go_on(CHAOS_MS + QUIET_MS, false);
-    rig.check_settled();
-    rig.outcome
+    sim.run_until(CHAOS_MS + QUIET_MS, false);
+    sim.check_settled();
+    sim.outcome
 }
 
-impl Rig {
+impl Simulator {
     fn new(seed: u64) -> Self {
         let groups = 1 + (seed % 3) as usize;
         let config = ConsumerGroupConfig::default();
-        let mut rig = Self {
+        let mut sim = Self {
             host: CoordinatorHost::new(seed, 0x5851_f42d_4c95_7f2d, config),
             members: Vec::new(),
             groups,
@@ -181,9 +181,9 @@ impl Rig {
             outcome: Outcome::default(),
         };
         for group in 0..groups {
-            for number in 0..1 + rig.host.below(5) {
-                let is_static = rig.host.below(3) == 0;
-                rig.members.push(Member {
+            for number in 0..1 + sim.host.below(5) {
+                let is_static = sim.host.below(3) == 0;
+                sim.members.push(Member {
                     group,
                     instance: is_static.then(|| format!("instance-{group}-{number}")),
                     phase: Phase::Out,
@@ -197,21 +197,21 @@ impl Rig {
                     arrives_at: 0,
                     steps_at: 0,
                 });
-                let at = rig.host.below(3_000);
-                rig.step_later(at, rig.members.len() - 1);
+                let at = sim.host.below(3_000);
+                sim.step_later(at, sim.members.len() - 1);
             }
         }
-        rig
+        sim
     }
 
-    /// The member's next step; an earlier appointment is off.
+    /// Schedules the member's next step, which cancels the one scheduled before.
     fn step_later(&mut self, at: u64, member: usize) {
         self.members[member].steps_at = at;
         self.host.at(at, Event::Step(member));
     }
 
-    /// Lets time pass, event by event.
-    fn go_on(&mut self, until: u64, chaos: bool) {
+    /// Processes all events and coordinator deadlines up to time `until`.
+    fn run_until(&mut self, until: u64, chaos: bool) {
         while let Some(next) = self.host.advance(until, &topics()) {
             let Next::Event(event) = next else {
                 if matches!(next, Next::Timer) {
@@ -227,7 +227,7 @@ impl Rig {
                         self.step(member, chaos);
                     }
                 }
-                Event::GivesUp { member, request } => {
+                Event::TimesOut { member, request } => {
                     self.on_response(member, request, Response::ConnectionLost);
                 }
                 Event::Arrives { member, request, life, what } => {
@@ -249,7 +249,8 @@ impl Rig {
             0 => self.crash(),
             1 => self.outcome.rewrites += u64::from(self.host.compact()),
             2 | 3 => {
-                // Gone without a word; perhaps it comes back later, as another.
+                // The member crashes without leaving the group, and restarts later without its
+                // member id.
                 self.leave_a_zombie(member);
                 let m = &mut self.members[member];
                 m.phase = Phase::Away;
@@ -265,7 +266,7 @@ impl Rig {
                 self.members[member].frozen_until = until;
             }
             6 => {
-                // It leaves as it should.
+                // The member leaves with LeaveGroup.
                 let m = &mut self.members[member];
                 if m.phase == Phase::Owner && m.waits_for.is_none() {
                     let leaving = LeavingMember {
@@ -288,7 +289,7 @@ impl Rig {
                 }
             }
             7 => {
-                // A tool that is no member sets offsets.
+                // An admin client outside the group resets an offset.
                 let partition = OffsetCommitPartition {
                     partition_index: self.host.below(PARTITIONS as u64) as i32,
                     committed_offset: self.host.below(1000) as i64,
@@ -312,7 +313,8 @@ impl Rig {
         }
     }
 
-    /// What a member had sent, or still sends, arrives when another may have taken its place.
+    /// Delays offset commits of a member, so that they arrive when another member may own the
+    /// partitions.
     fn leave_a_zombie(&mut self, member: usize) {
         let m = &self.members[member];
         if m.phase != Phase::Owner || m.assigned.is_empty() {
@@ -349,7 +351,7 @@ impl Rig {
         }
     }
 
-    /// The coordinator starts again: what was not durable may be gone.
+    /// Restarts the coordinator. Records that were not durable may be lost.
     fn crash(&mut self) {
         self.outcome.crashes += 1;
         self.host.crash(&topics());
@@ -366,7 +368,7 @@ impl Rig {
         }
     }
 
-    fn send(&mut self, member: usize, what: Request, patience_ms: u64) {
+    fn send(&mut self, member: usize, what: Request, timeout_ms: u64) {
         let request = self.host.number();
         if let Request::Fetch(partitions) = &what {
             let group = self.members[member].group;
@@ -378,10 +380,10 @@ impl Rig {
         self.members[member].arrives_at = at;
         let life = self.host.life;
         self.host.at(at, Event::Arrives { member, request, life, what });
-        self.host.at(self.host.now + patience_ms, Event::GivesUp { member, request });
+        self.host.at(self.host.now + timeout_ms, Event::TimesOut { member, request });
     }
 
-    /// A member does what is due.
+    /// Performs a member's next action.
     fn step(&mut self, number: usize, chaos: bool) {
         let now = self.host.now;
         let commits = self.host.below(3) == 0;
@@ -426,19 +428,19 @@ impl Rig {
                         member_id: m.member_id.clone(),
                         group_instance_id: m.instance.clone(),
                     };
-                    self.send(number, Request::Beat(request), 5_000);
+                    self.send(number, Request::Heartbeat(request), 5_000);
                 } else {
                     let pause = if chaos { 700 } else { 300 };
                     let at = now + 1 + self.host.below(pause);
                     self.step_later(at, number);
                 }
             }
-            // Answers move these on.
+            // Only a response ends these phases.
             Phase::Joining | Phase::Syncing | Phase::Fetching => {}
         }
     }
 
-    /// The coordinator takes a request.
+    /// Has the coordinator handle a request.
     fn serve(&mut self, member: usize, request: u64, what: Request) {
         let now = self.host.time();
         let group = group_name(self.members[member].group);
@@ -459,8 +461,8 @@ impl Rig {
                 self.host.coordinator.sync(now, &sync, &topics(), ticket(member, request));
                 None
             }
-            Request::Beat(beat) => {
-                Some(Response::Beat(self.host.coordinator.heartbeat(now, &beat)))
+            Request::Heartbeat(beat) => {
+                Some(Response::Heartbeat(self.host.coordinator.heartbeat(now, &beat)))
             }
             Request::Commit(commit) => {
                 let shown = self.host.coordinator.describe(5, &group).group_state;
@@ -468,8 +470,8 @@ impl Rig {
                 let response = self.host.coordinator.commit(now, 9, &commit, &topics());
                 let error = ErrorCode::from_code(response.topics[0].partitions[0].error_code);
                 self.outcome.replaced += u64::from(error == ErrorCode::FencedInstanceId);
-                let asked = &commit.topics[0].partitions;
-                let offsets = asked.iter().map(|p| (p.partition_index, p.committed_offset));
+                let requested = &commit.topics[0].partitions;
+                let offsets = requested.iter().map(|p| (p.partition_index, p.committed_offset));
                 if commit.generation_id >= 0 {
                     Some(Response::Commit(offsets.collect(), error))
                 } else {
@@ -500,7 +502,8 @@ impl Rig {
         self.take_effects(response.map(|response| (member, request, response)));
     }
 
-    /// Appends what the coordinator wants written and holds its answers until that is durable.
+    /// Appends the coordinator's records to the log, and holds its responses until those are
+    /// durable.
     fn take_effects(&mut self, direct: Option<(usize, u64, Response)>) {
         self.host.take_effects(Response::Answer, direct);
         self.release();
@@ -509,14 +512,14 @@ impl Rig {
     fn release(&mut self) {
         while let Some((member, request, response)) = self.host.release() {
             if let Response::Commit(offsets, ErrorCode::None) = &response {
-                // From here on it is promised, whether or not its member hears of it.
+                // The commit counts as acknowledged from here on, even if the response is lost.
                 let group = self.members[member].group;
                 for (partition, offset) in offsets {
                     let promised = self.acknowledged.entry((group, *partition)).or_insert(-1);
                     assert!(
                         *offset >= *promised,
                         "group {group} partition {partition}: a commit of {offset} went through \
-                         after {promised}: whoever sent it should have been fenced"
+                         after {promised}: its sender should have been fenced"
                     );
                     *promised = *offset;
                 }
@@ -542,13 +545,14 @@ impl Rig {
         let mut at = self.host.now + 1;
         match response {
             Response::ConnectionLost => {
-                // Nobody knows whether it was done. Who owns goes on; who joins starts over.
+                // The outcome of the request is unknown. A member with an assignment continues, and
+                // any other joins again.
                 let m = &mut self.members[number];
                 if m.phase != Phase::Owner {
                     m.phase = Phase::Out;
                 }
             }
-            Response::Answer(Answer::Join(joined)) => {
+            Response::Answer(DelayedResponse::Join(joined)) => {
                 match ErrorCode::from_code(joined.error_code) {
                     ErrorCode::None => {
                         self.on_joined(number, joined);
@@ -558,16 +562,16 @@ impl Rig {
                         self.members[number].member_id = joined.member_id;
                         self.members[number].phase = Phase::Out;
                     }
-                    error => self.on_refused(number, error),
+                    error => self.on_error(number, error),
                 }
             }
-            Response::Answer(Answer::Sync(synced)) => {
+            Response::Answer(DelayedResponse::Sync(synced)) => {
                 match ErrorCode::from_code(synced.error_code) {
                     ErrorCode::None => {
                         self.on_assigned(number, &synced.assignment);
                         return;
                     }
-                    error => self.on_refused(number, error),
+                    error => self.on_error(number, error),
                 }
             }
             Response::Fetch(offsets) => {
@@ -583,16 +587,16 @@ impl Rig {
                 m.positions = offsets.into_iter().map(|(p, offset)| (p, offset.max(0))).collect();
                 m.phase = Phase::Owner;
             }
-            Response::Commit(_, error) | Response::Beat(error) => match error {
+            Response::Commit(_, error) | Response::Heartbeat(error) => match error {
                 ErrorCode::None => at += self.host.below(400),
-                error => self.on_refused(number, error),
+                error => self.on_error(number, error),
             },
             Response::Left | Response::Moved(_) => {}
         }
         self.step_later(at, number);
     }
 
-    fn on_refused(&mut self, number: usize, error: ErrorCode) {
+    fn on_error(&mut self, number: usize, error: ErrorCode) {
         let m = &mut self.members[number];
         m.assigned.clear();
         m.phase = Phase::Out;
@@ -604,11 +608,12 @@ impl Rig {
                 self.outcome.fenced += 1;
             }
             ErrorCode::FencedInstanceId => {
-                // Its older self: a real client ends here. This one begins anew.
+                // Another instance has this id. A real client would stop here; this one joins as a
+                // new member.
                 m.member_id.clear();
                 self.outcome.replaced += 1;
             }
-            other => panic!("member {number} was answered {}", other.name()),
+            other => panic!("member {number} got the unexpected error {}", other.name()),
         }
     }
 
@@ -617,7 +622,10 @@ impl Rig {
         let leads = joined.leader == joined.member_id;
         if leads && !joined.skip_assignment {
             let mut ids: Vec<_> = joined.members.iter().map(|m| m.member_id.clone()).collect();
-            assert!(ids.contains(&joined.member_id), "a leader is told of itself");
+            assert!(
+                ids.contains(&joined.member_id),
+                "the leader's member list includes the leader"
+            );
             ids.sort();
             for (seat, member_id) in ids.iter().enumerate() {
                 let theirs = (0..PARTITIONS).filter(|p| *p as usize % ids.len() == seat);
@@ -647,7 +655,7 @@ impl Rig {
         let m = &mut self.members[number];
         m.assigned = assignment.iter().map(|p| i32::from(*p)).collect();
         for partition in &m.assigned {
-            // A crash may forget a generation that was not durable: its number may come again.
+            // A crash may lose a generation that was not durable, so its number may be used again.
             let key = (m.group, m.generation, *partition, life);
             let seat = m.instance.clone().unwrap_or_else(|| m.member_id.clone());
             let owner = self.owners.entry(key).or_insert_with(|| seat.clone());
@@ -674,9 +682,16 @@ impl Rig {
         for group in 0..self.groups {
             let shown = self.host.coordinator.describe(6, &group_name(group));
             let living: Vec<_> = self.members.iter().filter(|m| m.group == group).collect();
-            assert!(living.iter().all(|m| m.phase == Phase::Owner), "group {group}: all take part");
+            assert!(
+                living.iter().all(|m| m.phase == Phase::Owner),
+                "group {group}: every member has an assignment"
+            );
             assert_eq!(shown.group_state, GroupState::Stable.name(), "group {group}");
-            assert_eq!(shown.members.len(), living.len(), "group {group}: no one else is in it");
+            assert_eq!(
+                shown.members.len(),
+                living.len(),
+                "group {group}: there are no other members"
+            );
             let mut covered: Vec<i32> = living.iter().flat_map(|m| m.assigned.clone()).collect();
             covered.sort_unstable();
             assert_eq!(covered, (0..PARTITIONS).collect::<Vec<_>>(), "group {group}");

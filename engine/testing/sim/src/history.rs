@@ -1,48 +1,50 @@
-//! Checks the history of a broker's clients: what was lost, repeated, torn, out of order or cyclic.
+//! Checks a history of client operations for lost, duplicated, torn, reordered or cyclic records
+//! and transactions.
 //!
 //! In: a [`History`], also as JSON lines. Out: each [`Anomaly`], mostly as in Jepsen's
 //! `tests.kafka`. Never: a connection or a clock.
 //!
-//! A line is one JSON object (broken here to fit), the steps of a process in order:
+//! Each line is one JSON object (wrapped here to fit). The steps of a process are in order:
 //! ```json
 //! {"step":{"process":1,"producer":"p-1","transactional":true,"outcome":"committed","start":10,
-//!   "commit":40,"end":50,"operations":[{"assign":[["in-0",4],["in-1",null]]},
-//!   {"poll":{"records":[{"partition":"in-0","offset":4,"value":17}],"uncommitted":false,"at":20}},
-//!   {"send":{"partition":"out","value":18,"offset":9,"acknowledged":true,"input":["in-0",4]}}]}}
+//! "commit":40,"end":50,"operations":[{"assign":[["in-0",4],["in-1",null]]},
+//! {"poll":{"records":[{"partition":"in-0","offset":4,"value":17}],"uncommitted":false,"at":20}},
+//! {"send":{"partition":"out","value":18,"offset":9,"acknowledged":true,"input":["in-0",4]}}]}}
 //! {"final":{"partition":"out","records":[[8,5],[9,18]],"log_start":8}}
 //! {"drained":true}
 //! ```
-//! May be absent or null: `producer`, `offset`, `input`, `log_start`, and the times, which are
-//! nanoseconds of one clock.
+//! These may be absent or null: `producer`, `offset`, `input`, `log_start`, and the times, which
+//! are nanoseconds of one clock.
 //!
-//! Clients see to it that every value is sent once, that all that was sent is in the history (a
-//! step cut short with outcome `unknown`), and that a consumer whose position may have moved, by a
-//! rebalance, a seek or an abort, says so with `assign`. Compacted topics cannot be checked.
+//! Clients must send each value only once, and record every send; an interrupted step has the
+//! outcome `unknown`. A consumer must record an `assign` whenever a rebalance, a seek or an abort
+//! may have moved its position. Compacted topics cannot be checked.
 
-// Fields and variants whose names say it all have no more to say.
+// Fields and variants with self-explanatory names have no doc comment.
 #![allow(missing_docs)]
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// A partition of a topic, by any name that the clients agree on.
+/// A topic partition, under any name that all clients use.
 pub type Partition = String;
 
-/// How a step ended, as far as its client knows. A plain step's acknowledged sends count as
-/// committed whatever its outcome, the others as failed if it is `Aborted`, else as unknown.
+/// The outcome of a step, as far as its client knows. In a non-transactional step, acknowledged
+/// sends count as committed whatever the outcome. The other sends count as failed if it is
+/// `Aborted`, and otherwise as unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Committed,
-    /// Certainly without effect.
+    /// The step certainly had no effect.
     Aborted,
-    /// Counts as committed once a read-committed reader got one of its values.
+    /// The step counts as committed once a read_committed consumer gets one of its values.
     #[default]
     Unknown,
 }
 
-/// A record at its place; the offset is -1 where it is not known.
+/// A record with its partition and offset. The offset is -1 if it is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub partition: Partition,
@@ -56,66 +58,67 @@ pub struct Record {
 pub struct Send {
     pub partition: Partition,
     pub value: u64,
-    /// Where the broker said that it is.
+    /// The offset that the broker returned.
     pub offset: Option<i64>,
-    /// Whether the broker said that it has it. If not, no commit promises this record.
+    /// Whether the broker acknowledged the record. If not, a commit does not guarantee it.
     pub acknowledged: bool,
-    /// The record that this one was made from: there must be exactly one such output.
+    /// The input record from which this one was produced. Each input must have exactly one output.
     pub input: Option<(Partition, i64)>,
 }
 
-/// One thing that a client did.
+/// One operation of a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Operation {
-    /// Of one record.
+    /// The send of one record.
     Send(Send),
-    /// By a read-committed consumer or not. Without a time, it returned before the step's end.
+    /// A poll, with read_uncommitted isolation if `uncommitted` is set. Without a time, it returned
+    /// before the step's end.
     Poll { records: Vec<Record>, uncommitted: bool, at: Option<u64> },
-    /// Positions that may have jumped. With an offset: the consumer claims that the next record is
-    /// the first committed one from there.
+    /// The partitions in which the consumer's position may have jumped. With an offset, the next
+    /// record must be the first committed one from there on.
     Assign(Vec<(Partition, Option<i64>)>),
 }
 
-/// A transaction, or plain operations with one outcome.
+/// A transaction, or non-transactional operations with one outcome.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
-    /// A client that does one thing after the other.
+    /// Identifies a client, whose steps are sequential.
     pub process: u64,
-    /// Its producer's name or transactional id: for people only.
+    /// The producer's name or transactional id. The checker ignores it.
     pub producer: Option<String>,
     /// Whether the sends are one transaction.
     pub transactional: bool,
     pub outcome: Outcome,
     pub start: Option<u64>,
-    /// When the client asked to commit, if it did.
+    /// The time at which the client requested the commit, if it did.
     pub commit: Option<u64>,
-    /// When the client knew the outcome, or gave up.
+    /// The time at which the client learned the outcome, or stopped waiting for it.
     pub end: Option<u64>,
     pub operations: Vec<Operation>,
 }
 
-/// All that a read-committed consumer read of a partition when all else was over.
+/// All records that a read_committed consumer read from a partition after the workload had ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FinalRead {
     pub partition: Partition,
-    /// Offsets and values.
+    /// The offset and value of each record.
     pub records: Vec<(i64, u64)>,
-    /// Where the log begins, if its head was deleted: what was below is not missed.
+    /// The log start offset, if records were deleted. Records below it do not count as lost.
     pub log_start: Option<i64>,
 }
 
-/// All that clients saw.
+/// Everything that the clients observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// Of one process in the order they were completed; of several in any.
+    /// The steps of each process in order of completion. Processes may interleave in any way.
     pub steps: Vec<Step>,
-    /// One of a partition at most.
+    /// The final reads, at most one per partition.
     pub finals: Vec<FinalRead>,
-    /// In the end consumers together polled all partitions to their ends, and what makes outputs
-    /// from inputs was done with all of them.
+    /// Whether the consumers together polled all partitions to their ends, and all inputs were
+    /// processed into outputs.
     pub drained: bool,
 }
 
@@ -128,15 +131,15 @@ pub enum Line {
     Drained(bool),
 }
 
-/// Reads JSON lines; empty ones are skipped.
+/// Parses JSON lines, and skips empty ones.
 ///
 /// # Errors
-/// Names the first line that is malformed.
+/// The text names the first malformed line.
 pub fn read_lines(text: &str) -> Result<History, String> {
     let mut history = History::default();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         let line = serde_json::from_str(line).map_err(|error| {
-            // It says "line 1": of the one line that it was given.
+            // The parser always reports "line 1", because it gets one line at a time.
             format!("line {number}: {}", error.to_string().replace("line 1 column", "column"))
         })?;
         match line {
@@ -148,59 +151,63 @@ pub fn read_lines(text: &str) -> Result<History, String> {
     Ok(history)
 }
 
-/// Who did something: a step, by its index in the history, of a process; or the final read.
+/// The actor in an anomaly: a step, by its index in the history and its process, or the final read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Party {
     Step { step: usize, process: u64 },
     FinalRead,
 }
 
-/// What a broker should not have done.
+/// A violation of a guarantee of the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Anomaly {
-    /// Committed, but absent from a final read that covers its place; or read by no one though a
-    /// consumer went over its offset without a jump. `read_by`: before it vanished.
+    /// A committed record is absent from a final read that covers its offset, or was never read
+    /// although a consumer passed its offset without a jump. `read_by` is a reader that saw it
+    /// before it vanished.
     LostWrite { record: Record, writer: Party, passed_by: Party, read_by: Option<Party> },
-    /// Committed and not lost, but never polled, though the history is drained.
+    /// A committed record that is not lost was never polled, although the history is drained.
     Unseen { record: Record, writer: Party },
-    /// A value was read at two offsets, or was acknowledged at the other one.
+    /// A value was read at two offsets, or was acknowledged at one and read at another.
     Duplicate { record: Record, other: i64 },
-    /// A read-committed reader got a value of an aborted transaction or a failed send (G1a).
+    /// A read_committed consumer got a value of an aborted transaction or of a failed send (G1a).
     AbortedRead { record: Record, writer: Party, reader: Party },
-    /// A read-committed reader got a transaction's value in this very transaction, or before its
-    /// client asked to commit (before it began, if that time is not known).
+    /// A read_committed consumer got a transaction's value within that transaction, or before its
+    /// commit was requested (before it started, if that time is unknown).
     PrecommittedRead { record: Record, writer: Party, reader: Party },
-    /// A value was read that no one sent to this partition.
+    /// A value was read that no client sent to this partition.
     UnsentRead { record: Record, reader: Party },
-    /// An offset has different values: each with who was the first to read it there, or no one if
-    /// just its acknowledgement says so.
+    /// One offset has different values. Each is listed with its first reader there, or with none if
+    /// only its acknowledgement has that offset.
     InconsistentOffsets { partition: Partition, offset: i64, values: Vec<(u64, Option<Party>)> },
-    /// From `from` to this record a consumer went over committed values (some are shown) that
-    /// someone read there. Internal: within one step.
+    /// Between `from` and this record, a consumer skipped committed values that another read found
+    /// there. `skipped` has the first of them. `internal` means within one step.
     PollSkip { internal: bool, record: Record, reader: Party, from: i64, skipped: Vec<(i64, u64)> },
-    /// A consumer that was at `from` got this record, which is not behind it.
+    /// A consumer at offset `from` got this record, whose offset is not higher.
     NonmonotonicPoll { internal: bool, record: Record, reader: Party, from: i64 },
-    /// Of a process's acknowledged sends to a partition this one is not behind the one before.
+    /// An acknowledged send does not have a higher offset than the process's previous one to that
+    /// partition.
     NonmonotonicSend { internal: bool, record: Record, writer: Party, from: i64 },
-    /// Informational: other records are between two sends of a step.
+    /// Informational: other records lie between two sends of one step.
     SendSkip { record: Record, writer: Party, from: i64 },
-    /// Final reads have some values of a transaction and not others, whether its client knew that
-    /// it was committed or not.
+    /// The final reads have only some of a transaction's values, whether or not its client knew
+    /// that it committed.
     TornTransaction { writer: Party, outcome: Outcome, missing: Vec<Record> },
-    /// An input has no committed output, though a later one in its partition has, or the history is
-    /// drained. With the values that were tried.
+    /// An input has no committed output, although a later input of its partition has one or the
+    /// history is drained. `tried` has the values of the attempted outputs.
     MissingOutput { partition: Partition, offset: i64, tried: Vec<u64> },
-    /// An input has several outputs in final reads.
+    /// An input has several outputs in the final reads.
     DuplicateOutput { partition: Partition, offset: i64, values: Vec<u64> },
-    /// Steps that are before themselves: a transaction is before the step that read its value, and
-    /// a process's step before its next one (G1c). Informational are those in which a transaction
-    /// is also before the one with the next record of a partition, and those of only such links
-    /// (G0). With the first of the links of reading, or else of writing.
+    /// A cycle in the order of steps (G1c). A transaction precedes each step that read one of its
+    /// values, and a step precedes the next one of its process.
+    ///
+    /// Informational cycles also order a transaction before the one with the next record of a
+    /// partition, or have only such links (G0). `links` has the first write-read links, or the
+    /// first write-write links if `writes_only` is set.
     Cycle { writes_only: bool, links: Vec<(Party, Party)> },
 }
 
 impl Anomaly {
-    /// Its name, as Jepsen's if Jepsen has one.
+    /// The name of the anomaly, which is Jepsen's where Jepsen has one.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -233,25 +240,26 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// All anomalies of a history, in time that is linear but for sorting.
+/// Finds all anomalies of a history, in linear time apart from sorting.
 ///
 /// # Panics
-/// When a value was sent twice.
+/// If a value was sent twice.
 #[must_use]
 pub fn check(history: &History) -> Vec<Anomaly> {
     Checker::check(history, false)
 }
 
-/// As [`check`], and what Kafka allows: `int-send-skip` and, since it does not isolate writes of
-/// transactions from each other, cycles through write-write links (`g0`, more of `g1c`).
+/// As [`check`], and also reports what Kafka allows: `int-send-skip`, and cycles through
+/// write-write links (`g0`, and more of `g1c`), because Kafka does not isolate the writes of
+/// transactions from each other.
 #[must_use]
 pub fn check_strictly(history: &History) -> Vec<Anomaly> {
     Checker::check(history, true)
 }
 
-/// In place of an index: none; as a step: the final read.
+/// As an index, this means none. As a step, it means the final read.
 const NONE: u32 = u32::MAX;
-/// Of a long list so many are shown.
+/// The most items of a list that an anomaly shows.
 const SHOWN: usize = 8;
 
 fn small(index: usize) -> u32 {
@@ -265,40 +273,40 @@ struct Place {
     value: u64,
 }
 
-/// What is somewhere, its send, and who was the first to read it there.
+/// A value at an offset, with the index of its send and of its first read there.
 type Spot = (Place, u32, Option<u32>);
 
-/// A send, and what became of it.
+/// A send, and its observed fate.
 #[derive(Clone, Copy, Default)]
 struct Sent {
     step: u32,
-    /// Where it was first read, else where it was acknowledged, else -1.
+    /// Where it was first read, or else where it was acknowledged. Otherwise the offset is -1.
     place: Place,
     acknowledged: bool,
     state: Outcome,
     read: Option<u32>,
-    /// The step that went over it without a jump.
+    /// The step that passed its offset without a jump, although the value was never read.
     passed: Option<u32>,
     polled: bool,
-    /// In the final read.
+    /// Whether the final read has it.
     kept: bool,
 }
 
 /// A record that was read.
 #[derive(Clone, Copy)]
-struct Got {
+struct ReadRecord {
     step: u32,
     place: Place,
     committed: bool,
     send: u32,
 }
 
-/// How far a process got in a partition since its position last jumped.
+/// A process's position in a partition since that position last jumped.
 #[derive(Clone, Copy)]
 struct Cursor {
     last: i64,
     step: u32,
-    /// Index in the log of what is behind `last`.
+    /// The index in `Checker::log` of the first entry after `last`.
     spot: usize,
 }
 
@@ -308,17 +316,18 @@ struct Checker<'a> {
     drained: bool,
     strict: bool,
     numbers: BTreeMap<&'a str, u32>,
-    /// By number of the partition, as the final reads.
+    /// The partition names by partition number, which also indexes `finals`.
     names: Vec<&'a str>,
     finals: Vec<Option<&'a FinalRead>>,
-    /// As in the history; so are the reads.
+    /// The sends in history order. `reads` has the same order.
     sends: Vec<Sent>,
-    reads: Vec<Got>,
-    /// Partition and offset of an input, and the send made from it.
+    reads: Vec<ReadRecord>,
+    /// The partition and offset of each input, with the send that was produced from it.
     inputs: Vec<(u32, i64, u32)>,
-    /// All that is known to be anywhere, in order.
+    /// Every value with a known offset, sorted by partition and offset.
     log: Vec<Spot>,
-    /// By process and partition; so is the last acknowledged send's offset and step.
+    /// The cursors by process and partition. `ends` has the offset and step of the last
+    /// acknowledged send under the same key.
     cursors: BTreeMap<(u64, u32), Cursor>,
     ends: BTreeMap<(u64, u32), (i64, u32)>,
     found: Vec<Anomaly>,
@@ -371,7 +380,7 @@ impl<'a> Checker<'a> {
                     Operation::Poll { records, uncommitted, .. } => {
                         for &Record { ref partition, offset, value } in records {
                             let place = Place { partition: self.number(partition), offset, value };
-                            self.reads.push(Got {
+                            self.reads.push(ReadRecord {
                                 step,
                                 place,
                                 committed: !uncommitted,
@@ -388,7 +397,7 @@ impl<'a> Checker<'a> {
             self.finals[partition as usize] = Some(read);
             for &(offset, value) in &read.records {
                 let place = Place { partition, offset, value };
-                self.reads.push(Got { step: NONE, place, committed: true, send: NONE });
+                self.reads.push(ReadRecord { step: NONE, place, committed: true, send: NONE });
             }
         }
     }
@@ -406,7 +415,7 @@ impl<'a> Checker<'a> {
         read.map(|read| self.party(self.reads[read as usize].step))
     }
 
-    /// Finds the send of each read, decides what unknown sends came to, lays out the log.
+    /// Matches each read with its send, resolves sends with an unknown outcome, and builds `log`.
     fn place(&mut self) {
         let mut values: Vec<_> = self.sends.iter().map(|sent| sent.place.value).zip(0..).collect();
         values.sort_unstable();
@@ -415,7 +424,7 @@ impl<'a> Checker<'a> {
         let mut resolved = vec![false; self.steps.len()];
         let mut odd = BTreeSet::new();
         for read in 0..small(self.reads.len()) {
-            let Got { step, place, committed, .. } = self.reads[read as usize];
+            let ReadRecord { step, place, committed, .. } = self.reads[read as usize];
             let found = values.binary_search_by_key(&place.value, |(value, _)| *value);
             let index = found.map_or(NONE, |found| values[found].1);
             let sent = self.sends.get_mut(index as usize);
@@ -446,7 +455,7 @@ impl<'a> Checker<'a> {
             }
         }
         for (sent, send) in self.sends.iter_mut().zip(0..) {
-            // One visible record of a transaction shows that it was committed.
+            // One visible record of a transaction shows that it committed.
             let is_unknown = sent.state == Outcome::Unknown && sent.acknowledged;
             if is_unknown && resolved[sent.step as usize] {
                 sent.state = Outcome::Committed;
@@ -465,7 +474,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Goes through the history in order.
+    /// Checks each send and read in history order.
     fn walk(&mut self) {
         let (mut send, mut read) = (0, 0);
         for (number, step) in (0..).zip(self.steps) {
@@ -499,8 +508,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Whether a read-committed reader might see this value, then.
-    fn check_read(&mut self, got: Got, at: Option<u64>) {
+    /// Checks that a read_committed consumer was allowed to see this value at time `at`.
+    fn check_read(&mut self, got: ReadRecord, at: Option<u64>) {
         let Some(sent) = self.sends.get(got.send as usize) else { return };
         let step = &self.steps[sent.step as usize];
         let (is_own, since) = (sent.step == got.step, step.commit.or(step.start));
@@ -517,21 +526,21 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// A cursor that will read this offset next.
+    /// A cursor whose next read is at offset `first`.
     fn start(&self, partition: u32, first: i64, step: u32) -> Cursor {
         let is_before = |(at, ..): &Spot| (at.partition, at.offset) < (partition, first);
         Cursor { last: first - 1, step, spot: self.log.partition_point(is_before) }
     }
 
-    fn follow(&mut self, got: Got, process: u64) {
+    fn follow(&mut self, got: ReadRecord, process: u64) {
         let (step, Place { partition, offset, .. }) = (got.step, got.place);
         let cursor = self.cursors.get(&(process, partition)).copied();
-        // Where there is no position it may begin anywhere.
+        // A consumer without a known position may start anywhere.
         let mut cursor = cursor.unwrap_or_else(|| self.start(partition, offset, step));
         let (from, internal) = (cursor.last, cursor.step == step);
-        let told = |checker: &Self| (checker.record(got.place), checker.party(step));
+        let describe = |checker: &Self| (checker.record(got.place), checker.party(step));
         if offset <= from {
-            let (record, reader) = told(self);
+            let (record, reader) = describe(self);
             self.found.push(Anomaly::NonmonotonicPoll { internal, record, reader, from });
             cursor = self.start(partition, offset, step);
         }
@@ -550,7 +559,7 @@ impl<'a> Checker<'a> {
             }
         }
         if !skipped.is_empty() {
-            let (record, reader) = told(self);
+            let (record, reader) = describe(self);
             self.found.push(Anomaly::PollSkip { internal, record, reader, from, skipped });
         }
         (cursor.last, cursor.step) = (offset, step);
@@ -576,19 +585,20 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Whether it was in a log's head that was deleted, if not known otherwise.
+    /// Whether the record is below the log start offset of the final read. An unknown offset counts
+    /// as 0.
     fn is_deleted(&self, place: Place) -> bool {
         self.finals[place.partition as usize].and_then(|one| one.log_start)
             > Some(place.offset.max(0))
     }
 
-    /// Whether a final read should have it and has not.
+    /// Whether a final read lacks this record although it covers its offset.
     fn is_missing(&self, sent: &Sent) -> bool {
         let is_read = self.finals[sent.place.partition as usize].is_some();
         is_read && !sent.kept && !self.is_deleted(sent.place)
     }
 
-    /// What was committed must stay, and be seen, and be all of a transaction.
+    /// Checks that committed records persist and are polled, and that transactions are atomic.
     fn check_writes(&mut self) {
         let mut found = Vec::new();
         for sends in self.sends.chunk_by(|a, b| a.step == b.step) {
@@ -604,7 +614,8 @@ impl<'a> Checker<'a> {
             }
             for sent in committed() {
                 if self.is_missing(sent) || sent.read.is_none() && sent.passed.is_some() {
-                    // If nobody knows that it was committed, it is not known which half is wrong.
+                    // If the client does not know that a torn transaction committed, either part
+                    // may be the wrong one.
                     if !is_torn || outcome == Outcome::Committed {
                         let (record, read_by) = (self.record(sent.place), self.reader(sent.read));
                         let passed_by = self.party(sent.passed.unwrap_or(NONE));
@@ -618,7 +629,7 @@ impl<'a> Checker<'a> {
         self.found.extend(found);
     }
 
-    /// Each input has one output.
+    /// Checks that each input has exactly one output.
     fn check_outputs(&mut self) {
         let mut inputs = std::mem::take(&mut self.inputs);
         inputs.sort_unstable();
@@ -628,7 +639,7 @@ impl<'a> Checker<'a> {
             for &(_, offset, send) in inputs {
                 let sent = &self.sends[send as usize];
                 attempts.entry(offset).or_insert_with(Vec::new).push(sent);
-                // What the final reads could not show counts too.
+                // An output that the final reads could not show also counts as present.
                 if sent.kept || sent.state != Outcome::Aborted && !self.is_missing(sent) {
                     present.insert(offset);
                 }
@@ -651,20 +662,21 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Cycles through what certainly orders steps; strictly, also through writes.
+    /// Finds cycles in the links that certainly order steps. In strict mode, write-write links
+    /// count too.
     fn check_cycles(&mut self) {
         let commits = |send: u32| {
             let sent = self.sends.get(send as usize)?;
             let is_transaction = self.steps[sent.step as usize].transactional;
             (is_transaction && sent.state == Outcome::Committed).then_some(sent.step)
         };
-        // Plain sends are left out: one may be read before its step is over.
+        // Non-transactional sends are omitted, because one may be read before its step ends.
         let reads = self.reads.iter().filter(|got| got.committed && got.step != NONE);
         let mut reads: Vec<_> =
             reads.filter_map(|got| Some((commits(got.send)?, got.step))).collect();
         reads.dedup();
-        // The order of a process is sound here: where a read links from, its step commits; where it
-        // links to, its step is under way.
+        // Process order is sound here: a read links from the commit of one step to a time when the
+        // other is in progress.
         let (mut order, mut last) = (Vec::new(), BTreeMap::new());
         for (step, number) in self.steps.iter().zip(0..) {
             order.extend(last.insert(step.process, number).map(|before| (before, number)));
@@ -680,17 +692,17 @@ impl<'a> Checker<'a> {
         self.find_cycles(&reads, &order, false);
     }
 
-    /// Tells of cycles through these links and perhaps others.
+    /// Reports the cycles that have at least one of `links`, and possibly `others`.
     fn find_cycles(&mut self, links: &[(u32, u32)], others: &[(u32, u32)], writes_only: bool) {
         let mut to = vec![Vec::new(); self.steps.len()];
         for link in links.iter().chain(others) {
             to[link.0 as usize].push(link.1);
         }
-        let lots = components(&to);
+        let component_of = components(&to);
         let mut cycles = BTreeMap::<u32, Vec<_>>::new();
         for &(from, to) in links {
-            if from != to && lots[from as usize] == lots[to as usize] {
-                let links = cycles.entry(lots[from as usize]).or_default();
+            if from != to && component_of[from as usize] == component_of[to as usize] {
+                let links = cycles.entry(component_of[from as usize]).or_default();
                 let link = (self.party(from), self.party(to));
                 links.extend((links.len() < SHOWN).then_some(link));
             }
@@ -699,11 +711,11 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// The number of each node's strongly connected component: Tarjan's way, but with a stack of its
-/// own, because paths have a million nodes.
+/// Numbers each node's strongly connected component with Tarjan's algorithm. It uses an explicit
+/// stack, because paths can have a million nodes.
 fn components(to: &[Vec<u32>]) -> Vec<u32> {
-    let mut lots = vec![NONE; to.len()];
-    let (mut order, mut low) = (lots.clone(), lots.clone());
+    let mut component_of = vec![NONE; to.len()];
+    let (mut order, mut low) = (component_of.clone(), component_of.clone());
     let (mut visited, mut count, mut open, mut calls) = (0, 0, Vec::new(), Vec::new());
     for root in 0..to.len() {
         calls.extend((order[root] == NONE).then_some((root, 0)));
@@ -717,7 +729,7 @@ fn components(to: &[Vec<u32>]) -> Vec<u32> {
                 *next += 1;
                 if order[child] == NONE {
                     calls.push((child, 0));
-                } else if lots[child] == NONE {
+                } else if component_of[child] == NONE {
                     low[node] = low[node].min(order[child]);
                 }
                 continue;
@@ -727,13 +739,16 @@ fn components(to: &[Vec<u32>]) -> Vec<u32> {
                 low[caller] = low[caller].min(low[node]);
             }
             if low[node] == order[node] {
-                let first = open.iter().rposition(|one| *one == node).expect("still open");
-                open.drain(first..).for_each(|member| lots[member] = count);
+                let first = open
+                    .iter()
+                    .rposition(|one| *one == node)
+                    .expect("the node is still on the stack");
+                open.drain(first..).for_each(|member| component_of[member] = count);
                 count += 1;
             }
         }
     }
-    lots
+    component_of
 }
 
 #[cfg(test)]
@@ -754,9 +769,10 @@ mod tests {
         }
     }
 
-    /// `1C` is a committed step of process 1, others `A`borted, `U`nknown, `P`lain; `+` is a send,
-    /// `~` without acknowledgement, `-` a poll, `*` an uncommitted one, `!` an assignment: with
-    /// partition, offset, value and input. `F` is a final read, `D`: drained.
+    /// Parses a compact history. `1C` is a committed step of process 1; the other outcomes are
+    /// `A`borted, `U`nknown and `P`lain. `+` is a send, `~` an unacknowledged send, `-` a poll, `*`
+    /// an uncommitted poll and `!` an assignment, each with partition, offset, value and input. `F`
+    /// is a final read, and `D` means drained.
     fn history(text: &str) -> History {
         let mut history = History { drained: text.ends_with('D'), ..History::default() };
         let mut times = 0..if history.drained { u64::MAX } else { 0 };
@@ -786,7 +802,7 @@ mod tests {
     }
 
     #[test]
-    fn each_planted_anomaly_is_named_and_no_other() {
+    fn each_planted_anomaly_is_reported_and_no_other() {
         for (expected, text) in [
             ("lost-write", "1P +a0=1 +a1=2 +a2=3 | 2P -a0=1 | 2P -a2=3"),
             ("lost-write", "1P +a0=1 +a5=2 | 2P !a0 -a5=2"),
@@ -823,15 +839,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_allowed_is_named_only_if_asked_for() {
+    fn allowed_behavior_is_reported_only_in_strict_mode() {
         for (strictly, text) in [
-            // After an assignment, before the log's start.
+            // Jumps after an assignment, and records below the log start offset.
             ("", "1P +a0=1 +a1=2 +a2=3 | Fa 0=1 1=2 2=3 | 2P -a0=1 | 2P !a -a2=3 !a -a1=2"),
             ("", "1P +a0=1 +a1=2 +a2=3 +b?=4 | Fa 2=3 ^2 | 2P -a0=1 -a2=3 | Fb ^1 | D"),
-            // What is not known may be, all of it, or not be.
+            // A step with an unknown outcome may take effect completely or not at all.
             ("", "1U +a0=1 +b0=2 | 1P ~a?=3 | 1C ~a?=4 +c0=5 | Fa  | Fb  | Fc 0=5"),
             ("", "1U +a0=1 +b0=2 | 1P ~a?=3 | 1C ~a?=4 | Fa 0=1 2=3 3=4 | Fb 0=2"),
-            // Aborted records and outputs; uncommitted and plain ones are read at once.
+            // Aborted records and outputs. Uncommitted polls and non-transactional sends need no
+            // commit.
             ("", "1A +a0=1 *a0=1 | 1P +a2=2 | 2P *a0=1 *a2=2 | 3P !a0 -a2=2 | Fa 2=2 | D"),
             ("", "1P +i0=1 +i1=2 | 2A +b0=3<i0 | 2C +b2=4<i0 | Fb 2=4 | Fi 0=1 1=2"),
             ("", "1P +a0=1 -b0=2 -a0=1 | 2P +b0=2 -a0=1"),
@@ -844,18 +861,19 @@ mod tests {
         }
     }
 
-    /// A broker in memory and clients whose operations interleave.
+    /// An in-memory broker with clients whose operations interleave.
     #[derive(Default)]
-    struct Rig {
+    struct Generator {
         random: u64,
-        /// Each byte a record: `C`ommitted, `A`borted or a marker, or of a process's transaction.
+        /// One byte per record: `C` if committed, `A` if aborted or a marker, or the number of the
+        /// process whose open transaction wrote it.
         logs: [Vec<u8>; 4],
         positions: [[usize; 4]; 9],
         words: [String; 9],
         text: String,
     }
 
-    impl Rig {
+    impl Generator {
         fn below(&mut self, limit: usize) -> usize {
             self.random = self.random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
             (self.random >> 33) as usize % limit
@@ -881,7 +899,8 @@ mod tests {
             offsets
         }
 
-        /// 0 to 2 have transactions, 3 plain sends; 4 and 5 make outputs of inputs; 6, 7 only poll.
+        /// Processes 0 to 2 use transactions, 3 sends without them, 4 and 5 transform inputs into
+        /// outputs, and 6 and 7 only poll.
         fn tick(&mut self, process: usize) {
             let of = self.below(4);
             if self.words[process].len() > 20 + self.below(90) {
@@ -917,22 +936,22 @@ mod tests {
     }
 
     fn generated(seed: u64) -> History {
-        let mut rig = Rig { random: seed, ..Rig::default() };
+        let mut generator = Generator { random: seed, ..Generator::default() };
         for tick in 0..8_000 {
-            // In the end the rest of the inputs is processed.
-            let process = if tick < 6_000 { rig.below(8) } else { 4 + tick % 2 };
-            rig.tick(process);
+            // The last ticks process the remaining inputs.
+            let process = if tick < 6_000 { generator.below(8) } else { 4 + tick % 2 };
+            generator.tick(process);
             if tick == 6_000 || tick == 7_999 {
-                (0..8).for_each(|process| rig.finish(process));
+                (0..8).for_each(|process| generator.finish(process));
             }
         }
         for from in 0..4 {
-            let offsets = rig.poll(8, from, usize::MAX).into_iter();
+            let offsets = generator.poll(8, from, usize::MAX).into_iter();
             let words = offsets.map(|offset| format!(" {offset}={}", offset * 4 + from));
-            rig.text += &format!("F{from}{} | ", words.collect::<String>());
+            generator.text += &format!("F{from}{} | ", words.collect::<String>());
         }
-        rig.finish(8);
-        history(&(rig.text + "D"))
+        generator.finish(8);
+        history(&(generator.text + "D"))
     }
 
     #[test]
@@ -940,7 +959,7 @@ mod tests {
         for seed in 1..20 {
             assert_eq!(check(&generated(seed)), [], "{seed}");
         }
-        // Nor has a long path, for which a stack of calls would not do.
+        // A long path is clean too. A recursive search would overflow the stack on it.
         let steps = vec![Step::default(); 1_000_000];
         assert_eq!(check(&History { steps, ..History::default() }), []);
         let clean = generated(20);

@@ -1,6 +1,7 @@
 //! Deterministic simulations of the engine's components, with seeded disk faults.
 //!
-//! In: a seed. Out: what was checked, or a panic that names the seed. Never: real files or time.
+//! In: a seed. Out: counts of what was checked, or a panic that names the seed. Never: real files
+//! or time.
 #![forbid(unsafe_code)]
 
 pub mod compaction_rig;

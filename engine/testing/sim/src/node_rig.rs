@@ -1,9 +1,11 @@
-//! A node's data through many lives: starts, changes of topics, stops at any step, with several directories and shards.
+//! Simulates a node's storage across several lives (process runs), with several log directories and
+//! shards, topic changes, and crashes at any step.
 //!
-//! What decides is the real thing: `data_dirs::find_within`, `LogManager`, `begin_journals`, `CatalogStore`. Directories are
-//! missing in some lives, the number of shards changes, the disk fills up, one operation on one path fails, the machine
-//! stops between any two steps. The oracle knows what was promised: records, where logs begin, which topics there are.
-//! Nothing promised is ever gone or made anew; what cannot be served is refused and comes back.
+//! It runs the production code: `data_dirs::find_within`, `LogManager`, `begin_journals` and
+//! `CatalogStore`. In some lives a directory is missing, the number of shards changes, the disk
+//! fills up, or one operation fails on one path. The oracle has what was acknowledged: records, log
+//! start offsets and topics. Nothing acknowledged may be lost or replaced by an empty log. A
+//! partition that cannot be served must be offline, and come back later.
 
 use model::{
     BrokerId, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, TopicId, TopicName,
@@ -33,8 +35,8 @@ pub use oracle::Outcome;
 use oracle::{Batch, Expected, Fate, KnownTopic, Oracle, batch, read_all};
 
 const LIVES: u64 = 7;
-/// Tasks that append.
-const USERS: u64 = 3;
+/// The number of tasks that append.
+const WRITERS: u64 = 3;
 const DIRS: [&str; 2] = ["/a", "/b"];
 const EIO: i32 = 5;
 const EACCES: i32 = 13;
@@ -51,30 +53,30 @@ struct Machine {
     is_resized: bool,
     segment_bytes: u32,
     names: Cell<u64>,
-    /// A start with all directories came to its end.
+    /// Set once a start with all directories has completed.
     all_known: Cell<bool>,
 }
 
-/// A life's circumstances.
+/// The conditions of one life.
 #[derive(Clone)]
 struct Life {
     machine: Rc<Machine>,
     seed: u64,
-    /// Directories it is started with; of those some may turn out unusable.
+    /// The directories of this start. Those that turn out to be unusable are removed.
     dirs: Rc<RefCell<Vec<PathBuf>>>,
     shards: usize,
-    /// Something fails or is full: refusals need no other reason.
-    is_troubled: bool,
-    /// Bytes are spoilt.
-    is_spoilt: bool,
-    /// The file that was, also if it was put back.
-    spoilt: Option<PathBuf>,
+    /// Whether disk faults or a full disk are injected, which is enough reason for any refusal.
+    has_faults: bool,
+    /// Whether a file is corrupt during this life.
+    is_corrupt: bool,
+    /// The file that was corrupted, even if it has been restored since.
+    corrupted_file: Option<PathBuf>,
     steps: u64,
     begun: Rc<Cell<bool>>,
 }
 
 struct Node {
-    /// Locked as long as the node lives.
+    /// The directories, which stay locked while the node lives.
     _dirs: Vec<DataDir>,
     managers: Vec<LogManager>,
     store: CatalogStore,
@@ -89,7 +91,7 @@ fn shared_dir(dir: &DataDir, reserve: &Arc<Reserve>) -> SharedDir {
     SharedDir { path, id, health: Arc::new(Health::default()), reserve }
 }
 
-/// Takes back what directories keep for a full disk.
+/// Frees the space of deleted partitions, and refills the reserve of each online directory.
 async fn take_reserves(manager: &LogManager) {
     manager.sweep();
     for home in manager.homes() {
@@ -106,7 +108,7 @@ fn owner(id: TopicPartition, shards: usize) -> usize {
 /// Runs one seed.
 ///
 /// # Panics
-/// When a promise is broken.
+/// If a guarantee is violated.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
     let mut random = Random::new(seed ^ 0x6e6f_6465);
@@ -115,7 +117,7 @@ pub fn run(seed: u64) -> Outcome {
         oracle: RefCell::default(),
         outcome: RefCell::default(),
         incarnation: Cell::new(0),
-        // Of one file: a third.
+        // Each journal file gets a third of this.
         journal_bytes: if random.one_in(6) {
             0
         } else {
@@ -148,9 +150,9 @@ impl Machine {
             seed: random.next_u64(),
             dirs: Rc::new(RefCell::new(dirs)),
             shards: 1 + random.below(3) as usize,
-            is_troubled: false,
-            is_spoilt: false,
-            spoilt: None,
+            has_faults: false,
+            is_corrupt: false,
+            corrupted_file: None,
             steps,
             begun: Rc::default(),
         }
@@ -159,7 +161,8 @@ impl Machine {
     fn live_once(self: &Rc<Self>, random: &mut Random, number: u64) {
         let is_last = number + 1 == LIVES;
         let mut dirs: Vec<PathBuf> = DIRS.iter().map(PathBuf::from).collect();
-        // Not before all were there once: what never was there is not missing.
+        // Omit a directory only after a start has seen them all. One that was never present does
+        // not count as missing.
         if self.all_known.get() && !is_last && random.one_in(5) {
             dirs.remove(random.below(DIRS.len() as u64) as usize);
             self.outcome.borrow_mut().missing += 1;
@@ -177,19 +180,20 @@ impl Machine {
         }
         let mut is_unsure = false;
         if !is_last && random.one_in(3) {
-            life.is_troubled = true;
-            is_unsure = self.trouble(random);
+            life.has_faults = true;
+            is_unsure = self.inject_faults(random);
         }
-        // Shown if a promise is broken.
+        // The test harness shows this output if the seed fails.
         println!(
             "life {number}: {:?}, {} shards, troubled {}, unsure {is_unsure}",
             life.dirs(),
             life.shards,
-            life.is_troubled
+            life.has_faults
         );
-        let troubled = life.is_troubled;
+        let troubled = life.has_faults;
         let begun = Rc::clone(&life.begun);
-        let runtime = Runtime::new(Io::Simulated(simulation)).expect("the twin always starts");
+        let runtime =
+            Runtime::new(Io::Simulated(simulation)).expect("the simulated runtime always starts");
         let result = runtime.block_on(life.run());
         drop(runtime);
         if result.is_err() && !begun.get() {
@@ -197,7 +201,8 @@ impl Machine {
         }
         self.disk.set_capacity(None);
         self.outcome.borrow_mut().faults += self.disk.clear_faults();
-        // After a failed write or sync a kernel may have dropped what it held: only a power cut is fair.
+        // After a failed write or fsync, the kernel may have dropped dirty pages, so only a power
+        // loss is a fair model.
         if random.one_in(2) && !is_unsure {
             println!("    killed, ended {}", result.is_ok());
             self.disk.kill_torn(random.next_u64());
@@ -209,12 +214,13 @@ impl Machine {
             }
         }
         if result.is_ok() && !troubled && !is_last && random.one_in(2) {
-            self.spoil(random);
+            self.corrupt_and_restore(random);
         }
     }
 
-    /// Lets something fail. True if afterwards nobody knows what the kernel still holds.
-    fn trouble(&self, random: &mut Random) -> bool {
+    /// Injects disk faults or a full disk. Returns true if the kernel may lose written data as a
+    /// result.
+    fn inject_faults(&self, random: &mut Random) -> bool {
         if random.one_in(3) {
             let used: u64 =
                 self.disk.files().iter().map(|(_, len)| len.next_multiple_of(4096)).sum();
@@ -248,9 +254,9 @@ impl Machine {
         is_unsure
     }
 
-    /// Spoils one file, starts, makes a topic, and sees that nothing is silently gone; then puts the file back as it
-    /// was and sees that nothing was made worse.
-    fn spoil(self: &Rc<Self>, random: &mut Random) {
+    /// Corrupts one file, starts, changes topics, and checks that no data is lost silently. Then
+    /// restores the file, and checks that the first start made nothing worse.
+    fn corrupt_and_restore(self: &Rc<Self>, random: &mut Random) {
         let before = self.disk.files();
         let files: Vec<_> = before
             .into_iter()
@@ -261,10 +267,11 @@ impl Machine {
                     && !name.ends_with("/lock")
                     && !name.ends_with("/reserve")
             })
-            // A start with another size changes a damaged journal file, and the oracle then loses track of the damage.
+            // A start with another size changes a corrupt journal file, and the oracle then loses
+            // track of the corruption.
             .filter(|(path, _)| !(self.is_resized && path.to_string_lossy().contains("/journal/")))
             .collect();
-        // Without a journal nobody knows what a segment held.
+        // Without a journal, recovery cannot tell what a segment held.
         let is_known = |path: &PathBuf| {
             self.journal_bytes > 0 || !path.to_string_lossy().contains("partitions")
         };
@@ -285,22 +292,22 @@ impl Machine {
                 }
                 self.disk.scribble(&path, at / 4096 * 4096, &block);
             }
-            3 => self.disk.cut(&path, at),
+            3 => self.disk.truncate(&path, at),
             _ => self.disk.restore(&path, &SavedFile::default()),
         }
-        self.outcome.borrow_mut().spoilt += 1;
+        self.outcome.borrow_mut().corrupted += 1;
         println!("spoilt: {}", path.display());
-        let spoilt = self.disk.copy_of(&path);
-        for is_spoilt in [true, false] {
-            if !is_spoilt {
-                // As a restore from a backup would, unless the program wrote there meanwhile.
-                if !self.disk.copy_of(&path).holds_as(&spoilt) {
+        let corrupted = self.disk.copy_of(&path);
+        for is_corrupt in [true, false] {
+            if !is_corrupt {
+                // Restore the file as from a backup, unless the broker has written to it meanwhile.
+                if !self.disk.copy_of(&path).has_same_contents(&corrupted) {
                     let names = path.iter().filter_map(|name| name.to_str());
                     let id = names.filter_map(TopicPartition::parse).next();
                     if let Some(id) = id {
                         let mut oracle = self.oracle.borrow_mut();
                         let expected = oracle.partitions.entry(id).or_default();
-                        (expected.rotten, expected.written) = (true, expected.durable);
+                        (expected.is_corrupt, expected.written) = (true, expected.durable);
                     }
                     return;
                 }
@@ -308,13 +315,15 @@ impl Machine {
             }
             let dirs = DIRS.iter().map(PathBuf::from).collect();
             let mut life = self.life(random, dirs, 2);
-            life.is_spoilt = is_spoilt;
-            life.spoilt = Some(path.clone());
-            // What the first of them refused stays refused until it is looked at: a journal may say so now.
-            life.is_troubled = true;
+            life.is_corrupt = is_corrupt;
+            life.corrupted_file = Some(path.clone());
+            // A partition that the first start refused may stay offline until a repair, because a
+            // journal may now record the loss.
+            life.has_faults = true;
             let simulation = Simulation::new(self.disk.clone(), random.next_u64());
-            let runtime = Runtime::new(Io::Simulated(simulation)).expect("the twin always starts");
-            runtime.block_on(life.look()).expect("not stopped");
+            let runtime = Runtime::new(Io::Simulated(simulation))
+                .expect("the simulated runtime always starts");
+            runtime.block_on(life.start_and_check()).expect("not stopped");
             drop(runtime);
             self.disk.kill();
         }
@@ -330,7 +339,7 @@ impl Life {
         self.dirs.borrow().clone()
     }
 
-    /// Starts as a broker does.
+    /// Starts the storage as a broker does.
     async fn start(&self) -> Result<Rc<Node>, StorageError> {
         let machine = &self.machine;
         let (journal_bytes, read_bytes_max) = machine.journal_sizes(self.seed);
@@ -343,7 +352,10 @@ impl Life {
         let shared: Vec<SharedDir> =
             dirs.iter().map(|(dir, reserve)| shared_dir(dir, reserve)).collect();
         let mut dirs: Vec<DataDir> = dirs.into_iter().map(|(dir, _)| dir).collect();
-        assert!(self.is_troubled || dirs.len() == self.dirs().len(), "a directory without trouble");
+        assert!(
+            self.has_faults || dirs.len() == self.dirs().len(),
+            "every directory is usable without faults"
+        );
         *self.dirs.borrow_mut() = dirs.iter().map(|dir| dir.path().to_owned()).collect();
         let epoch = dirs[0].leader_epoch();
         if self.dirs().len() == DIRS.len() {
@@ -380,7 +392,7 @@ impl Life {
         };
         let on_failure =
             |number: usize, error: &StorageError| shared[number].health.set_offline(error);
-        // Sometimes it is tried again, as a broker does as long as one directory waits.
+        // Sometimes repeat the call, as a broker does while any directory waits for space.
         for _ in 0..=self.seed % 3 {
             let states = begin_journals(&mut dirs, self.shards, on_shard, on_failure).await;
             for (number, state) in states.iter().enumerate() {
@@ -402,26 +414,29 @@ impl Life {
         Ok(node)
     }
 
-    /// The topics are those that were promised.
+    /// Checks the recovered topics against the acknowledged changes.
     fn check_topics(&self, topics: &[model::Topic]) {
         let mut oracle = self.machine.oracle.borrow_mut();
         let Oracle { topics: known, partitions } = &mut *oracle;
         let found: BTreeMap<TopicId, &model::Topic> = topics.iter().map(|t| (t.id, t)).collect();
-        let is_whole = self.dirs().len() == DIRS.len() && !self.is_troubled;
+        let is_whole = self.dirs().len() == DIRS.len() && !self.has_faults;
         for (id, topic) in known.iter_mut() {
             let knows = self.dirs().iter().any(|dir| topic.known_in.contains(dir));
             match (topic.fate, found.get(id)) {
-                (Fate::Alive, None) if knows && !self.is_troubled => {
-                    panic!("topic {id} was promised, and is not there")
+                (Fate::Alive, None) if knows && !self.has_faults => {
+                    panic!("topic {id} was acknowledged, and is missing")
                 }
                 (Fate::Alive, Some(found)) if knows => {
                     assert!(
                         found.partitions >= topic.partitions || !is_whole,
-                        "topic {id}: {} partitions, {} promised",
+                        "topic {id}: {} partitions, {} acknowledged",
                         found.partitions,
                         topic.partitions
                     );
-                    assert!(found.partitions <= topic.partitions_max, "no partition unasked");
+                    assert!(
+                        found.partitions <= topic.partitions_max,
+                        "no partition exists that was not requested"
+                    );
                     if is_whole {
                         topic.partitions = found.partitions;
                         topic.partitions_max = found.partitions;
@@ -443,16 +458,21 @@ impl Life {
             }
         }
         for id in found.keys() {
-            assert!(known.contains_key(id), "topic {id} was never asked for");
+            assert!(known.contains_key(id), "topic {id} was never requested");
         }
         let is_deleted =
             |id: &TopicPartition| known.get(&id.topic_id).is_some_and(|t| t.fate == Fate::Deleted);
         partitions.retain(|id, _| !is_deleted(id));
     }
 
-    /// Every partition is served with all that was promised, or refused for a reason.
+    /// Checks that every partition is either online with all acknowledged records, or offline for a
+    /// valid reason.
     async fn check_logs(&self, node: &Node, is_start: bool) {
-        if self.spoilt.as_ref().is_some_and(|path| path.to_string_lossy().contains("journal")) {
+        if self
+            .corrupted_file
+            .as_ref()
+            .is_some_and(|path| path.to_string_lossy().contains("journal"))
+        {
             for refusal in node.managers.iter().flat_map(LogManager::refusals) {
                 self.with(refusal.id, |expected| expected.lost = true);
             }
@@ -462,7 +482,8 @@ impl Life {
             let mut alive = Vec::new();
             for (id, topic) in &oracle.topics {
                 let knows = self.dirs().iter().any(|dir| topic.known_in.contains(dir));
-                // One of which nobody knows whether it was made holds what was promised all the same.
+                // Even a topic whose creation has an unknown outcome must keep its acknowledged
+                // records.
                 let is_served = |id: TopicPartition| node.logs.borrow().contains_key(&id);
                 let is_due = topic.fate == Fate::Alive && knows;
                 if topic.fate != Fate::Deleted {
@@ -485,31 +506,31 @@ impl Life {
                 let is_missing = home.as_ref().is_none_or(|home| !self.dirs().contains(home));
                 let mut oracle = self.machine.oracle.borrow_mut();
                 let expected = oracle.partitions.entry(id).or_default();
-                if let Some(path) = &self.spoilt {
+                if let Some(path) = &self.corrupted_file {
                     let of_journal = path.to_string_lossy().contains("journal");
                     assert!(
-                        self.is_spoilt || of_journal || expected.lost,
+                        self.is_corrupt || of_journal || expected.lost,
                         "{id} stays refused: {refusal:?}"
                     );
                     expected.lost |= of_journal;
                 }
-                let is_lost = expected.lost || expected.rotten;
+                let is_lost = expected.lost || expected.is_corrupt;
                 drop(oracle);
                 if is_start {
                     self.machine.outcome.borrow_mut().refused += 1;
                 }
                 assert!(
-                    self.is_troubled || is_lost || is_missing && self.dirs().len() < DIRS.len(),
+                    self.has_faults || is_lost || is_missing && self.dirs().len() < DIRS.len(),
                     "partition {id}, last seen in {home:?}, is refused without a reason: {refusal:?}"
                 );
-                if self.is_spoilt {
-                    self.machine.outcome.borrow_mut().told += 1;
+                if self.is_corrupt {
+                    self.machine.outcome.borrow_mut().reported += 1;
                 }
                 continue;
             };
             let path = log.home().path().to_owned();
             if let Some(home) = home {
-                assert_eq!(home, path, "partition {id} was made anew elsewhere");
+                assert_eq!(home, path, "partition {id} was recreated in another directory");
             }
             if !log.is_offline() {
                 self.check_log(id, &log, is_start).await;
@@ -522,43 +543,45 @@ impl Life {
             let mut oracle = self.machine.oracle.borrow_mut();
             let expected = oracle.partitions.entry(id).or_default();
             expected.home = Some(log.home().path().to_owned());
-            // What a start has served is there for good.
+            // Once a start has served the partition, its directory is final.
             expected.moves = false;
             (expected.durable.max(expected.written), log.latest_epoch())
         };
         assert!(epoch.is_none_or(|epoch| epoch.0 < i32::MAX));
         let (start, end) = (log.log_start(), log.flushed().written);
-        // What was only written may be gone with spoilt bytes: nobody knew it durable.
-        let least = if self.is_spoilt {
+        // Corruption may lose records that were only written, because nothing recorded them as
+        // durable.
+        let least = if self.is_corrupt {
             self.machine.oracle.borrow().partitions[&id].durable
         } else {
             promised
         };
-        assert!(least <= end.0, "{id}: promised up to {least}, found {}..{}", start.0, end.0);
-        if is_start && !self.is_spoilt {
-            // What was not promised may be gone. (With spoilt bytes it may come back, once they are put right.)
+        assert!(least <= end.0, "{id}: acknowledged up to {least}, found {}..{}", start.0, end.0);
+        if is_start && !self.is_corrupt {
+            // Unacknowledged batches may be lost. (After corruption, they may return once the file
+            // is restored.)
             self.with(id, |expected| expected.batches.retain(|b| b.base < end.0));
         }
         let found = match read_all(log, start, end).await {
             Ok(found) => found,
             Err(error) => {
-                let is_rotten = self.machine.oracle.borrow().partitions[&id].rotten;
-                assert!(self.is_troubled || self.is_spoilt || is_rotten, "{id}: {error}");
-                self.machine.outcome.borrow_mut().told += u64::from(self.is_spoilt);
+                let stays_corrupt = self.machine.oracle.borrow().partitions[&id].is_corrupt;
+                assert!(self.has_faults || self.is_corrupt || stays_corrupt, "{id}: {error}");
+                self.machine.outcome.borrow_mut().reported += u64::from(self.is_corrupt);
                 return;
             }
         };
         let mut oracle = self.machine.oracle.borrow_mut();
-        let expected = oracle.partitions.get_mut(&id).expect("made above");
+        let expected = oracle.partitions.get_mut(&id).expect("the entry was inserted above");
         assert!(
-            expected.deleted <= start.0 || self.is_spoilt,
+            expected.deleted <= start.0 || self.is_corrupt,
             "{id}: deleted records stay deleted: {} and {}",
             expected.deleted,
             start.0
         );
         assert!(
             start.0 <= expected.deleting.max(expected.deleted),
-            "{id}: nothing is deleted unasked"
+            "{id}: only requested deletions happen"
         );
         if is_start {
             expected.take_back_dropped(&found, promised);
@@ -570,18 +593,18 @@ impl Life {
             let same = (batch.base, batch.records) == (wanted.base, wanted.records);
             assert!(
                 same && batch.bytes == wanted.bytes,
-                "{id}: what was appended at {}",
+                "{id}: the batch differs from the one appended at {}",
                 wanted.base
             );
         }
         assert!(
-            appended.next().is_none() || self.is_spoilt,
+            appended.next().is_none() || self.is_corrupt,
             "{id}: everything up to the end is there"
         );
         drop(appended);
         self.machine.outcome.borrow_mut().verified += found.len() as u64;
-        if is_start && !self.is_troubled && !self.is_spoilt {
-            // A start makes durable what it found.
+        if is_start && !self.has_faults && !self.is_corrupt {
+            // Recovery makes everything that it found durable.
             (expected.written, expected.durable) = (end.0, end.0);
         }
     }
@@ -590,7 +613,7 @@ impl Life {
         let node = match self.start().await {
             Ok(node) => node,
             Err(error) => {
-                assert!(self.is_troubled, "a start without trouble: {error}");
+                assert!(self.has_faults, "a start failed without faults: {error}");
                 return;
             }
         };
@@ -608,13 +631,13 @@ impl Life {
             }
         };
         runtime::spawn(changer);
-        for number in 0..=USERS {
+        for number in 0..=WRITERS {
             let (life, node) = (Rc::clone(&life), Rc::clone(&node));
             let (running, done) = (Rc::clone(&running), Rc::clone(&done));
             running.set(running.get() + 1);
             runtime::spawn(async move {
                 match number {
-                    USERS => life.move_logs(&node).await,
+                    WRITERS => life.move_logs(&node).await,
                     _ => life.use_logs(&node, number).await,
                 }
                 running.set(running.get() - 1);
@@ -625,11 +648,11 @@ impl Life {
         life.end(&node).await;
     }
 
-    /// Only starts, makes a topic, and looks.
-    async fn look(self) {
+    /// Starts, changes topics and checks the logs, without any appends.
+    async fn start_and_check(self) {
         let node = match self.start().await {
             Ok(node) => node,
-            Err(error) => panic!("one spoilt file keeps the node from starting: {error}"),
+            Err(error) => panic!("one corrupt file keeps the node from starting: {error}"),
         };
         self.check_logs(&node, true).await;
         self.change_topics(&node).await;
@@ -644,13 +667,14 @@ impl Life {
 
     async fn end(&self, node: &Rc<Node>) {
         let mut random = self.random(7);
-        if self.is_troubled {
-            // Space, or a place for a file, is there again: it goes on by itself.
+        if self.has_faults {
+            // Once space and file descriptors are available again, the offline partitions must open
+            // without a restart.
             self.machine.disk.set_capacity(None);
             self.machine.outcome.borrow_mut().faults += self.machine.disk.clear_faults();
             for manager in &node.managers {
                 for opened in manager.open_refused().await {
-                    self.machine.outcome.borrow_mut().mended += 1;
+                    self.machine.outcome.borrow_mut().reopened += 1;
                     self.check_log(opened.id, &opened.log, false).await;
                     node.logs.borrow_mut().insert(opened.id, opened.log);
                 }
@@ -678,7 +702,7 @@ impl Life {
                 return;
             }
         }
-        // Only now something else than the segments says how far they go.
+        // Only now does the journal record how far the segments are synced.
         for (id, log) in logs {
             let mut oracle = self.machine.oracle.borrow_mut();
             if let Some(expected) = oracle.partitions.get_mut(&id) {
@@ -693,7 +717,7 @@ impl Life {
         for _ in 0..self.steps {
             timer::sleep(Duration::from_micros(random.below(30_000))).await;
             if node.managers[0].homes().iter().all(|home| home.health().is_offline()) {
-                // A broker ends then.
+                // A broker exits when all its directories are offline.
                 return;
             }
             let known: Vec<(TopicId, i32)> = {
@@ -726,9 +750,9 @@ impl Life {
             let new: Vec<TopicPartition> =
                 change.partitions.new.iter().filter(own).copied().collect();
             match step {
-                TopicStep::Make => manager.make(&new, |_| false).await,
-                TopicStep::Unmake => {
-                    manager.unmake(&new);
+                TopicStep::Prepare => manager.prepare(&new, |_| false).await,
+                TopicStep::RollBack => {
+                    manager.roll_back(&new);
                     Ok(())
                 }
                 TopicStep::Adopt => self.adopt(node, shard, &new, change).await,
@@ -742,7 +766,7 @@ impl Life {
         node.store.change(change, homes, self.shards, on_shard).await.map(drop)
     }
 
-    /// As a broker's shard does, but for what is above the logs.
+    /// Applies a topic change to the logs as a broker's shard does, without the layers above them.
     async fn adopt(
         &self,
         node: &Rc<Node>,
@@ -773,7 +797,7 @@ impl Life {
         manager.sync_removed().await.and(result)
     }
 
-    /// What came of a change, as far as it was told.
+    /// Updates the oracle with the reported result of a topic change.
     fn on_changed(
         &self,
         node: &Node,
@@ -784,17 +808,17 @@ impl Life {
         let online = node.managers[0].homes().iter().filter(|home| !home.health().is_offline());
         let online: BTreeSet<PathBuf> = online.map(|home| home.path().to_owned()).collect();
         let mut oracle = self.machine.oracle.borrow_mut();
-        let topic = oracle.topics.get_mut(&id).expect("asked for");
+        let topic = oracle.topics.get_mut(&id).expect("the topic was requested");
         match result {
             Ok(()) => {
                 self.machine.outcome.borrow_mut().changes += 1;
-                // A directory that has failed holds an older catalog.
+                // A directory that has failed keeps an older catalog.
                 topic.known_in = topic.known_in.intersection(&online).cloned().collect();
                 then(topic);
             }
             Err(_) => {
                 self.machine.outcome.borrow_mut().unchanged += 1;
-                assert!(self.is_troubled, "a change without trouble: {result:?}");
+                assert!(self.has_faults, "a change failed without faults: {result:?}");
             }
         }
     }
@@ -821,10 +845,15 @@ impl Life {
         if let Err(NotChanged::Disk(error)) = &result
             && !node.managers[0].homes().iter().any(|home| home.health().is_offline())
         {
-            // Refused is refused, unless a directory failed in the middle of it.
+            // A rejected creation has no effect, unless a directory failed during it.
             let _ = error;
-            self.machine.oracle.borrow_mut().topics.get_mut(&id).expect("put there").fate =
-                Fate::Deleted;
+            self.machine
+                .oracle
+                .borrow_mut()
+                .topics
+                .get_mut(&id)
+                .expect("the topic was inserted above")
+                .fate = Fate::Deleted;
         }
     }
 
@@ -865,13 +894,13 @@ impl Life {
             if random.one_in(5) {
                 timer::sleep(Duration::from_micros(random.below(20_000))).await;
             }
-            // Each task has its own partitions: the oracle knows what one appends.
+            // Each task has its own partitions, so that the oracle knows the order of the appends.
             let chosen = {
                 let logs = node.logs.borrow();
                 let own: Vec<_> = logs
                     .iter()
                     .filter(|(id, _)| {
-                        (id.partition.0 as u64 + u64::from(id.topic_id.0[7])) % USERS == number
+                        (id.partition.0 as u64 + u64::from(id.topic_id.0[7])) % WRITERS == number
                     })
                     .collect();
                 let at = random.below(own.len().max(1) as u64) as usize;
@@ -902,13 +931,13 @@ impl Life {
                 Ok(flushed) => self.with(id, |expected| {
                     assert!(
                         expected.written <= flushed.written.0 || log.is_offline(),
-                        "progress is kept"
+                        "the written offset never decreases"
                     );
                     (expected.written, expected.durable) = (flushed.written.0, flushed.durable.0);
                 }),
-                Err(error) if error.is_passing() => self.with(id, |expected| {
+                Err(error) if error.is_transient() => self.with(id, |expected| {
                     let end = log.log_end().0;
-                    assert!(expected.written <= end, "what was promised is not dropped");
+                    assert!(expected.written <= end, "acknowledged records are not discarded");
                     let at = expected.batches.partition_point(|b| b.base < end);
                     let dropped = expected.batches.split_off(at);
                     expected.dropped.extend(dropped);
@@ -921,7 +950,7 @@ impl Life {
         }
     }
 
-    /// Moves logs to the other directory while they are used; some moves are given up.
+    /// Moves logs to the other directory while they are in use, and cancels some of the moves.
     async fn move_logs(&self, node: &Rc<Node>) {
         let mut random = self.random(13);
         for _ in 0..random.below(4) * u64::from(self.dirs().len() > 1) {
@@ -934,12 +963,13 @@ impl Life {
             let rest = Duration::from_micros(random.below(3_000));
             let pace = async |_, _| timer::sleep(rest).await;
             self.with(id, |expected| expected.moves = true);
-            let moved = manager.move_log(&log, 1 - manager.number_of(&log), &is_wanted, pace).await;
+            let moved =
+                manager.move_log(&log, 1 - manager.dir_index_of(&log), &is_wanted, pace).await;
             println!("    move of {id}: {moved:?}");
             self.with(id, |expected| {
-                let may_fail = self.is_troubled || expected.rotten || log.is_offline();
+                let may_fail = self.has_faults || expected.is_corrupt || log.is_offline();
                 let is_fine = moved.as_ref().err().is_none_or(StorageError::is_full);
-                assert!(is_fine || may_fail, "a move without trouble: {moved:?}");
+                assert!(is_fine || may_fail, "a move failed without faults: {moved:?}");
                 expected.home = Some(log.home().path().to_owned());
                 expected.moves = log.is_offline();
             });

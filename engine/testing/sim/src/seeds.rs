@@ -1,25 +1,26 @@
-//! A rig run with one seed after the other, as the environment asks, on every processor.
+//! Runs a simulation with a range of seeds on all cores, as environment variables specify.
 
 use std::panic::{RefUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-/// Runs `run` with the seed that `WEIR_SEED` names, or with `WEIR_RUNS` of them (`runs` unless said) from
-/// `WEIR_FROM` on, and adds the outcomes up. Also whether there were enough of them to demand that each kind of
-/// event was met. Each run is in one thread.
+/// Calls `run` with the seed in `WEIR_SEED`, or else with `WEIR_RUNS` seeds (default `runs`) from
+/// `WEIR_FROM` on. Each run stays on one thread. Returns the sum of the outcomes, and whether there
+/// were enough runs to require that each kind of event occurred.
 ///
 /// # Panics
-/// A seed failed. The text names it and how to repeat it with the test file `rig`.
+/// If a seed fails. The message names the seed, and the command that repeats it in the test module
+/// that the first argument names.
 pub fn run_seeds<O: Default + std::fmt::Debug + Send>(
     rig: &str,
     runs: u64,
     run: impl Fn(u64) -> O + RefUnwindSafe + Sync,
     add: impl Fn(&mut O, &O) + Sync,
 ) -> (O, bool) {
-    let asked = |name: &str| std::env::var(name).ok().and_then(|number| number.parse().ok());
-    let only: Option<u64> = asked("WEIR_SEED");
-    let wanted = asked("WEIR_RUNS").unwrap_or(runs);
-    let from = asked("WEIR_FROM").unwrap_or(0);
+    let env_number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse().ok());
+    let only: Option<u64> = env_number("WEIR_SEED");
+    let wanted = env_number("WEIR_RUNS").unwrap_or(runs);
+    let from = env_number("WEIR_FROM").unwrap_or(0);
     let seeds = only.map_or(from..from + wanted, |seed| seed..seed + 1);
     let (next, failed) = (AtomicU64::new(seeds.start), AtomicU64::new(u64::MAX));
     let work = || {
@@ -42,7 +43,7 @@ pub fn run_seeds<O: Default + std::fmt::Debug + Send>(
         let others: Vec<_> = (1..threads).map(|_| scope.spawn(work)).collect();
         let mut total = work();
         for other in others {
-            add(&mut total, &other.join().expect("what a run panics with is caught"));
+            add(&mut total, &other.join().expect("the panics of runs are caught"));
         }
         total
     });

@@ -1,9 +1,10 @@
-//! The storage room through many lives of one machine: appends, flushes, deletions, restarts, power
-//! cuts at any step, failing, full and lying disks, rot.
+//! Simulates the storage crate across several lives (process runs) of one machine: appends,
+//! flushes, deletions, restarts, power losses at any step, disks that fail, fill up or return wrong
+//! bytes, and corruption.
 //!
-//! The oracle knows what was appended and what was promised. After every start: each promised record
-//! is there, at its offset, once; nothing is there that was not appended; a log that lacks something
-//! says so instead of opening.
+//! The oracle has what was appended and what was acknowledged. After every start, each acknowledged
+//! record must exist exactly once at its offset, and no record may exist that was not appended. A
+//! log that lacks records must report that instead of opening.
 
 use model::record_batch::BatchBuilder;
 use model::{
@@ -25,35 +26,35 @@ use storage::{Journal, LeftTails, Log, LogDir, Read, Replay, StorageError, TailC
 const DATA: &str = "/data";
 const LIVES: u64 = 6;
 
-/// What a run did, for reports and to show that it did something.
+/// The event counts of a run, for reports and to show that it exercised each case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Times the power went.
+    /// The number of power losses.
     pub power_cuts: u64,
-    /// Times the program was killed and the machine went on.
+    /// The number of process crashes without a power loss.
     pub kills: u64,
-    /// Records found again after a start.
+    /// The batches that were read back and compared.
     pub verified: u64,
-    /// Flipped bits.
+    /// The bits that were flipped on disk.
     pub flips: u64,
-    /// Damage that was reported.
+    /// The reports of corruption.
     pub reported: u64,
-    /// Reads that returned wrong bytes.
+    /// The reads that returned wrong bytes.
     pub lies: u64,
-    /// Lives in which the disk failed.
+    /// The lives in which the disk failed.
     pub failures: u64,
-    /// Records deleted.
+    /// The records that were deleted.
     pub deleted: u64,
-    /// Records cut from ends of logs.
-    pub cut: u64,
-    /// Frames of journals.
+    /// The records that were truncated.
+    pub truncated: u64,
+    /// The journal frames that were written.
     pub frames: u64,
-    /// Over every disk operation: equal for equal histories.
+    /// A hash of every disk operation, which is equal for equal runs.
     pub trace: u64,
 }
 
 impl Outcome {
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.power_cuts += other.power_cuts;
         self.kills += other.kills;
@@ -63,7 +64,7 @@ impl Outcome {
         self.lies += other.lies;
         self.failures += other.failures;
         self.deleted += other.deleted;
-        self.cut += other.cut;
+        self.truncated += other.truncated;
         self.frames += other.frames;
         self.trace ^= other.trace;
     }
@@ -73,21 +74,21 @@ struct Batch {
     base: i64,
     records: i64,
     epoch: LeaderEpoch,
-    /// The bytes behind the 16 that the log sets.
+    /// The batch without its first 16 bytes, which the log rewrites.
     bytes: Vec<u8>,
 }
 
-/// What one partition was given and what was promised.
+/// The batches that were appended to one partition, and the offsets that were acknowledged.
 #[derive(Default)]
 struct Expected {
     batches: Vec<Batch>,
     written: i64,
     durable: i64,
-    /// Deletion up to here was promised.
+    /// The highest log start offset that was acknowledged.
     deleted: i64,
-    /// Deletion up to here was asked for.
+    /// The highest log start offset that was requested.
     deleting: i64,
-    /// Damage was reported that no restart heals.
+    /// A journal has reported corruption that no restart clears.
     lost: bool,
 }
 
@@ -100,8 +101,8 @@ struct Machine {
     journal_bytes: u64,
     segment_bytes: u32,
     cache_bytes: usize,
-    /// The slabs are in memory that outlives the process.
-    has_lasting_memory: bool,
+    /// Whether the tail cache is in shared memory.
+    has_shared_memory: bool,
     open_files: usize,
     unsynced_bytes: u64,
 }
@@ -118,7 +119,8 @@ fn batch(random: &mut Random, large: bool) -> Vec<u8> {
     for _ in 0..1 + random.below(4) {
         let bytes = if large && random.one_in(4) { 150_000 } else { 3_000 };
         let mut value = vec![0; random.below(bytes) as usize];
-        // Only the ends differ from record to record: filling all of it would be most of the work.
+        // Randomize only the start of the value, because filling all of it would dominate the run
+        // time.
         let ends = value.len().min(64);
         random.fill(&mut value[..ends]);
         builder.push(random.below(1_000_000) as i64, None, Some(&value), &[]);
@@ -129,7 +131,7 @@ fn batch(random: &mut Random, large: bool) -> Vec<u8> {
 /// Runs one seed.
 ///
 /// # Panics
-/// When a promise is broken.
+/// If a guarantee is violated.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
     let mut random = Random::new(seed);
@@ -143,8 +145,8 @@ pub fn run(seed: u64) -> Outcome {
         journal_bytes: [64, 128, 512][random.below(3) as usize] * 1024,
         segment_bytes: 100_000 + random.below(500_000) as u32,
         cache_bytes: if random.one_in(3) { 0 } else { 4 << 20 },
-        has_lasting_memory: random.one_in(2),
-        // On every other machine fewer than logs that write.
+        has_shared_memory: random.one_in(2),
+        // Every other seed allows only two open files, usually fewer than there are logs.
         open_files: [2, 2000][seed as usize % 2],
         unsynced_bytes: [5_000, 1 << 30, 100_000, 1 << 30][seed as usize / 2 % 4],
     });
@@ -170,7 +172,8 @@ impl Machine {
         let fails = !is_last && random.one_in(6);
         let lies = random.one_in(6);
         let appends = if is_last { 3 } else { 3 + random.below(25) };
-        let runtime = Runtime::new(Io::Simulated(simulation)).expect("the twin always starts");
+        let runtime =
+            Runtime::new(Io::Simulated(simulation)).expect("the simulated runtime always starts");
         let life = Life { machine: Rc::clone(self), seed: random.next_u64(), appends, fails, lies };
         let settled = runtime.block_on(life.run()) == Ok(true);
         drop(runtime);
@@ -178,7 +181,8 @@ impl Machine {
         self.disk.set_failing(None);
         self.disk.set_lying_reads(0);
         self.outcome.borrow_mut().failures += u64::from(failed);
-        // After a failed write or sync a kernel may have dropped what it held: only power cut is fair.
+        // After a failed write or fsync, the kernel may have dropped dirty pages, so only a power
+        // loss is a fair model.
         if random.one_in(3) && !failed {
             self.disk.kill();
             self.outcome.borrow_mut().kills += 1;
@@ -191,13 +195,13 @@ impl Machine {
             }
         }
         if settled && !is_last && random.one_in(3) {
-            self.rot(random);
+            self.corrupt_and_restore(random);
         }
     }
 
-    /// Flips a bit somewhere, starts, and sees that the damage is harmless or told; then flips it
-    /// back and sees that nothing was made worse.
-    fn rot(self: &Rc<Self>, random: &mut Random) {
+    /// Flips a bit, starts, and checks that the corruption is harmless or reported. Then flips it
+    /// back, and checks that the first start made nothing worse.
+    fn corrupt_and_restore(self: &Rc<Self>, random: &mut Random) {
         let files = self.disk.files();
         let is_data = |path: &Path| !path.to_string_lossy().ends_with(".tmp");
         let files: Vec<_> =
@@ -205,7 +209,7 @@ impl Machine {
         if files.is_empty() {
             return;
         }
-        // Often where something was just written: that is where a start looks.
+        // Often choose recently written bytes, because recovery reads those.
         let recent = self.disk.recent_writes();
         let recent = recent.into_iter().filter(|(path, ..)| is_data(path)).collect::<Vec<_>>();
         let (path, position) = if !recent.is_empty() && random.one_in(2) {
@@ -213,7 +217,7 @@ impl Machine {
             (path.clone(), at + random.below((*len).max(1)))
         } else {
             let (path, len) = &files[random.below(files.len() as u64) as usize];
-            // Mostly where something is: files are preallocated.
+            // Prefer the start of the file, because the rest is often preallocated space.
             let used = if random.one_in(4) { *len } else { (*len).min(20_000) };
             (path.clone(), random.below(used))
         };
@@ -224,17 +228,18 @@ impl Machine {
         self.disk.set_capacity(None);
         self.disk.flip_bit(path, position, bit);
         self.outcome.borrow_mut().flips += 1;
-        let rotten = self.disk.byte_at(path, position);
-        for may_rot in [true, false] {
-            if !may_rot {
-                // As a restore from a backup would, unless the program wrote there meanwhile.
-                if self.disk.byte_at(path, position) != rotten {
+        let flipped = self.disk.byte_at(path, position);
+        for may_be_corrupt in [true, false] {
+            if !may_be_corrupt {
+                // Restore the bit as from a backup, unless the broker has written there meanwhile.
+                if self.disk.byte_at(path, position) != flipped {
                     return;
                 }
                 self.disk.flip_bit(path, position, bit);
             }
             let simulation = Simulation::new(self.disk.clone(), random.next_u64());
-            let runtime = Runtime::new(Io::Simulated(simulation)).expect("the twin always starts");
+            let runtime = Runtime::new(Io::Simulated(simulation))
+                .expect("the simulated runtime always starts");
             let life = Life {
                 machine: Rc::clone(self),
                 seed: random.next_u64(),
@@ -242,7 +247,7 @@ impl Machine {
                 fails: false,
                 lies: false,
             };
-            runtime.block_on(life.look(may_rot)).expect("not stopped");
+            runtime.block_on(life.start_and_check(may_be_corrupt)).expect("not stopped");
             drop(runtime);
             self.disk.kill();
         }
@@ -264,8 +269,9 @@ struct Opened {
 }
 
 impl Life {
-    /// Starts as a broker does: journals, then every log, then a new journal.
-    async fn open(&self, may_rot: bool) -> Result<Opened, StorageError> {
+    /// Starts as a broker does: replays the journals, opens every log, and then starts a new
+    /// journal file.
+    async fn open(&self, may_be_corrupt: bool) -> Result<Opened, StorageError> {
         let machine = &self.machine;
         let path = Path::new(DATA);
         let dir = DataDir::open(path, BrokerId(1)).await?;
@@ -274,7 +280,7 @@ impl Life {
         let Replay { partitions, shards, .. } = replay(path).await?;
         let memory = Path::new("/memory");
         let left = LeftTails::find(&[(path.to_owned(), TopicId::default())], Some(memory)).await;
-        let cache = match machine.has_lasting_memory {
+        let cache = match machine.has_shared_memory {
             true => {
                 TailCache::lasting(machine.cache_bytes, memory, path, None).expect("there is room")
             }
@@ -283,9 +289,9 @@ impl Life {
         let start = shards.get(&0).cloned().unwrap_or_else(|| Replay::default().start_of(0));
         let journal = Journal::new(path, 0, machine.journal_bytes, true, start);
         let home = LogDir::new(path, true, &cache, Some(Rc::clone(&journal)), Arc::default());
-        home.set_cut_short(!dir.was_clean());
+        home.set_unclean(!dir.was_clean());
         home.keep_open(machine.open_files);
-        home.leave_unsynced(machine.unsynced_bytes);
+        home.set_unsynced_bytes_max(machine.unsynced_bytes);
         home.sync_names().await?;
         let mut logs = Vec::new();
         for number in 0..machine.expected.len() {
@@ -298,10 +304,13 @@ impl Life {
                 Ok((log, _)) => logs.push(Some(log)),
                 Err(error @ StorageError::Corrupt { .. }) => {
                     let known = machine.expected[number].borrow().lost;
-                    assert!(may_rot || known, "damage where none was done: {error}");
+                    assert!(
+                        may_be_corrupt || known,
+                        "corruption was reported but not injected: {error}"
+                    );
                     machine.outcome.borrow_mut().reported += 1;
                     journal.carry(id, notes.carried(id));
-                    machine.expected[number].borrow_mut().lost |= notes.damage.is_some();
+                    machine.expected[number].borrow_mut().lost |= notes.corruption.is_some();
                     logs.push(None);
                 }
                 Err(error) => return Err(error),
@@ -310,13 +319,13 @@ impl Life {
         home.sync_names().await?;
         home.sync_recovered().await?;
         let is_refused = |id| (0..logs.len()).any(|n| logs[n].is_none() && partition(n) == id);
-        left.forget_all_but(is_refused).expect("the twin's memory does not fail");
+        left.forget_all_but(is_refused).expect("simulated shared memory does not fail");
         journal.begin().await?;
         Ok(Opened { home, dir, logs })
     }
 
-    /// Reads a whole log and compares it with what was appended.
-    async fn check(&self, number: usize, log: &Log, may_rot: bool, is_start: bool) {
+    /// Reads a whole log and compares it with the appended batches.
+    async fn check(&self, number: usize, log: &Log, may_be_corrupt: bool, is_start: bool) {
         let promised = {
             let expected = self.machine.expected[number].borrow();
             expected.durable.max(expected.written)
@@ -324,14 +333,17 @@ impl Life {
         let (start, end) = (log.log_start(), Offset(log.flushed().written.0));
         assert!(
             promised <= end.0,
-            "partition {number}: promised up to {promised}, found {}..{}",
+            "partition {number}: acknowledged up to {promised}, found {}..{}",
             start.0,
             end.0
         );
         let found = match read_all(log, start, end).await {
             Ok(found) => found,
             Err(error @ StorageError::Corrupt { .. }) => {
-                assert!(may_rot || self.lies, "damage where none was done: {error}");
+                assert!(
+                    may_be_corrupt || self.lies,
+                    "corruption was reported but not injected: {error}"
+                );
                 self.machine.outcome.borrow_mut().reported += 1;
                 return;
             }
@@ -339,7 +351,7 @@ impl Life {
         };
         let mut expected = self.machine.expected[number].borrow_mut();
         assert!(expected.deleted <= start.0, "deleted records stay deleted");
-        assert!(start.0 <= expected.deleting, "nothing is deleted unasked");
+        assert!(start.0 <= expected.deleting, "only requested deletions happen");
         let appended = expected.batches.iter().filter(|b| b.base + b.records > start.0);
         let mut appended = appended.take_while(|b| b.base < end.0);
         for batch in &found {
@@ -348,7 +360,7 @@ impl Life {
                 (batch.base, batch.records, batch.epoch)
                     == (wanted.base, wanted.records, wanted.epoch)
                     && batch.bytes == wanted.bytes,
-                "partition {number}, offset {}: what was appended there",
+                "partition {number}, offset {}: the batch differs from the appended one",
                 wanted.base
             );
             let epoch = log.epoch_of(Offset(wanted.base));
@@ -360,27 +372,30 @@ impl Life {
         if is_start {
             expected.batches.retain(|b| b.base < end.0);
             expected.written = end.0;
-            // A start makes durable what it found.
+            // Recovery makes everything that it found durable.
             expected.durable = end.0;
         }
     }
 
-    /// Only starts and looks.
-    async fn look(&self, may_rot: bool) {
-        let opened = match self.open(may_rot).await {
+    /// Starts and checks the logs, without any appends.
+    async fn start_and_check(&self, may_be_corrupt: bool) {
+        let opened = match self.open(may_be_corrupt).await {
             Ok(opened) => opened,
-            // A whole directory that says it is damaged: loud enough.
-            Err(StorageError::Corrupt { .. } | StorageError::Unusable(_)) if may_rot => return,
+            // Refusing the whole directory also counts as reporting the corruption.
+            Err(StorageError::Corrupt { .. } | StorageError::Unusable(_)) if may_be_corrupt => {
+                return;
+            }
             Err(error) => panic!("{error}"),
         };
         for (number, log) in opened.logs.iter().enumerate() {
             if let Some(log) = log {
-                self.check(number, log, may_rot, true).await;
+                self.check(number, log, may_be_corrupt, true).await;
             }
         }
     }
 
-    /// True if it ended with everything told to the disk that there was to tell.
+    /// Runs one life. Returns true if all records are durable at its end, and the journal has
+    /// recorded that.
     async fn run(self) -> bool {
         let opened = match self.open(false).await {
             Ok(opened) => opened,
@@ -413,7 +428,7 @@ impl Life {
             timer::sleep(Duration::from_micros(random.below(20_000))).await;
             life.machine.disk.set_failing(Some(5));
             life.machine.failed.set(true);
-            // It may answer again later; what it lost meanwhile it does not tell.
+            // The disk may work again later, without reporting what it lost meanwhile.
             timer::sleep(Duration::from_micros(random.below(5_000))).await;
             life.machine.disk.set_failing(None);
         }
@@ -427,7 +442,7 @@ impl Life {
 
     async fn end(&self, opened: Opened) -> bool {
         let mut random = Random::new(self.seed ^ 7);
-        let journal = opened.home.journal().expect("given one");
+        let journal = opened.home.journal().expect("the directory has a journal");
         if random.one_in(3) {
             for (number, log) in opened.logs.iter().enumerate() {
                 let Some(log) = log else { continue };
@@ -445,16 +460,17 @@ impl Life {
             self.machine.outcome.borrow_mut().frames += journal.frames();
             return opened.dir.close_clean().await.is_ok();
         }
-        // Long enough for everything that is written down late.
+        // Wait for the journal's delayed entries.
         timer::sleep(Duration::from_millis(200)).await;
         self.machine.outcome.borrow_mut().frames += journal.frames();
-        // On a full disk the journal may wait for room to say what is synced.
+        // On a full disk, the journal may still be waiting for room for its `Synced` entries.
         !opened.home.health().is_offline()
             && !self.machine.disk.is_full_for(1 << 20)
             && self.everything_is_durable(&opened)
     }
 
-    /// Records that are only written may go with a flipped bit: nobody knows them durable.
+    /// A flipped bit may silently lose records that are only written, because nothing records them
+    /// as durable.
     fn everything_is_durable(&self, opened: &Opened) -> bool {
         let logs = opened.logs.iter().flatten();
         logs.into_iter().all(|log| log.flushed().durable == log.log_end())
@@ -489,25 +505,28 @@ impl Life {
             match log.flush(durable).await {
                 Ok(flushed) => {
                     let mut expected = expected.borrow_mut();
-                    assert!(expected.written <= flushed.written.0, "progress is kept");
+                    assert!(
+                        expected.written <= flushed.written.0,
+                        "the written offset never decreases"
+                    );
                     (expected.written, expected.durable) = (flushed.written.0, flushed.durable.0);
                     assert!(flushed.durable <= flushed.written);
                 }
                 Err(StorageError::Full { .. }) => {
                     let mut expected = expected.borrow_mut();
                     let end = log.log_end().0;
-                    assert!(expected.written <= end, "what was promised is not dropped");
+                    assert!(expected.written <= end, "acknowledged records are not discarded");
                     expected.batches.retain(|b| b.base < end);
                 }
                 Err(_) => {
-                    assert!(self.fails && log.is_offline(), "only a failing disk fails");
+                    assert!(self.fails && log.is_offline(), "a flush fails only on a failing disk");
                     return;
                 }
             }
             if random.one_in(8) {
                 self.delete(number, log, &mut random).await;
             }
-            if random.one_in(12) && !self.cut(number, log, &mut random).await {
+            if random.one_in(12) && !self.truncate(number, log, &mut random).await {
                 return;
             }
             if random.one_in(4) {
@@ -531,8 +550,8 @@ impl Life {
         }
     }
 
-    /// Cuts the log at a batch, or in it. False once the log is of no more use.
-    async fn cut(&self, number: usize, log: &Rc<Log>, random: &mut Random) -> bool {
+    /// Truncates the log at or inside a random batch. Returns false if the log went offline.
+    async fn truncate(&self, number: usize, log: &Rc<Log>, random: &mut Random) -> bool {
         let expected = &self.machine.expected[number];
         let (to, base) = {
             let mut expected = expected.borrow_mut();
@@ -542,38 +561,46 @@ impl Life {
             if left.is_empty() {
                 return true;
             }
-            // Mostly near the end, as a replica that was led for a while by another.
+            // Usually truncate near the end, as a replica does after a short divergence from the
+            // leader.
             let near = if random.one_in(3) { left.len() } else { left.len().min(6) };
             let (base, records) = left[left.len() - 1 - random.below(near as u64) as usize];
-            // From now on nothing of it is promised.
+            // From now on, the records from `base` on are no longer guaranteed.
             expected.written = expected.written.min(base);
             expected.durable = expected.durable.min(base);
             (base + random.below(records as u64) as i64, base)
         };
         match log.truncate(Offset(to)).await {
             Ok(end) => {
-                assert_eq!(end.0, base, "it ends at the batch that was cut");
-                assert_eq!((log.log_end(), log.flushed().durable), (end, end), "and is durable");
+                assert_eq!(end.0, base, "the log ends before the truncated batch");
+                assert_eq!(
+                    (log.log_end(), log.flushed().durable),
+                    (end, end),
+                    "the truncation is durable"
+                );
                 let mut expected = expected.borrow_mut();
                 let gone = expected.batches.iter().filter(|b| b.base >= base);
-                self.machine.outcome.borrow_mut().cut +=
+                self.machine.outcome.borrow_mut().truncated +=
                     gone.map(|b| b.records as u64).sum::<u64>();
                 expected.batches.retain(|b| b.base < base);
                 (expected.written, expected.durable) = (base, base);
                 true
             }
             Err(StorageError::Full { .. }) => {
-                assert!(log.log_end().0 >= base, "nothing was cut");
+                assert!(log.log_end().0 >= base, "nothing was truncated");
                 true
             }
             Err(StorageError::Corrupt { .. }) if self.lies => {
-                assert!(log.log_end().0 > base, "nothing was cut");
+                assert!(log.log_end().0 > base, "nothing was truncated");
                 true
             }
-            // The journal had no room for the end of it: a start finishes it.
+            // The journal had no room for `Truncated`, so recovery finishes the truncation.
             Err(StorageError::Offline) if log.is_offline() => false,
             Err(error) => {
-                assert!(self.fails && log.is_offline(), "only a failing disk fails: {error}");
+                assert!(
+                    self.fails && log.is_offline(),
+                    "a truncation fails only on a failing disk: {error}"
+                );
                 false
             }
         }
@@ -586,8 +613,8 @@ impl Life {
             return;
         }
         let at = start + 1 + random.below((end - start) as u64) as i64;
-        let asked = expected.borrow().deleting.max(at);
-        expected.borrow_mut().deleting = asked;
+        let requested = expected.borrow().deleting.max(at);
+        expected.borrow_mut().deleting = requested;
         if log.delete_below(Offset(at)).await.is_ok() {
             let mut expected = expected.borrow_mut();
             self.machine.outcome.borrow_mut().deleted += (at - start) as u64;
@@ -614,7 +641,7 @@ async fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Vec<Batch>, S
         let mut rest = &bytes[..];
         let before = offset;
         while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
-            assert!(batch.crc_matches(), "what is read is whole");
+            assert!(batch.crc_matches(), "a batch that is read has a valid CRC");
             let holds = batch.base_offset() <= offset && offset <= batch.last_offset();
             assert!(holds, "no gap, no repetition");
             batches.push(Batch {

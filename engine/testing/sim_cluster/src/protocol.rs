@@ -1,10 +1,10 @@
-//! How a producer asks for its transactions.
+//! The versions of the transaction protocol.
 
 /// The variant of the transaction protocol that a simulated producer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
-    /// Each partition is announced.
+    /// The producer adds each partition with AddPartitionsToTxn.
     V1,
-    /// A produce announces its partition, and each transaction has an epoch of its own (KIP-890).
+    /// Produce adds the partition implicitly, and each transaction has its own epoch (KIP-890).
     V2,
 }

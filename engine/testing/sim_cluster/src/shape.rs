@@ -1,41 +1,41 @@
-//! The shape of a replicated run: how fast its clients are, how large their records and the files of logs, and what
-//! else an operator may have set. Troubles find other faults where files roll, are compacted and are deleted.
+//! The workload shape of a replicated run: client speed, record and segment sizes, and other
+//! settings. Faults expose different bugs when segments roll, are compacted and are deleted.
 
 use crate::protocol::Protocol;
 use runtime::random::Random;
 
-/// Seeds below this have the usual shape: busy clients, tiny records, and one file for each log.
+/// Seeds below this use the default shape: busy clients, tiny records, and one segment per log.
 pub const USUAL_SEEDS: u64 = 100;
 
 /// Settings of a topic.
 pub(crate) type TopicSettings = Vec<(&'static str, String)>;
 
-/// How a short log forgets.
+/// The way in which a short log removes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// It is compacted.
-    Table,
-    /// Its oldest files are deleted.
-    Window,
-    /// Its producer deletes records, also of a transaction that is open.
+    /// The log is compacted.
+    Compacted,
+    /// Retention deletes the oldest segments.
+    Retention,
+    /// The producer sends DeleteRecords, even for records of an open transaction.
     Trimmed,
 }
 
 /// The workload parameters of a replicated run, such as client speed and record and segment sizes.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
-    /// Clients rest so many times as long between records.
+    /// The factor by which the clients' pauses between records are multiplied.
     pub(crate) pace: u64,
-    /// Behind the number that a value is.
+    /// The maximum padding after the number in a record's value.
     pub(crate) padding_bytes_max: u64,
-    /// One more producer does not wait for followers.
-    pub(crate) has_hasty_writer: bool,
-    /// Of all brokers, in the place of the usual ones.
+    /// Whether an additional producer uses acks=1.
+    pub(crate) has_acks_1_producer: bool,
+    /// Overrides of the default settings of all brokers.
     pub(crate) settings: Vec<(&'static str, String)>,
     pub(crate) short_logs: Vec<(Kind, TopicSettings)>,
-    /// Of the coordinators' topics, where an operator makes them.
+    /// The settings of the internal topics, if an operator creates them.
     pub(crate) internal: Option<TopicSettings>,
-    /// One more transactional producer, which nobody may refuse for good.
+    /// The protocol of an additional transactional producer, which must never get a fatal error.
     pub(crate) patient: Option<Protocol>,
 }
 
@@ -44,7 +44,7 @@ impl Default for Shape {
         Self {
             pace: 1,
             padding_bytes_max: 0,
-            has_hasty_writer: false,
+            has_acks_1_producer: false,
             settings: Vec::new(),
             short_logs: Vec::new(),
             internal: None,
@@ -62,7 +62,7 @@ impl Shape {
         let mut any = |all: &[u64]| all[random.below(all.len() as u64) as usize];
         let pace = any(&[2, 4, 8, 8, 16, 16, 32, 32]);
         let segment_bytes = any(&[1 << 10, 1 << 12, 1 << 16, 1 << 20]);
-        // Busy clients with large records would take long, and show no more.
+        // Busy clients with large records would slow the run without finding more.
         let padding_bytes_max = any(&[0, (segment_bytes / 3).min(1_500 * pace)]);
         let settings = vec![
             ("log.segment.bytes", segment_bytes.to_string()),
@@ -81,14 +81,17 @@ impl Shape {
         let compacted = vec![small.clone(), ("cleanup.policy", "compact".to_owned()), kept];
         let short = vec![small, ("retention.bytes", "1024".to_owned())];
         let trimmed = short[..1].to_vec();
-        let all =
-            [(Kind::Table, compacted.clone()), (Kind::Window, short), (Kind::Trimmed, trimmed)];
+        let all = [
+            (Kind::Compacted, compacted.clone()),
+            (Kind::Retention, short),
+            (Kind::Trimmed, trimmed),
+        ];
         let short_logs = all.into_iter().filter(|_| any(&[0, 0, 1]) == 1).collect();
         let mut in_half = || any(&[0, 1]) == 1;
         Self {
             pace,
             padding_bytes_max,
-            has_hasty_writer: in_half(),
+            has_acks_1_producer: in_half(),
             settings,
             short_logs,
             internal: in_half().then_some(compacted),

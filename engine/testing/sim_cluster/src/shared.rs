@@ -1,4 +1,4 @@
-//! What the clients of a run share: its chances, what they saw, and how far it is.
+//! The state that the clients of a run share: the random generator, the history and the phase.
 
 use crate::shape::Shape;
 use model::ErrorCode;
@@ -10,26 +10,26 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Topics that the clients write: what workers make outputs from, those, and one without transactions.
+/// The clients' topics: the workers' input, their output, and a topic for other records.
 pub(crate) const IN: &str = "in";
 pub(crate) const OUT: &str = "out";
 pub(crate) const PLAIN: &str = "plain";
-/// Partitions of each.
+/// The topics with their partition counts.
 pub(crate) const TOPICS: [(&str, i32); 3] = [(IN, 2), (OUT, 3), (PLAIN, 3)];
 /// The group whose offsets workers commit in transactions.
 pub(crate) const WORKERS: &str = "workers";
 
-/// Where the broker listens.
+/// The broker's IP address.
 pub(crate) const BROKER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 pub(crate) const ADDRESS: SocketAddr = SocketAddr::new(BROKER, 9092);
 
-/// What a run did, for reports and to show that it did something.
+/// The statistics of a run, for reports and to show that the run exercised something.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Outcome {
     pub committed: u64,
     pub aborted: u64,
-    /// Transactions of which the client does not know how they ended.
+    /// Transactions whose outcome the client does not know.
     pub unknown: u64,
     pub fenced: u64,
     pub sent: u64,
@@ -44,7 +44,7 @@ pub struct Outcome {
     pub disks_full: u64,
     pub disks_failed: u64,
     pub bits_flipped: u64,
-    /// Controllers that had no vote for a while.
+    /// Controllers that were temporarily removed from the voter set.
     pub votes_taken: u64,
     pub stops: u64,
     pub pauses: u64,
@@ -52,17 +52,18 @@ pub struct Outcome {
     pub packets_lost: u64,
     pub joins: u64,
     pub commits: u64,
-    /// Times that a broker gave a member other partitions.
+    /// Assignments that members received from the broker.
     pub assigned: u64,
-    /// Acknowledgements of a share group that are safe.
+    /// Share group acknowledgements that the broker confirmed.
     pub shared: u64,
-    /// Copies of all topics that were whole in the end.
+    /// Shadows that matched their source at the end.
     pub copied: u64,
-    /// Partitions that went to another directory.
+    /// Partitions that moved to another log directory.
     pub moved: u64,
-    /// Times that a follower began anew where its leader does.
+    /// Times that a follower restarted from its leader's log start offset.
     pub out_of_range: u64,
-    /// Records that the last reads missed, as they may: replaced by newer ones, or deleted.
+    /// Records that the final reads legitimately missed because of compaction. `expired` counts
+    /// those that were deleted.
     pub compacted: u64,
     pub expired: u64,
     /// Objects that a head has named.
@@ -72,16 +73,16 @@ pub struct Outcome {
     /// Records that consumers read after seeking back.
     pub polled_again: u64,
     pub store_faults: u64,
-    /// Time that passed in the world.
+    /// The simulated duration of the run.
     pub simulated_ms: u64,
     pub topics_made: u64,
     pub topics_deleted: u64,
-    /// Over everything that happened: equal for equal runs.
+    /// A hash of all events, which is equal for equal runs.
     pub trace: u64,
 }
 
 impl Outcome {
-    /// Adds another run's.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: &Self) {
         self.committed += other.committed;
         self.aborted += other.aborted;
@@ -124,16 +125,16 @@ impl Outcome {
     }
 }
 
-/// How far a run is.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// Things go wrong.
-    Troubled,
-    /// Nothing goes wrong any more: what was begun ends.
+    /// Faults are being injected.
+    Faults,
+    /// The faults have ended, and the producers finish their work.
     Ending,
-    /// Nobody sends inputs any more: workers come to the end of what there is.
+    /// No more inputs are produced, and the workers process the remaining ones.
     Draining,
-    /// Nobody sends anything any more: readers come to the end.
+    /// All producers have stopped, and the consumers read to the end.
     Reading,
 }
 
@@ -144,14 +145,14 @@ pub(crate) struct Shared {
     pub(crate) history: RefCell<History>,
     pub(crate) outcome: RefCell<Outcome>,
     pub(crate) phase: Cell<Phase>,
-    /// How many the cluster has.
+    /// The number of brokers in the cluster.
     pub(crate) brokers: Cell<i32>,
     values: Cell<u64>,
-    /// Clients of each kind that have not come to their end.
+    /// The number of unfinished clients of each kind.
     pub(crate) senders: Cell<usize>,
     pub(crate) workers: Cell<usize>,
     pub(crate) others: Cell<usize>,
-    /// What each of them does, for whoever waits for them.
+    /// The current activity of each client, for timeout messages.
     pub(crate) doing: RefCell<std::collections::BTreeMap<u64, String>>,
 }
 
@@ -166,7 +167,7 @@ impl Shared {
             random: RefCell::new(Random::new(seed)),
             history: RefCell::default(),
             outcome: RefCell::default(),
-            phase: Cell::new(Phase::Troubled),
+            phase: Cell::new(Phase::Faults),
             brokers: Cell::new(1),
             values: Cell::new(0),
             senders: Cell::new(0),
@@ -184,13 +185,13 @@ impl Shared {
         self.random.borrow_mut().one_in(n)
     }
 
-    /// A value that nobody has sent.
+    /// A new value that is unique in the run.
     pub(crate) fn next_value(&self) -> u64 {
         self.values.set(self.values.get() + 1);
         self.values.get()
     }
 
-    /// What is sent for a value: its number, and as much behind it as the run's shape has.
+    /// The record bytes for a value: the number, followed by padding according to the run's shape.
     pub(crate) fn bytes_of(&self, value: u64) -> Vec<u8> {
         let padding = Random::new(value).below(self.shape.padding_bytes_max + 1);
         let mut bytes = value.to_be_bytes().to_vec();
@@ -198,11 +199,11 @@ impl Shared {
         bytes
     }
 
-    pub(crate) fn is_troubled(&self) -> bool {
-        self.phase.get() == Phase::Troubled
+    pub(crate) fn in_fault_phase(&self) -> bool {
+        self.phase.get() == Phase::Faults
     }
 
-    pub(crate) fn keep(&self, step: Step) {
+    pub(crate) fn record_step(&self, step: Step) {
         if !step.operations.is_empty() {
             self.history.borrow_mut().steps.push(step);
         }
@@ -212,35 +213,35 @@ impl Shared {
         count(&mut self.outcome.borrow_mut());
     }
 
-    pub(crate) fn does(&self, process: u64, what: impl Into<String>) {
+    pub(crate) fn set_activity(&self, process: u64, what: impl Into<String>) {
         self.doing.borrow_mut().insert(process, what.into());
     }
 
-    /// Between one record and the next: up to so many milliseconds, at the usual pace.
+    /// Pauses between two records for up to `ms` milliseconds times the run's pace.
     pub(crate) async fn keep_pace(&self, ms: u64) {
-        self.rest(ms * self.shape.pace).await;
+        self.sleep_up_to(ms * self.shape.pace).await;
     }
 
-    /// Up to so many milliseconds.
-    pub(crate) async fn rest(&self, ms: u64) {
+    /// Sleeps for a random time of up to `ms` milliseconds.
+    pub(crate) async fn sleep_up_to(&self, ms: u64) {
         let us = self.below(ms * 1000 + 1);
         timer::sleep(Duration::from_micros(us)).await;
     }
 }
 
-/// The time in a history.
+/// The current time, as the history records it.
 pub(crate) fn tick() -> u64 {
     clock::now().0
 }
 
-/// What the history calls a partition.
+/// The name of a partition in the history.
 pub(crate) fn name_of(topic: &str, partition: i32) -> String {
     format!("{topic}-{partition}")
 }
 
-/// Whether a client may be refused so while brokers come and go. No disk fails here, and whoever asks knows that there
-/// is such a topic.
-pub(crate) fn is_for_now(error: ErrorCode) -> bool {
+/// Whether a client may get this error while brokers restart. Storage and unknown-topic errors are
+/// excluded, because no disk fails here and the client knows that the topic exists.
+pub(crate) fn is_transient_error(error: ErrorCode) -> bool {
     let never = [ErrorCode::KafkaStorageError, ErrorCode::UnknownTopicOrPartition];
     error.is_retriable() && !never.contains(&error)
 }

@@ -65,7 +65,7 @@ impl Logged {
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::connect(&self.address).patient()
+        Client::connect(&self.address).with_long_timeout()
     }
 
     pub(crate) fn metrics(&self) -> String {

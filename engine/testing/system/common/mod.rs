@@ -1,4 +1,5 @@
-//! A raw client: bytes to and from a broker, nothing negotiated.
+//! Helpers for the process-level tests: a raw protocol client that does no version negotiation,
+//! broker processes, and temporary file systems.
 #![allow(dead_code, clippy::disallowed_methods)]
 
 pub(crate) mod logged;
@@ -18,7 +19,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 use testkit::Command;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::header::{begin_request, finish_frame, read_response_header};
 use wire::messages::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, Message, SaslAuthenticateRequest,
@@ -40,17 +41,18 @@ impl Client {
         Self { stream, correlation_id: 0 }
     }
 
-    /// Logs in by PLAIN; the error if it may not.
-    pub(crate) fn log_in(&mut self, user: &str, password: &str) -> ErrorCode {
+    /// Authenticates with SASL/PLAIN and returns the error code of the response.
+    pub(crate) fn authenticate(&mut self, user: &str, password: &str) -> ErrorCode {
         let plain = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
-        let answer: SaslHandshakeResponse = self.ask(&plain, 1);
+        let answer: SaslHandshakeResponse = self.call(&plain, 1);
         assert_eq!(answer.error_code, 0, "{:?}", answer.mechanisms);
         let auth_bytes = format!("\0{user}\0{password}").into_bytes();
-        let answer: SaslAuthenticateResponse = self.ask(&SaslAuthenticateRequest { auth_bytes }, 2);
+        let answer: SaslAuthenticateResponse =
+            self.call(&SaslAuthenticateRequest { auth_bytes }, 2);
         ErrorCode::from_code(answer.error_code)
     }
 
-    /// A whole frame with this body.
+    /// Builds a complete request frame with the next correlation ID and the given body.
     pub(crate) fn frame(
         &mut self,
         key: ApiKey,
@@ -65,8 +67,9 @@ impl Client {
         out
     }
 
-    /// The same, for answers that wait for an election or for much work of a disk.
-    pub(crate) fn patient(self) -> Self {
+    /// Raises the read timeout to 60 s, for responses that wait for an election or for heavy disk
+    /// I/O.
+    pub(crate) fn with_long_timeout(self) -> Self {
         self.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
         self
     }
@@ -75,7 +78,8 @@ impl Client {
         self.stream.write_all(bytes).expect("the broker reads");
     }
 
-    /// The next response's payload; `None` if the broker closed the connection.
+    /// Reads the payload of the next response. Returns `None` if the broker closed the connection
+    /// or the read timed out.
     pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length).ok()?;
@@ -84,10 +88,10 @@ impl Client {
         Some(payload)
     }
 
-    pub(crate) fn ask<Q: Message, A: Message>(&mut self, request: &Q, version: i16) -> A {
+    pub(crate) fn call<Q: Message, A: Message>(&mut self, request: &Q, version: i16) -> A {
         let frame = self.frame(Q::KEY, version, |out| request.encode(out, version));
         self.send(&frame);
-        let payload = self.receive().expect("an answer");
+        let payload = self.receive().expect("the broker responds");
         let (id, mut body) = read_response_header(&payload, Q::KEY, version).unwrap();
         assert_eq!(id, self.correlation_id);
         A::decode(&mut body, version).unwrap()
@@ -97,7 +101,7 @@ impl Client {
         assert_eq!(self.try_create(topic, partitions), ErrorCode::None);
     }
 
-    /// With as many copies as the cluster makes by itself.
+    /// Creates a topic with the cluster's default replication factor and returns the error code.
     pub(crate) fn try_create(&mut self, topic: &str, partitions: i32) -> ErrorCode {
         let new = CreatableTopic {
             name: topic.to_owned(),
@@ -105,7 +109,7 @@ impl Client {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![new], ..Default::default() };
-        let response: CreateTopicsResponse = self.ask(&request, 7);
+        let response: CreateTopicsResponse = self.call(&request, 7);
         ErrorCode::from_code(response.topics[0].error_code)
     }
 
@@ -127,8 +131,9 @@ impl Client {
         })
     }
 
-    /// (partition, error number, base offset) of each partition; `None` if closed.
-    pub(crate) fn produced(&mut self) -> Option<Vec<(i32, i16, i64)>> {
+    /// Reads a Produce response and returns (partition, error code, base offset) for each
+    /// partition, or `None` if the connection was closed.
+    pub(crate) fn read_produce_response(&mut self) -> Option<Vec<(i32, i16, i64)>> {
         let payload = self.receive()?;
         let (_, body) = read_response_header(&payload, ApiKey::Produce, 9).unwrap();
         let mut results = Vec::new();
@@ -140,21 +145,22 @@ impl Client {
     pub(crate) fn produce(&mut self, topic: &str, acks: i16, batch: &[u8]) -> Option<(i16, i64)> {
         let frame = self.produce_frame(topic, acks, &[(0, batch)]);
         self.send(&frame);
-        self.produced().map(|results| (results[0].1, results[0].2))
+        self.read_produce_response().map(|results| (results[0].1, results[0].2))
     }
 }
 
-/// For what is measured in time: a fault of the broker is there at each try, a stall of the machine is not. Fails when
-/// each of three tries found something wrong, with what they found. A try gets its number.
-pub(crate) fn at_one_of_three_tries(mut try_it: impl FnMut(usize) -> Result<(), String>) {
+/// Runs a timing-sensitive check up to three times, and panics with all errors if every attempt
+/// fails. A broker bug fails every attempt, whereas a stall of the machine does not. The closure
+/// receives the attempt number.
+pub(crate) fn retry_up_to_three_times(mut attempt: impl FnMut(usize) -> Result<(), String>) {
     let mut wrong = Vec::new();
     for number in 0..3 {
-        match try_it(number) {
+        match attempt(number) {
             Ok(()) => return,
             Err(what) => wrong.push(what),
         }
     }
-    panic!("at each of three tries: {wrong:#?}");
+    panic!("all three attempts failed: {wrong:#?}");
 }
 
 pub(crate) fn batch(records: u8, value_bytes: usize) -> Vec<u8> {
@@ -170,15 +176,16 @@ pub(crate) fn body(payload: &[u8], key: ApiKey, version: i16) -> Reader<'_> {
     read_response_header(payload, key, version).unwrap().1
 }
 
-/// Every batch of a partition of topic `t` from `offset` on: base offset and checksum of what
-/// producers decide; and the error that ended it, if one did.
+/// Fetches all batches of a partition of topic `t`, starting at `offset`. Returns a map from base
+/// offset to a checksum of the bytes that the producer controls, and the error code of the last
+/// fetch.
 pub(crate) fn fetch_all(
     client: &mut Client,
     partition: i32,
     offset: i64,
 ) -> (BTreeMap<i64, u32>, ErrorCode) {
     let mut found = BTreeMap::new();
-    let error = visit_all(client, "t", FetchAsk { partition, offset }, |batch, offset| {
+    let error = visit_all(client, "t", FetchPosition { partition, offset }, |batch, offset| {
         assert!(batch.crc_matches());
         assert!(batch.base_offset().0 <= offset && offset <= batch.last_offset().0);
         found.insert(batch.base_offset().0, crc32c::checksum(&batch.bytes()[16..]));
@@ -186,12 +193,12 @@ pub(crate) fn fetch_all(
     (found, error)
 }
 
-/// Fetches a partition until nothing more comes, and shows every batch with the offset
-/// that was looked for. Returns the error that ended it, if one did.
+/// Fetches from a partition until a response has no records or has an error. Calls `visit` with
+/// each batch and the offset that was expected next. Returns the error code of the last fetch.
 pub(crate) fn visit_all(
     client: &mut Client,
     topic: &str,
-    mut ask: FetchAsk,
+    mut ask: FetchPosition,
     mut visit: impl FnMut(RecordBatch<'_>, i64),
 ) -> ErrorCode {
     let limits = FetchLimits {
@@ -206,7 +213,7 @@ pub(crate) fn visit_all(
             fetch::put_request(out, 12, limits, topic, model::TopicId::ZERO, &[ask]);
         });
         client.send(&frame);
-        let payload = client.receive().expect("an answer");
+        let payload = client.receive().expect("the broker responds");
         let (before, mut error) = (ask.offset, ErrorCode::None);
         fetch::read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
             error = fetched.error;
@@ -224,14 +231,14 @@ pub(crate) fn visit_all(
     }
 }
 
-/// The program with small caches.
+/// Builds a `weir serve` command with a small tail cache.
 pub(crate) fn weir(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
     serve(&mut command, args);
     command
 }
 
-/// The same, where so many files may be open.
+/// Like `weir`, but limits the process to `files` open file descriptors.
 pub(crate) fn weir_with_open_files(files: u64, args: &[&str]) -> Command {
     let mut command = Command::new("sh");
     let limited = format!("ulimit -n {files}; exec \"$0\" \"$@\"");
@@ -248,12 +255,13 @@ fn serve(command: &mut Command, args: &[&str]) {
     }
 }
 
-/// Whether each broker is to be a cluster of one: clients must not notice.
-pub(crate) fn is_cluster_of_one() -> bool {
+/// Whether every broker runs as a single-node KRaft cluster instead of standalone. Clients must see
+/// the same behavior in both modes.
+pub(crate) fn is_single_node_cluster() -> bool {
     std::env::var_os("WEIR_CLUSTER_OF_ONE").is_some()
 }
 
-/// A running program in a directory of its own; dropping it is kill -9.
+/// A broker process with its own temporary data directory. Dropping it sends SIGKILL.
 pub(crate) struct Broker {
     pub(crate) child: Child,
     pub(crate) address: String,
@@ -267,12 +275,12 @@ impl Broker {
         Self::start_under(&std::env::temp_dir(), args)
     }
 
-    /// With its directory under `parent`.
+    /// Starts a broker whose data directory is under `parent`.
     pub(crate) fn start_under(parent: &Path, args: &[&str]) -> Self {
         Self::start_limited(parent, args, None)
     }
 
-    /// Where so many files may be open.
+    /// Starts a broker that is limited to `files` open file descriptors.
     pub(crate) fn start_with_open_files(files: u64, args: &[&str]) -> Self {
         Self::start_limited(&std::env::temp_dir(), args, Some(files))
     }
@@ -286,7 +294,7 @@ impl Broker {
 
     fn spawn(dir: &TemporaryDir, args: &[String], open_files: Option<u64>) -> (Child, String) {
         let mut args = args.to_vec();
-        if is_cluster_of_one() && !args.iter().any(|arg| arg.starts_with("--process.roles")) {
+        if is_single_node_cluster() && !args.iter().any(|arg| arg.starts_with("--process.roles")) {
             args.extend(["--process.roles", "broker,controller"].map(str::to_owned));
         }
         let is_controller = args.iter().any(|arg| arg.starts_with("--process.roles"));
@@ -304,25 +312,27 @@ impl Broker {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address = line.trim().strip_prefix("listening on ").expect("it starts").to_owned();
+        let address =
+            line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
         (child, address)
     }
 
-    pub(crate) fn kill_and_start_again(&mut self) {
+    pub(crate) fn kill_and_restart(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
         (self.child, self.address) = Self::spawn(&self.dir, &self.args, self.open_files);
-        if is_cluster_of_one() {
-            // Coordinators of a cluster read their logs while they answer that they do; a client would ask again.
+        if is_single_node_cluster() {
+            // In a cluster, coordinators return COORDINATOR_LOAD_IN_PROGRESS while they load their
+            // logs. This client does not retry, so wait.
             std::thread::sleep(Duration::from_secs(1));
         }
     }
 
-    /// It goes on in its directory as it is told now.
+    /// Kills the broker and restarts it on the same data directory with new arguments.
     #[allow(dead_code)]
-    pub(crate) fn kill_and_start_with(&mut self, args: &[&str]) {
+    pub(crate) fn kill_and_restart_with(&mut self, args: &[&str]) {
         self.args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        self.kill_and_start_again();
+        self.kill_and_restart();
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -337,7 +347,8 @@ impl Drop for Broker {
     }
 }
 
-/// A file system of its own, if this machine lets us mount one.
+/// A temporary file system, which is unmounted on drop. The constructors return `None` if this
+/// machine does not permit mounting.
 pub(crate) struct Mounted(pub(crate) TemporaryDir);
 
 impl Mounted {
@@ -353,8 +364,13 @@ impl Mounted {
 }
 
 impl Mounted {
-    /// A file system in a file, made by this program; `None` where it may not be made or mounted.
-    pub(crate) fn image(mkfs: &str, quietly: &[&str], bytes: u64) -> Option<(Self, TemporaryDir)> {
+    /// Formats an image file with the program `mkfs` and mounts it. Returns `None` if either step
+    /// fails.
+    pub(crate) fn image(
+        mkfs: &str,
+        mkfs_args: &[&str],
+        bytes: u64,
+    ) -> Option<(Self, TemporaryDir)> {
         let outside = TemporaryDir::new(&std::env::temp_dir(), "weir-image").unwrap();
         let image = outside.path().join("image");
         std::fs::File::create(&image).unwrap().set_len(bytes).unwrap();
@@ -363,7 +379,7 @@ impl Mounted {
             status.is_ok_and(|status| status.success())
         };
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-full").unwrap();
-        let is_made = ran(Command::new(mkfs).args(quietly).arg(&image));
+        let is_made = ran(Command::new(mkfs).args(mkfs_args).arg(&image));
         let mount = || ran(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir.path()));
         (is_made && mount()).then(|| (Self(dir), outside))
     }
@@ -375,21 +391,22 @@ impl Drop for Mounted {
     }
 }
 
-/// A record with its offset, key and value.
-pub(crate) type Found = (i64, Vec<u8>, Vec<u8>);
+/// The offset, key and value of a record.
+pub(crate) type FetchedRecord = (i64, Vec<u8>, Vec<u8>);
 
-/// Every record of partition 0 of topic `t`; and the error that ended it, if one did.
-pub(crate) fn fetch_all_records(client: &mut Client) -> (Vec<Found>, ErrorCode) {
+/// Fetches all records of partition 0 of topic `t`. Also returns the error code of the last fetch.
+pub(crate) fn fetch_all_records(client: &mut Client) -> (Vec<FetchedRecord>, ErrorCode) {
     let (mut found, mut scratch) = (Vec::new(), Vec::new());
-    let error = visit_all(client, "t", FetchAsk { partition: 0, offset: 0 }, |batch, offset| {
-        for record in batch.records(&mut scratch).unwrap() {
-            let record = record.unwrap();
-            let at = batch.base_offset().0 + i64::from(record.offset_delta);
-            if at >= offset {
-                let owned = |bytes: Option<&[u8]>| bytes.unwrap_or_default().to_vec();
-                found.push((at, owned(record.key), owned(record.value)));
+    let error =
+        visit_all(client, "t", FetchPosition { partition: 0, offset: 0 }, |batch, offset| {
+            for record in batch.records(&mut scratch).unwrap() {
+                let record = record.unwrap();
+                let at = batch.base_offset().0 + i64::from(record.offset_delta);
+                if at >= offset {
+                    let owned = |bytes: Option<&[u8]>| bytes.unwrap_or_default().to_vec();
+                    found.push((at, owned(record.key), owned(record.value)));
+                }
             }
-        }
-    });
+        });
     (found, error)
 }

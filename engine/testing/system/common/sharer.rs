@@ -1,42 +1,51 @@
-//! A member of a share group, as its client library is.
+//! A minimal share consumer (KIP-932) for the process-level tests.
 
 use super::Client;
 use wire::messages::*;
 
-/// A member that fetches from one partition of a topic.
-pub(crate) struct Sharer {
+/// A share group member that fetches from one partition of a topic.
+pub(crate) struct ShareConsumer {
     pub(crate) client: Client,
     group: String,
     id: String,
     pub(crate) topic: model::TopicId,
-    /// The one that it fetches from.
+    /// The partition to fetch from.
     pub(crate) partition: i32,
     epoch: i32,
     pub(crate) session_epoch: i32,
-    /// Its requests say that it has lost the partition.
-    pub(crate) forgets: bool,
+    /// Whether ShareFetch requests also list the partition in `forgotten_topics_data`.
+    pub(crate) forgets_partition: bool,
 }
 
-pub(crate) fn given(first_offset: i64, last_offset: i64, delivery_count: i16) -> AcquiredRecords {
+pub(crate) fn acquired(
+    first_offset: i64,
+    last_offset: i64,
+    delivery_count: i16,
+) -> AcquiredRecords {
     AcquiredRecords { first_offset, last_offset, delivery_count }
 }
 
-/// Accepts (1), releases (2), rejects (3) or renews (4).
-pub(crate) fn said(first_offset: i64, last_offset: i64, what: i8) -> AcknowledgementBatch {
-    AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![what] }
+/// Builds an acknowledgement of an offset range. The type is accept (1), release (2), reject (3) or
+/// renew (4).
+pub(crate) fn acknowledgement(
+    first_offset: i64,
+    last_offset: i64,
+    acknowledge_type: i8,
+) -> AcknowledgementBatch {
+    AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![acknowledge_type] }
 }
 
-/// Sets something on a group; returns the error.
-pub(crate) fn set_on_group(client: &mut Client, group: &str, name: &str, value: &str) -> i16 {
-    set_on(client, (32, group), name, value)
+/// Sets a group config and returns the error code.
+pub(crate) fn set_group_config(client: &mut Client, group: &str, name: &str, value: &str) -> i16 {
+    set_config(client, (32, group), name, value)
 }
 
-/// Sets something on a topic; returns the error.
-pub(crate) fn set_on_topic(client: &mut Client, topic: &str, name: &str, value: &str) -> i16 {
-    set_on(client, (2, topic), name, value)
+/// Sets a topic config and returns the error code.
+pub(crate) fn set_topic_config(client: &mut Client, topic: &str, name: &str, value: &str) -> i16 {
+    set_config(client, (2, topic), name, value)
 }
 
-fn set_on(client: &mut Client, (kind, whose): (i8, &str), name: &str, value: &str) -> i16 {
+fn set_config(client: &mut Client, (kind, whose): (i8, &str), name: &str, value: &str) -> i16 {
     let config = IncrementalConfig {
         name: name.to_owned(),
         config_operation: 0,
@@ -49,12 +58,12 @@ fn set_on(client: &mut Client, (kind, whose): (i8, &str), name: &str, value: &st
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answer: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+    let answer: IncrementalAlterConfigsResponse = client.call(&request, 1);
     answer.responses[0].error_code
 }
 
-impl Sharer {
-    /// Joins a group that wants a topic.
+impl ShareConsumer {
+    /// Joins `group` with a subscription to `topic`.
     pub(crate) fn join(mut client: Client, group: &str, id: &str, topic: &str) -> Self {
         let request = ShareGroupHeartbeatRequest {
             group_id: group.to_owned(),
@@ -62,23 +71,33 @@ impl Sharer {
             subscribed_topic_names: Some(vec![topic.to_owned()]),
             ..Default::default()
         };
-        let answer: ShareGroupHeartbeatResponse = client.ask(&request, 1);
+        let answer: ShareGroupHeartbeatResponse = client.call(&request, 1);
         assert_eq!(answer.error_code, 0, "{answer:?}");
-        let assigned = answer.assignment.expect("a member is told what it has");
+        let assigned = answer.assignment.expect("the join response has an assignment");
         let topic = assigned.topic_partitions[0].topic_id;
         let (group, id, epoch) = (group.to_owned(), id.to_owned(), answer.member_epoch);
-        Self { client, group, id, topic, partition: 0, epoch, session_epoch: 0, forgets: false }
+        Self {
+            client,
+            group,
+            id,
+            topic,
+            partition: 0,
+            epoch,
+            session_epoch: 0,
+            forgets_partition: false,
+        }
     }
 
-    /// A heartbeat; how many partitions the member is told to have, 0 if that is not news.
-    pub(crate) fn beat(&mut self) -> usize {
+    /// Sends a heartbeat. Returns the number of assigned partitions, or 0 if the response has no
+    /// new assignment.
+    pub(crate) fn heartbeat(&mut self) -> usize {
         let request = ShareGroupHeartbeatRequest {
             group_id: self.group.clone(),
             member_id: self.id.clone(),
             member_epoch: self.epoch,
             ..Default::default()
         };
-        let answer: ShareGroupHeartbeatResponse = self.client.ask(&request, 1);
+        let answer: ShareGroupHeartbeatResponse = self.client.call(&request, 1);
         assert_eq!(answer.error_code, 0, "{answer:?}");
         self.epoch = answer.member_epoch;
         answer.assignment.map_or(0, |all| all.topic_partitions[0].partitions.len())
@@ -86,12 +105,12 @@ impl Sharer {
 
     pub(crate) fn leave(mut self) {
         self.epoch = -1;
-        self.beat();
+        self.heartbeat();
     }
 
-    pub(crate) fn ask(&mut self, said: Vec<AcknowledgementBatch>) -> ShareFetchResponse {
+    pub(crate) fn share_fetch(&mut self, acks: Vec<AcknowledgementBatch>) -> ShareFetchResponse {
         let partition =
-            ShareFetchPartition { partition_index: self.partition, acknowledgement_batches: said };
+            ShareFetchPartition { partition_index: self.partition, acknowledgement_batches: acks };
         let request = ShareFetchRequest {
             group_id: Some(self.group.clone()),
             member_id: Some(self.id.clone()),
@@ -99,18 +118,18 @@ impl Sharer {
             max_records: 100,
             batch_size: 100,
             topics: vec![ShareFetchTopic { topic_id: self.topic, partitions: vec![partition] }],
-            forgotten_topics_data: Vec::from_iter(self.forgets.then(|| TopicIdPartitions {
-                topic_id: self.topic,
-                partitions: vec![self.partition],
+            forgotten_topics_data: Vec::from_iter(self.forgets_partition.then(|| {
+                TopicIdPartitions { topic_id: self.topic, partitions: vec![self.partition] }
             })),
             ..Default::default()
         };
-        self.client.ask(&request, 2)
+        self.client.call(&request, 2)
     }
 
-    /// What it is given, and the error of what it says of earlier records.
-    pub(crate) fn fetch(&mut self, said: Vec<AcknowledgementBatch>) -> (Vec<AcquiredRecords>, i16) {
-        let answer = self.ask(said);
+    /// Sends a ShareFetch request with these acknowledgements. Returns the acquired records and the
+    /// acknowledgement error code.
+    pub(crate) fn fetch(&mut self, acks: Vec<AcknowledgementBatch>) -> (Vec<AcquiredRecords>, i16) {
+        let answer = self.share_fetch(acks);
         assert_eq!(answer.error_code, 0, "{answer:?}");
         self.session_epoch += 1;
         let partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);

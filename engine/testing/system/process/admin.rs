@@ -1,6 +1,7 @@
-//! `weir topic | group | config | transaction | cluster` as people use them: tables, JSON, exit codes.
+//! Tests of the admin commands `weir topic | group | config | transaction | cluster`: table output,
+//! JSON output and exit codes.
 
-use crate::common::sharer::{Sharer, given};
+use crate::common::sharer::{ShareConsumer, acquired};
 use crate::common::{Broker, batch};
 use serde_json::Value;
 use std::process::Output;
@@ -18,8 +19,8 @@ fn weir(address: &str, args: &str) -> Output {
         .unwrap()
 }
 
-/// What it prints when it succeeds.
-fn done(broker: &Broker, args: &str) -> String {
+/// Runs an admin command that must succeed and returns its stdout.
+fn run_ok(broker: &Broker, args: &str) -> String {
     let output = weir(&broker.address, args);
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{args}: {said}");
@@ -27,51 +28,53 @@ fn done(broker: &Broker, args: &str) -> String {
 }
 
 fn json(broker: &Broker, args: &str) -> Value {
-    serde_json::from_str(&done(broker, &format!("{args} --format json"))).unwrap()
+    serde_json::from_str(&run_ok(broker, &format!("{args} --format json"))).unwrap()
 }
 
-/// What it says when the cluster refuses.
-fn refused(broker: &Broker, args: &str) -> String {
+/// Runs an admin command that must exit with code 1 and returns its stderr.
+fn run_failing(broker: &Broker, args: &str) -> String {
     let output = weir(&broker.address, args);
     assert_eq!(output.status.code(), Some(1), "{args}");
     String::from_utf8(output.stderr).unwrap()
 }
 
 #[test]
-fn topics_are_made_shown_changed_and_deleted() {
+fn topic_commands_create_describe_alter_and_delete() {
     let broker = Broker::start(&[]);
-    done(&broker, "topic create t --partitions 2 --config retention.ms=1000 --dry-run");
+    run_ok(&broker, "topic create t --partitions 2 --config retention.ms=1000 --dry-run");
     assert_eq!(json(&broker, "topic list"), serde_json::json!([]));
-    done(&broker, "topic create t --partitions 2 --config retention.ms=1000");
-    assert!(refused(&broker, "topic create t").contains("TOPIC_ALREADY_EXISTS"));
-    done(&broker, "topic create t --if-not-exists");
-    assert!(refused(&broker, "topic create a/b").contains("INVALID_TOPIC_EXCEPTION"));
-    assert!(refused(&broker, "topic create u -c nope=1").contains("unknown topic setting nope"));
+    run_ok(&broker, "topic create t --partitions 2 --config retention.ms=1000");
+    assert!(run_failing(&broker, "topic create t").contains("TOPIC_ALREADY_EXISTS"));
+    run_ok(&broker, "topic create t --if-not-exists");
+    assert!(run_failing(&broker, "topic create a/b").contains("INVALID_TOPIC_EXCEPTION"));
+    assert!(
+        run_failing(&broker, "topic create u -c nope=1").contains("unknown topic setting nope")
+    );
     let (error, _) = broker.client().produce("t", -1, &batch(7, 100)).unwrap();
     assert_eq!(error, 0);
-    done(&broker, "topic alter t --partitions 3");
-    assert!(refused(&broker, "topic alter t --partitions 1").contains("INVALID_PARTITIONS"));
+    run_ok(&broker, "topic alter t --partitions 3");
+    assert!(run_failing(&broker, "topic alter t --partitions 1").contains("INVALID_PARTITIONS"));
     let shown = json(&broker, "topic describe t");
     assert_eq!(shown[0]["settings"]["retention.ms"], "1000");
     let partitions = shown[0]["partitions"].as_array().unwrap();
     assert_eq!((partitions.len(), &partitions[0]["end"]), (3, &Value::from(7)));
     assert!(partitions[0]["bytes"].as_i64().unwrap() > 700);
-    done(&broker, "topic trim t --partition 0 --offset 5");
+    run_ok(&broker, "topic trim t --partition 0 --offset 5");
     let shown = json(&broker, "topic describe t");
     assert_eq!(shown[0]["partitions"][0]["start"], 5);
-    let table = done(&broker, "topic list");
+    let table = run_ok(&broker, "topic list");
     assert!(table.starts_with("TOPIC  PARTITIONS  REPLICAS  INTERNAL\n"), "{table}");
-    done(&broker, "topic delete t");
-    assert!(refused(&broker, "topic delete t").contains("UNKNOWN_TOPIC_OR_PARTITION"));
-    done(&broker, "topic delete t --if-exists");
-    assert!(refused(&broker, "topic describe t").contains("UNKNOWN_TOPIC_OR_PARTITION"));
+    run_ok(&broker, "topic delete t");
+    assert!(run_failing(&broker, "topic delete t").contains("UNKNOWN_TOPIC_OR_PARTITION"));
+    run_ok(&broker, "topic delete t --if-exists");
+    assert!(run_failing(&broker, "topic describe t").contains("UNKNOWN_TOPIC_OR_PARTITION"));
 }
 
 #[test]
-fn settings_are_shown_with_their_source_and_changed() {
+fn config_commands_show_sources_and_alter_configs() {
     let broker = Broker::start(&["--log.retention.ms", "5000"]);
-    done(&broker, "topic create t");
-    done(&broker, "config set topic t compression.type=lz4 max.message.bytes=5000");
+    run_ok(&broker, "topic create t");
+    run_ok(&broker, "config set topic t compression.type=lz4 max.message.bytes=5000");
     let shown = json(&broker, "config describe topic t");
     let sources: Vec<_> = shown
         .as_array()
@@ -82,9 +85,11 @@ fn settings_are_shown_with_their_source_and_changed() {
     let expected =
         [("compression.type", "topic"), ("max.message.bytes", "topic"), ("retention.ms", "broker")];
     assert_eq!(sources, expected);
-    done(&broker, "config unset topic t compression.type");
-    assert!(refused(&broker, "config set topic t retention.ms=soon").contains("INVALID_CONFIG"));
-    assert!(refused(&broker, "config set broker 1 node.id=2").contains("restart"));
+    run_ok(&broker, "config unset topic t compression.type");
+    assert!(
+        run_failing(&broker, "config set topic t retention.ms=soon").contains("INVALID_CONFIG")
+    );
+    assert!(run_failing(&broker, "config set broker 1 node.id=2").contains("restart"));
     let all = json(&broker, "config describe topic t --all --documentation");
     assert!(all.as_array().unwrap().len() > 15);
     assert!(all.as_array().unwrap().iter().all(|row| row["about"].as_str().unwrap().len() > 5));
@@ -93,7 +98,7 @@ fn settings_are_shown_with_their_source_and_changed() {
 }
 
 #[test]
-fn lag_is_shown_and_offsets_are_moved_only_when_told_to() {
+fn group_commands_show_lag_and_reset_offsets_only_with_execute() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 2);
@@ -110,7 +115,7 @@ fn lag_is_shown_and_offsets_are_moved_only_when_told_to() {
         }],
         ..Default::default()
     };
-    let kept: OffsetCommitResponse = client.ask(&request, 7);
+    let kept: OffsetCommitResponse = client.call(&request, 7);
     assert_eq!(kept.topics[0].partitions[0].error_code, 0);
     let lag = |broker: &Broker| {
         let shown = json(broker, "group describe g");
@@ -119,7 +124,7 @@ fn lag_is_shown_and_offsets_are_moved_only_when_told_to() {
     };
     assert_eq!(lag(&broker), (Some(12), Some(30), Some(18)));
     assert_eq!(json(&broker, "group list")[0]["state"], "Empty");
-    // A look changes nothing.
+    // Without `--execute`, the command is a dry run.
     let looked = json(&broker, "group reset-offsets g --shift-by -2");
     assert_eq!(looked[0]["new_offset"], 10);
     assert_eq!(lag(&broker).0, Some(12));
@@ -131,24 +136,25 @@ fn lag_is_shown_and_offsets_are_moved_only_when_told_to() {
         ("--to-datetime 2001-01-01", 30),
         ("--to-datetime 1970-01-01T00:00:01.003Z", 3),
     ] {
-        done(&broker, &format!("group reset-offsets g --topic t:0 {to} --execute"));
+        run_ok(&broker, &format!("group reset-offsets g --topic t:0 {to} --execute"));
         assert_eq!(lag(&broker).0, Some(offset), "{to}");
     }
     assert!(
-        refused(&broker, "group reset-offsets g --topic t:7 --to-latest").contains("partition 7")
+        run_failing(&broker, "group reset-offsets g --topic t:7 --to-latest")
+            .contains("partition 7")
     );
     let output = weir(&broker.address, "group reset-offsets g --to-latest --to-earliest");
-    assert_eq!(output.status.code(), Some(2), "one aim at a time");
-    done(&broker, "group delete-offsets g --topic t:0");
-    done(&broker, "group delete g");
-    assert!(refused(&broker, "group describe g").contains("GROUP_ID_NOT_FOUND"));
-    assert!(refused(&broker, "group delete g").contains("GROUP_ID_NOT_FOUND"));
+    assert_eq!(output.status.code(), Some(2), "reset targets are mutually exclusive");
+    run_ok(&broker, "group delete-offsets g --topic t:0");
+    run_ok(&broker, "group delete g");
+    assert!(run_failing(&broker, "group describe g").contains("GROUP_ID_NOT_FOUND"));
+    assert!(run_failing(&broker, "group delete g").contains("GROUP_ID_NOT_FOUND"));
     assert_eq!(json(&broker, "transaction list"), serde_json::json!([]));
-    assert!(refused(&broker, "transaction describe x").contains("TRANSACTIONAL_ID_NOT_FOUND"));
+    assert!(run_failing(&broker, "transaction describe x").contains("TRANSACTIONAL_ID_NOT_FOUND"));
 }
 
 #[test]
-fn groups_of_the_consumer_protocol_are_shown_with_epochs_and_targets() {
+fn group_describe_shows_epochs_and_target_assignments_of_consumer_groups() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 3);
@@ -160,10 +166,10 @@ fn groups_of_the_consumer_protocol_are_shown_with_epochs_and_targets() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let one: ConsumerGroupHeartbeatResponse = client.ask(&join("one"), 1);
+    let one: ConsumerGroupHeartbeatResponse = client.call(&join("one"), 1);
     assert_eq!((one.error_code, one.member_epoch), (0, 1), "{one:?}");
     assert_eq!(one.assignment.unwrap().topic_partitions[0].partitions, [0, 1, 2]);
-    let _: ConsumerGroupHeartbeatResponse = client.ask(&join("two"), 1);
+    let _: ConsumerGroupHeartbeatResponse = client.call(&join("two"), 1);
     let members = json(&broker, "group describe g --members");
     let row = |id: &str| members.as_array().unwrap().iter().find(|row| row["consumer_id"] == id);
     assert_eq!(row("one").unwrap()["assignment"].as_array().unwrap().len(), 3);
@@ -176,11 +182,11 @@ fn groups_of_the_consumer_protocol_are_shown_with_epochs_and_targets() {
         (&listed[0]["type"], &listed[0]["protocol"]),
         (&"consumer".into(), &"consumer".into())
     );
-    assert!(refused(&broker, "group delete g").contains("NON_EMPTY_GROUP"));
+    assert!(run_failing(&broker, "group delete g").contains("NON_EMPTY_GROUP"));
 }
 
 #[test]
-fn an_unreachable_cluster_is_named() {
+fn unreachable_broker_error_includes_its_address() {
     let output = weir("127.0.0.1:1", "topic list");
     assert_eq!(output.status.code(), Some(1));
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -190,7 +196,7 @@ fn an_unreachable_cluster_is_named() {
 }
 
 #[test]
-fn each_command_says_what_it_is_for() {
+fn help_of_each_command_starts_with_its_purpose() {
     for (command, says) in [
         (&["--help"][..], "A Kafka-compatible broker"),
         (&["topic", "--help"], "Create, list, describe"),
@@ -205,9 +211,9 @@ fn each_command_says_what_it_is_for() {
 }
 
 #[test]
-fn a_node_alone_is_a_cluster_of_one_that_lacks_nothing() {
+fn cluster_commands_show_standalone_broker_as_healthy_cluster() {
     let broker = Broker::start(&[]);
-    done(&broker, "topic create t --partitions 3");
+    run_ok(&broker, "topic create t --partitions 3");
     let told = json(&broker, "cluster describe");
     let value = |what: &str| {
         let rows = told.as_array().unwrap();
@@ -221,30 +227,32 @@ fn a_node_alone_is_a_cluster_of_one_that_lacks_nothing() {
     assert_eq!(json(&broker, "cluster partitions t").as_array().unwrap().len(), 3);
     assert_eq!(json(&broker, "cluster partitions --under-replicated"), serde_json::json!([]));
     assert_eq!(json(&broker, "cluster partitions --under-min-isr"), serde_json::json!([]));
-    assert!(refused(&broker, "cluster partitions nope").contains("UNKNOWN_TOPIC_OR_PARTITION"));
-    done(&broker, "cluster elect-leaders");
-    assert!(done(&broker, "cluster restart-check 1").contains("node 1 may be restarted"));
+    assert!(run_failing(&broker, "cluster partitions nope").contains("UNKNOWN_TOPIC_OR_PARTITION"));
+    run_ok(&broker, "cluster elect-leaders");
+    assert!(run_ok(&broker, "cluster restart-check 1").contains("node 1 may be restarted"));
     let plan: Value =
-        serde_json::from_str(&done(&broker, "cluster reassign plan --brokers 1")).unwrap();
-    assert_eq!(plan, serde_json::json!({"version": 1, "partitions": []}), "all is where it may be");
-    let why = refused(&broker, "cluster reassign plan --brokers 1,2");
+        serde_json::from_str(&run_ok(&broker, "cluster reassign plan --brokers 1")).unwrap();
+    assert_eq!(plan, serde_json::json!({"version": 1, "partitions": []}), "no replica has to move");
+    let why = run_failing(&broker, "cluster reassign plan --brokers 1,2");
     assert!(why.contains("broker 2 does not exist"), "{why}");
-    let why = refused(&broker, "cluster reassign plan --brokers 1 --replication-factor 2");
+    let why = run_failing(&broker, "cluster reassign plan --brokers 1 --replication-factor 2");
     assert!(why.contains("replication factor 2 exceeds the 1 brokers"), "{why}");
-    assert!(refused(&broker, "cluster unregister 1").contains("broker 1 is running"));
-    assert!(refused(&broker, "cluster unregister 7").contains("BROKER_ID_NOT_REGISTERED"));
-    done(&broker, "cluster reassign verify");
-    done(&broker, "cluster reassign cancel");
-    assert!(refused(&broker, "cluster reassign execute /nowhere").contains("cannot read /nowhere"));
+    assert!(run_failing(&broker, "cluster unregister 1").contains("broker 1 is running"));
+    assert!(run_failing(&broker, "cluster unregister 7").contains("BROKER_ID_NOT_REGISTERED"));
+    run_ok(&broker, "cluster reassign verify");
+    run_ok(&broker, "cluster reassign cancel");
+    assert!(
+        run_failing(&broker, "cluster reassign execute /nowhere").contains("cannot read /nowhere")
+    );
 }
 
 #[test]
-fn a_disk_is_emptied_while_a_producer_goes_on() {
+fn log_dir_is_drained_while_producer_keeps_writing() {
     let disks = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let [old, new] = ["old", "new"].map(|name| disks.path().join(name).display().to_string());
     let dirs = |dirs: &str| format!("--override=log.dirs={dirs}");
     let mut broker = Broker::start(&[&dirs(&old)]);
-    done(&broker, "topic create t --partitions 3 --config segment.bytes=1048576");
+    run_ok(&broker, "topic create t --partitions 3 --config segment.bytes=1048576");
     for _ in 0..10 {
         assert_eq!(broker.client().produce("t", -1, &batch(1, 400_000)).unwrap().0, 0);
     }
@@ -257,56 +265,56 @@ fn a_disk_is_emptied_while_a_producer_goes_on() {
     };
     let written_ms = oldest(&old);
     let both = dirs(&format!("{old},{new}"));
-    broker.kill_and_start_with(&[&both, "--replica.alter.log.dirs.io.max.bytes.per.second=1"]);
+    broker.kill_and_restart_with(&[&both, "--replica.alter.log.dirs.io.max.bytes.per.second=1"]);
     let each = |broker: &Broker, what: &str| {
         let rows = json(broker, "cluster directories");
         [0, 1].map(|dir| rows[dir][what].as_u64().unwrap())
     };
-    assert!(refused(&broker, "cluster move 1 /nowhere --topic t").contains(&new));
+    assert!(run_failing(&broker, "cluster move 1 /nowhere --topic t").contains(&new));
     assert!(
-        refused(&broker, &format!("cluster move 1 {new} --topic u"))
+        run_failing(&broker, &format!("cluster move 1 {new} --topic u"))
             .contains("no matching partition")
     );
-    // It is held back, given up, and begun again just before a kill.
+    // The move is throttled, then cancelled, then started again just before the broker is killed.
     for (to, coming) in [(&new, 1), (&old, 0), (&new, 1)] {
-        done(&broker, &format!("cluster move 1 {to} --topic t --partitions 0"));
+        run_ok(&broker, &format!("cluster move 1 {to} --topic t --partitions 0"));
         assert_eq!(each(&broker, "coming"), [0, coming]);
     }
-    broker.kill_and_start_with(&[&both]);
+    broker.kill_and_restart_with(&[&both]);
     assert_eq!(each(&broker, "partitions"), [3, 0]);
     let (mut producer, mut end) = (broker.client(), 10);
     std::thread::scope(|scope| {
         let moves =
-            scope.spawn(|| done(&broker, &format!("cluster move 1 {new} --from {old} --wait")));
+            scope.spawn(|| run_ok(&broker, &format!("cluster move 1 {new} --from {old} --wait")));
         while !moves.is_finished() {
             let acks = if end % 3 == 0 { -1 } else { 1 };
             assert_eq!(producer.produce("t", acks, &batch(1, 100)), Some((0, end)));
             end += 1;
         }
     });
-    broker.kill_and_start_with(&[&dirs(&new)]);
-    assert_eq!((oldest(&old), oldest(&new)), (None, written_ms), "retention goes by that time");
+    broker.kill_and_restart_with(&[&dirs(&new)]);
+    assert_eq!((oldest(&old), oldest(&new)), (None, written_ms), "the move preserves mtime");
     let (found, error) = crate::common::fetch_all(&mut broker.client(), 0, 0);
     assert_eq!((found.len() as i64, error), (end, model::ErrorCode::None));
 }
 
 #[test]
-fn a_share_group_is_shown_moved_and_deleted() {
+fn group_commands_describe_reset_and_delete_share_group() {
     let broker = Broker::start(&[]);
-    done(&broker, "topic create t");
+    run_ok(&broker, "topic create t");
     assert_eq!(broker.client().produce("t", -1, &batch(10, 10)), Some((0, 0)));
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
     assert_eq!(sharer.fetch(vec![]).0, []);
     assert_eq!(json(&broker, "group members g").as_array().unwrap().len(), 1);
     let reset = "group reset-offsets g --topic t --to-offset 0 --execute";
-    refused(&broker, reset);
-    refused(&broker, "group delete g");
+    run_failing(&broker, reset);
+    run_failing(&broker, "group delete g");
     sharer.leave();
-    done(&broker, reset);
+    run_ok(&broker, reset);
     assert_eq!(json(&broker, "group describe g")[0]["lag"], 10);
-    let mut sharer = Sharer::join(broker.client(), "g", "b", "t");
-    assert_eq!(sharer.fetch(vec![]).0, [given(0, 9, 1)]);
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "b", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 9, 1)]);
     sharer.leave();
-    done(&broker, "group delete g");
+    run_ok(&broker, "group delete g");
     assert_eq!(json(&broker, "group list"), serde_json::json!([]));
 }

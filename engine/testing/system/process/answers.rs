@@ -1,9 +1,9 @@
-//! Answers that programs written for Apache Kafka rest on, as Kafka 4.1 gives them.
+//! Checks that responses on which Kafka clients and tools depend match those of Apache Kafka 4.1.
 
 use crate::common::{Broker, Client, batch, body};
 use model::TopicId;
 use wire::ApiKey;
-use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
+use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 use wire::messages::*;
 
 const INVALID_TOPIC: i16 = 17;
@@ -23,10 +23,10 @@ fn topic(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableT
     }
 }
 
-/// Error of each topic, in the order of the answer.
+/// Creates topics and returns the name and error code of each, in response order.
 fn create(client: &mut Client, topics: Vec<CreatableTopic>) -> Vec<(String, i16)> {
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let response: CreateTopicsResponse = client.ask(&request, 7);
+    let response: CreateTopicsResponse = client.call(&request, 7);
     response.topics.into_iter().map(|topic| (topic.name, topic.error_code)).collect()
 }
 
@@ -36,22 +36,22 @@ fn codes(answers: &[(String, i16)]) -> Vec<i16> {
 
 fn by_id(client: &mut Client, topics: Vec<MetadataRequestTopic>, version: i16) -> MetadataResponse {
     let request = MetadataRequest { topics: Some(topics), ..Default::default() };
-    client.ask(&request, version)
+    client.call(&request, version)
 }
 
 #[test]
-fn a_topic_is_described_by_its_id_whatever_name_stands_beside_it() {
+fn metadata_by_topic_id_ignores_topic_name() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 3);
     client.create("u", 1);
-    let all: MetadataResponse = client.ask(&MetadataRequest::default(), 12);
+    let all: MetadataResponse = client.call(&MetadataRequest::default(), 12);
     let id = all.topics.iter().find(|topic| topic.name.as_deref() == Some("t")).unwrap().topic_id;
     let named = |name: Option<&str>, topic_id| MetadataRequestTopic {
         name: name.map(str::to_owned),
         topic_id,
     };
-    // Java's admin sends an empty name.
+    // The Java admin client sends an empty name.
     for (name, version) in [(Some(""), 12), (Some(""), 13), (None, 12), (Some("u"), 12)] {
         let response = by_id(&mut client, vec![named(name, id)], version);
         assert_eq!(response.topics.len(), 1);
@@ -61,10 +61,10 @@ fn a_topic_is_described_by_its_id_whatever_name_stands_beside_it() {
     }
     let unknown = by_id(&mut client, vec![named(Some("t"), TopicId([7; 16]))], 12);
     assert_eq!(unknown.topics[0].error_code, UNKNOWN_TOPIC_ID);
-    // Before version 12 there was no such thing.
+    // Lookup by topic ID is not supported before version 12.
     let early = by_id(&mut client, vec![named(Some("t"), id)], 10);
     assert_eq!(early.topics[0].error_code, INVALID_REQUEST);
-    // Each once, in the order in which they were asked for.
+    // Duplicate topics are returned once, in request order.
     let names = ["u", "t", "u", "u"].map(|name| named(Some(name), TopicId::ZERO));
     let once = by_id(&mut client, names.to_vec(), 12);
     let names: Vec<_> = once.topics.iter().map(|topic| topic.name.as_deref().unwrap()).collect();
@@ -72,14 +72,16 @@ fn a_topic_is_described_by_its_id_whatever_name_stands_beside_it() {
 }
 
 #[test]
-fn what_exists_is_said_first_when_a_topic_is_made() {
+fn create_topics_reports_existing_topic_first_and_validates_like_kafka() {
     let broker = Broker::start(&[]);
-    let mut client = broker.client().patient();
+    let mut client = broker.client().with_long_timeout();
     client.create("t", 1);
-    // Connect and MirrorMaker 2 ask for three replicas and go on when the topic is there.
+    // Connect and MirrorMaker 2 request three replicas, and continue if the error says that the
+    // topic exists.
     assert_eq!(codes(&create(&mut client, vec![topic("t", 1, 3)])), [TOPIC_EXISTS]);
     assert_eq!(codes(&create(&mut client, vec![topic("n", 1, 3)])), [INVALID_REPLICATION_FACTOR]);
-    // Names that metrics cannot tell apart; two new ones may be made.
+    // A name that differs from an existing topic's only in `.` and `_` is rejected, because the
+    // metric names would collide.
     client.create("a.b", 1);
     assert_eq!(codes(&create(&mut client, vec![topic("a_b", 1, -1)])), [INVALID_TOPIC]);
     let request = MetadataRequest {
@@ -90,9 +92,9 @@ fn what_exists_is_said_first_when_a_topic_is_made() {
         allow_auto_topic_creation: true,
         ..Default::default()
     };
-    let response: MetadataResponse = client.ask(&request, 9);
-    assert_eq!(response.topics[0].error_code, 3, "nor is it made by asking for it");
-    // Beside an assignment nothing else counts the partitions or replicas.
+    let response: MetadataResponse = client.call(&request, 9);
+    assert_eq!(response.topics[0].error_code, 3, "a colliding topic is not auto-created");
+    // With a manual assignment, the partition count and the replication factor must both be -1.
     let assigned = |partitions, factor| CreatableTopic {
         assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1] }],
         ..topic("assigned", partitions, factor)
@@ -102,41 +104,41 @@ fn what_exists_is_said_first_when_a_topic_is_made() {
         assert_eq!(codes(&answers), [INVALID_REQUEST], "{partitions} {factor}");
     }
     assert_eq!(codes(&create(&mut client, vec![assigned(-1, -1)])), [0]);
-    // Of a name that comes twice one answer, and nothing is made.
+    // A duplicate name gets one error entry, and that topic is not created.
     let answers =
         create(&mut client, vec![topic("twice", 1, -1), topic("o", 1, -1), topic("twice", 2, -1)]);
     assert_eq!(answers, [("twice".to_owned(), INVALID_REQUEST), ("o".to_owned(), 0)]);
-    // More than one request may make.
+    // Together, these topics exceed the limit on partitions created by one request.
     let many = create(&mut client, vec![topic("x", 6_000, -1), topic("y", 6_000, -1)]);
     assert_eq!(codes(&many), [0, POLICY_VIOLATION]);
-    // The default is told where only the default was asked for.
+    // A validate-only request that uses the default partition count gets the resolved count back.
     let request = CreateTopicsRequest {
         topics: vec![topic("v", -1, -1)],
         validate_only: true,
         ..Default::default()
     };
-    let response: CreateTopicsResponse = client.ask(&request, 7);
+    let response: CreateTopicsResponse = client.call(&request, 7);
     assert_eq!((response.topics[0].error_code, response.topics[0].num_partitions), (0, 1));
     let collides = CreateTopicsRequest {
         topics: vec![topic("a_b", -1, -1)],
         validate_only: true,
         ..Default::default()
     };
-    let response: CreateTopicsResponse = client.ask(&collides, 7);
-    assert_eq!(response.topics[0].error_code, INVALID_TOPIC, "as it would be refused");
+    let response: CreateTopicsResponse = client.call(&collides, 7);
+    assert_eq!(response.topics[0].error_code, INVALID_TOPIC, "validate-only detects the collision");
 }
 
 #[test]
-fn topics_named_twice_are_neither_grown_nor_deleted() {
+fn create_partitions_and_delete_topics_reject_duplicate_topics() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 2);
     let grow = |count| CreatePartitionsTopic { name: "t".to_owned(), count, ..Default::default() };
     let request = CreatePartitionsRequest { topics: vec![grow(4), grow(6)], ..Default::default() };
-    let response: CreatePartitionsResponse = client.ask(&request, 3);
+    let response: CreatePartitionsResponse = client.call(&request, 3);
     assert_eq!(response.results.len(), 1);
     assert_eq!(response.results[0].error_code, INVALID_REQUEST);
-    let metadata: MetadataResponse = client.ask(&MetadataRequest::default(), 12);
+    let metadata: MetadataResponse = client.call(&MetadataRequest::default(), 12);
     assert_eq!(metadata.topics[0].partitions.len(), 2);
     let id = metadata.topics[0].topic_id;
     let mut delete = |states: &[(Option<&str>, TopicId)]| -> Vec<i16> {
@@ -145,7 +147,7 @@ fn topics_named_twice_are_neither_grown_nor_deleted() {
             topic_id: *topic_id,
         });
         let request = DeleteTopicsRequest { topics: topics.collect(), ..Default::default() };
-        let response: DeleteTopicsResponse = client.ask(&request, 6);
+        let response: DeleteTopicsResponse = client.call(&request, 6);
         response.responses.iter().map(|result| result.error_code).collect()
     };
     let zero = TopicId::ZERO;
@@ -159,7 +161,7 @@ fn topics_named_twice_are_neither_grown_nor_deleted() {
 }
 
 #[test]
-fn a_setting_that_is_not_set_can_be_deleted_whatever_its_name() {
+fn deleting_unset_config_succeeds_even_for_unknown_name() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -177,11 +179,11 @@ fn a_setting_that_is_not_set_can_be_deleted_whatever_its_name() {
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let response: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+        let response: IncrementalAlterConfigsResponse = client.call(&request, 1);
         response.responses[0].error_code
     };
     let (set, delete) = (0, 1);
-    // MirrorMaker 2 deletes all that has its default at the source.
+    // MirrorMaker 2 deletes every config that has its default value on the source cluster.
     let mixed = [
         ("no.such.setting", delete, None),
         ("retention.ms", set, Some("1000")),
@@ -205,7 +207,7 @@ fn a_setting_that_is_not_set_can_be_deleted_whatever_its_name() {
         assert_eq!(change(2, "t", &[(name, set, Some(bad))]), INVALID_CONFIG, "{name}={bad}");
         assert_eq!(change(2, "t", &[(name, delete, None)]), 0);
     }
-    // kafka-reassign-partitions takes back what it may have set.
+    // kafka-reassign-partitions deletes the throttles whether or not it set them.
     assert_eq!(change(4, "1", &[("leader.replication.throttled.rate", delete, None)]), 0);
     assert_eq!(change(4, "1", &[("log.retention.ms", set, Some("1"))]), 0);
     let describe = DescribeConfigsRequest {
@@ -216,19 +218,20 @@ fn a_setting_that_is_not_set_can_be_deleted_whatever_its_name() {
         }],
         ..Default::default()
     };
-    let described: DescribeConfigsResponse = client.ask(&describe, 4);
+    let described: DescribeConfigsResponse = client.call(&describe, 4);
     assert_eq!(described.results[0].configs[0].value.as_deref(), Some("1000"));
 }
 
 #[test]
-fn records_of_a_compacted_topic_are_not_deleted_by_offset() {
+fn delete_records_is_rejected_for_compact_only_topic() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     for (name, policy, code) in [
         ("c", "compact", POLICY_VIOLATION),
         ("cd", "compact,delete", 0),
         ("d", "delete", 0),
-        // Nothing goes by itself; by hand it may, as in Kafka since 4.2.
+        // An empty policy deletes nothing automatically but allows DeleteRecords, as in Kafka since
+        // 4.2.
         ("n", "", 0),
     ] {
         let config = CreatableTopicConfig {
@@ -244,13 +247,13 @@ fn records_of_a_compacted_topic_are_not_deleted_by_offset() {
             }],
             ..Default::default()
         };
-        let response: DeleteRecordsResponse = client.ask(&request, 2);
+        let response: DeleteRecordsResponse = client.call(&request, 2);
         assert_eq!(response.topics[0].partitions[0].error_code, code, "{policy}");
     }
 }
 
 #[test]
-fn a_partition_named_twice_is_not_looked_up() {
+fn list_offsets_rejects_duplicate_partitions() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 2);
@@ -268,7 +271,7 @@ fn a_partition_named_twice_is_not_looked_up() {
         topics: vec![of("t", &[0, 1, 0]), of("no", &[5, 5])],
         ..Default::default()
     };
-    let response: ListOffsetsResponse = client.ask(&request, 7);
+    let response: ListOffsetsResponse = client.call(&request, 7);
     let told: Vec<(String, i32, i16)> = response
         .topics
         .iter()
@@ -284,7 +287,7 @@ fn a_partition_named_twice_is_not_looked_up() {
 }
 
 #[test]
-fn only_the_first_batch_of_an_answer_may_be_larger_than_asked_for() {
+fn only_first_batch_of_fetch_response_may_exceed_partition_max_bytes() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.create("t", 8);
@@ -292,7 +295,7 @@ fn only_the_first_batch_of_an_answer_may_be_larger_than_asked_for() {
     let batches: Vec<(i32, &[u8])> = (0..8).map(|partition| (partition, &bytes[..])).collect();
     let frame = client.produce_frame("t", 1, &batches);
     client.send(&frame);
-    assert!(client.produced().unwrap().iter().all(|(_, error, _)| *error == 0));
+    assert!(client.read_produce_response().unwrap().iter().all(|(_, error, _)| *error == 0));
     let limits = FetchLimits {
         max_wait_ms: 0,
         min_bytes: 1,
@@ -300,7 +303,7 @@ fn only_the_first_batch_of_an_answer_may_be_larger_than_asked_for() {
         partition_max_bytes: 1000,
         read_committed: false,
     };
-    let asks: Vec<_> = (0..8).map(|partition| FetchAsk { partition, offset: 0 }).collect();
+    let asks: Vec<_> = (0..8).map(|partition| FetchPosition { partition, offset: 0 }).collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
         put_request(out, 12, limits, "t", TopicId::ZERO, &asks);
     });
@@ -315,7 +318,7 @@ fn only_the_first_batch_of_an_answer_may_be_larger_than_asked_for() {
 }
 
 #[test]
-fn offsets_may_be_kept_without_a_groups_name() {
+fn offsets_can_be_committed_with_empty_group_id() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -333,7 +336,7 @@ fn offsets_may_be_kept_without_a_groups_name() {
         }],
         ..Default::default()
     };
-    let response: OffsetCommitResponse = client.ask(&commit, 8);
+    let response: OffsetCommitResponse = client.call(&commit, 8);
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
     let fetch = OffsetFetchRequest {
         groups: vec![OffsetFetchGroup {
@@ -347,35 +350,35 @@ fn offsets_may_be_kept_without_a_groups_name() {
         }],
         ..Default::default()
     };
-    let response: OffsetFetchResponse = client.ask(&fetch, 8);
+    let response: OffsetFetchResponse = client.call(&fetch, 8);
     let group = &response.groups[0];
-    assert_eq!((group.error_code, group.topics[0].partitions.len()), (0, 1), "each once");
+    assert_eq!((group.error_code, group.topics[0].partitions.len()), (0, 1), "no duplicates");
     assert_eq!(group.topics[0].partitions[0].committed_offset, Some(7));
     let delete = DeleteGroupsRequest { groups_names: vec![String::new()] };
-    let response: DeleteGroupsResponse = client.ask(&delete, 2);
+    let response: DeleteGroupsResponse = client.call(&delete, 2);
     assert_eq!(response.results[0].error_code, 0);
 }
 
 #[test]
-fn a_cluster_without_security_says_so_to_every_tool() {
+fn security_apis_respond_like_kafka_when_security_is_disabled() {
     const SECURITY_DISABLED: i16 = 54;
     const ILLEGAL_SASL_STATE: i16 = 34;
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     for version in 1..=3 {
-        let acls: DescribeAclsResponse = client.ask(&DescribeAclsRequest::default(), version);
+        let acls: DescribeAclsResponse = client.call(&DescribeAclsRequest::default(), version);
         assert_eq!((acls.error_code, acls.resources.len()), (SECURITY_DISABLED, 0));
         let made: CreateAclsResponse =
-            client.ask(&CreateAclsRequest { creations: vec![AclCreation::default(); 2] }, version);
+            client.call(&CreateAclsRequest { creations: vec![AclCreation::default(); 2] }, version);
         let codes: Vec<_> = made.results.iter().map(|result| result.error_code).collect();
         assert_eq!(codes, [SECURITY_DISABLED; 2]);
         let gone: DeleteAclsResponse =
-            client.ask(&DeleteAclsRequest { filters: vec![DeleteAclsFilter::default()] }, version);
+            client.call(&DeleteAclsRequest { filters: vec![DeleteAclsFilter::default()] }, version);
         assert_eq!(gone.filter_results[0].error_code, SECURITY_DISABLED);
     }
     for version in 0..=1 {
         let quotas: DescribeClientQuotasResponse =
-            client.ask(&DescribeClientQuotasRequest::default(), version);
+            client.call(&DescribeClientQuotasRequest::default(), version);
         assert_eq!((quotas.error_code, quotas.entries), (0, Some(Vec::new())));
     }
     let asked = |users: Option<Vec<&str>>| DescribeUserScramCredentialsRequest {
@@ -383,17 +386,17 @@ fn a_cluster_without_security_says_so_to_every_tool() {
             names.into_iter().map(|name| ScramUser { name: name.to_owned() }).collect()
         }),
     };
-    let all: DescribeUserScramCredentialsResponse = client.ask(&asked(None), 0);
+    let all: DescribeUserScramCredentialsResponse = client.call(&asked(None), 0);
     assert_eq!((all.error_code, all.results.len()), (0, 0));
-    let one: DescribeUserScramCredentialsResponse = client.ask(&asked(Some(vec!["u"])), 0);
+    let one: DescribeUserScramCredentialsResponse = client.call(&asked(Some(vec!["u"])), 0);
     assert_eq!(one.results[0].error_code, 91, "RESOURCE_NOT_FOUND");
     let sasl = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
-    let response: SaslHandshakeResponse = client.ask(&sasl, 1);
+    let response: SaslHandshakeResponse = client.call(&sasl, 1);
     assert_eq!(response.error_code, ILLEGAL_SASL_STATE);
 }
 
 #[test]
-fn the_broker_tells_its_settings_with_their_types_and_addresses() {
+fn describe_broker_configs_returns_types_synonyms_and_listeners() {
     let broker = Broker::start(&["--num.partitions", "3"]);
     let mut client = broker.client();
     let mut describe = |name: &str| {
@@ -407,7 +410,7 @@ fn the_broker_tells_its_settings_with_their_types_and_addresses() {
             include_synonyms: true,
             ..Default::default()
         };
-        let mut response: DescribeConfigsResponse = client.ask(&request, 4);
+        let mut response: DescribeConfigsResponse = client.call(&request, 4);
         response.results.remove(0)
     };
     let told = describe("1");
@@ -431,16 +434,17 @@ fn the_broker_tells_its_settings_with_their_types_and_addresses() {
     let synonyms = &of("num.partitions").synonyms;
     assert_eq!((synonyms[0].source, synonyms[0].value.as_deref()), (4, Some("3")));
     assert_eq!((synonyms[1].source, synonyms[1].value.as_deref()), (5, Some("1")));
-    // All brokers together: what was set at run time. A cluster sets one thing when it begins (KIP-966).
+    // The empty name selects the dynamic cluster-wide defaults. A KRaft cluster sets one of them at
+    // bootstrap (KIP-966).
     let all = describe("");
     let names: Vec<&str> = all.configs.iter().map(|one| one.name.as_str()).collect();
-    let expected = crate::common::is_cluster_of_one().then_some("min.insync.replicas");
+    let expected = crate::common::is_single_node_cluster().then_some("min.insync.replicas");
     assert_eq!((all.error_code, &names[..]), (0, expected.as_slice()));
     assert_eq!(describe("2").error_code, 42);
 }
 
 #[test]
-fn one_node_is_its_own_quorum_and_its_features_are_as_they_are() {
+fn single_node_describes_own_quorum_and_rejects_feature_changes() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     let topic = |name: &str, indexes: &[i32]| QuorumTopic {
@@ -453,7 +457,7 @@ fn one_node_is_its_own_quorum_and_its_features_are_as_they_are() {
     for version in 0..=1 {
         let mut ask = |topics: Vec<QuorumTopic>| -> Vec<DescribedQuorumPartition> {
             let request = DescribeQuorumRequest { topics };
-            let response: DescribeQuorumResponse = client.ask(&request, version);
+            let response: DescribeQuorumResponse = client.call(&request, version);
             response.topics.into_iter().flat_map(|topic| topic.partitions).collect()
         };
         let one = ask(vec![topic("__cluster_metadata", &[0])]).remove(0);
@@ -475,10 +479,10 @@ fn one_node_is_its_own_quorum_and_its_features_are_as_they_are() {
     let all = [update("transaction.version", 2), update("transaction.version", 1), update("x", 1)];
     for version in 0..=2 {
         let request = UpdateFeaturesRequest { feature_updates: all.to_vec(), ..Default::default() };
-        let response: UpdateFeaturesResponse = client.ask(&request, version);
+        let response: UpdateFeaturesResponse = client.call(&request, version);
         assert_eq!((response.error_code, response.results.len()), (95, 0));
         let fine = UpdateFeaturesRequest { feature_updates: vec![all[0].clone()], ..request };
-        let response: UpdateFeaturesResponse = client.ask(&fine, version);
+        let response: UpdateFeaturesResponse = client.call(&fine, version);
         let told = response.results.iter().filter(|result| result.error_code == 0).count();
         assert_eq!((response.error_code, told), (0, usize::from(version < 2)));
     }

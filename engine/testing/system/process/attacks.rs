@@ -1,7 +1,8 @@
-//! Requests of a few kilobytes that once held a broker's memory or its threads: each beside a client that does nothing
-//! wrong and is answered. Bounds are of memory, and of processor time in relation to a smaller attack.
+//! Tests of requests and client behavior that could exhaust a broker's memory or block its threads.
+//! Each test checks that a well-behaved client is still served. Memory is checked against fixed
+//! limits, and CPU time relative to a smaller request.
 
-use crate::common::{Broker, Client, at_one_of_three_tries, batch};
+use crate::common::{Broker, Client, batch, retry_up_to_three_times};
 use model::{BatchBuilder, Compression, TopicId};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -25,8 +26,8 @@ fn resident(broker: &Broker) -> u64 {
     runtime::process::usage(broker.child.id()).unwrap().resident_peak_bytes
 }
 
-/// Processor seconds of the broker while `attack` runs.
-fn cpu_of(broker: &Broker, attack: impl FnOnce()) -> f64 {
+/// Returns the CPU seconds that the broker uses while `attack` runs.
+fn cpu_seconds_during(broker: &Broker, attack: impl FnOnce()) -> f64 {
     let cpu = || {
         let usage = runtime::process::usage(broker.child.id()).unwrap();
         usage.user_s + usage.system_s
@@ -36,11 +37,11 @@ fn cpu_of(broker: &Broker, attack: impl FnOnce()) -> f64 {
     cpu() - before
 }
 
-/// Whoever asks for next to nothing is answered.
-fn is_answered(broker: &Broker) {
+/// Asserts that the broker responds to an ApiVersions request on a new connection.
+fn assert_responsive(broker: &Broker) {
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    let response: ApiVersionsResponse = client.ask(&ApiVersionsRequest::default(), 3);
+    let response: ApiVersionsResponse = client.call(&ApiVersionsRequest::default(), 3);
     assert_eq!(response.error_code, 0);
 }
 
@@ -49,26 +50,26 @@ fn named(name: &str, count: usize) -> MetadataRequest {
     MetadataRequest { topics: Some((0..count).map(|_| topic()).collect()), ..Default::default() }
 }
 
-/// The connection is closed without an answer.
-fn is_closed(mut client: Client, frame: &[u8]) {
-    // It may be closed before all is sent.
+/// Sends `frame` and asserts that the broker closes the connection without a response.
+fn assert_closed_after(mut client: Client, frame: &[u8]) {
+    // The broker may close the connection before the whole frame is written.
     let _ = client.stream.write_all(frame);
     client.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let mut byte = [0];
     let ended = client.stream.read(&mut byte);
-    assert!(!matches!(ended, Ok(1..)), "closed, not answered");
+    assert!(!matches!(ended, Ok(1..)), "the broker sends no response");
     let timed_out = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
-    assert!(!ended.as_ref().is_err_and(timed_out), "closed, not left open");
+    assert!(!ended.as_ref().is_err_and(timed_out), "the broker closes the connection");
 }
 
 #[test]
-fn what_is_named_a_thousand_times_is_answered_once() {
+fn repeated_resource_in_request_is_described_once() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.create("many", 5_000);
-    let once: MetadataResponse = client.ask(&named("many", 1), 8);
+    let once: MetadataResponse = client.call(&named("many", 1), 8);
     let before = resident(&broker);
-    let response: MetadataResponse = client.ask(&named("many", 9_000), 8);
+    let response: MetadataResponse = client.call(&named("many", 9_000), 8);
     assert_eq!(response.topics, once.topics);
     let resource = || DescribeConfigsResource {
         resource_type: 2,
@@ -80,47 +81,47 @@ fn what_is_named_a_thousand_times_is_answered_once() {
         include_documentation: true,
         ..Default::default()
     };
-    let response: DescribeConfigsResponse = client.ask(&configs, 3);
+    let response: DescribeConfigsResponse = client.call(&configs, 3);
     assert_eq!(response.results.len(), 1);
-    // Another shape of the same: a group is described once, however often it is asked for.
+    // DescribeGroups also removes duplicates.
     let groups =
         DescribeGroupsRequest { groups: vec!["g".to_owned(); 20_000], ..Default::default() };
-    let response: wire::messages::DescribeGroupsResponse = client.ask(&groups, 5);
+    let response: wire::messages::DescribeGroupsResponse = client.call(&groups, 5);
     assert_eq!(response.groups.len(), 1);
     let grown = resident(&broker) - before;
     assert!(grown < 60 * MB, "{} MB", grown / MB);
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
 #[test]
-fn a_large_frame_is_refused_before_it_is_received_unless_it_is_a_produce() {
+fn large_non_produce_frame_is_rejected_before_it_is_received() {
     let broker = Broker::start(&[]);
     let before = resident(&broker);
     for key in [ApiKey::Metadata, ApiKey::Fetch, ApiKey::JoinGroup, ApiKey::CreateTopics] {
         let mut frame = (50u32 << 20).to_be_bytes().to_vec();
         frame.extend_from_slice(&(key as i16).to_be_bytes());
         frame.resize(1 << 20, 0);
-        is_closed(broker.client(), &frame);
+        assert_closed_after(broker.client(), &frame);
     }
-    // Elements of one byte each would take many times their bytes.
+    // Decoded, these one-byte elements would take many times their size on the wire.
     let mut client = broker.client();
     let names =
         DescribeGroupsRequest { groups: vec![String::new(); 3 << 20], ..Default::default() };
     let frame = client.frame(ApiKey::DescribeGroups, 5, |out| names.encode(out, 5));
-    is_closed(client, &frame);
+    assert_closed_after(client, &frame);
     let grown = resident(&broker) - before;
     assert!(grown < 60 * MB, "{} MB", grown / MB);
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
 #[test]
-fn work_grows_with_what_a_request_names_and_not_with_its_square() {
+fn cpu_time_is_not_quadratic_in_request_size() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.create("t", 1);
     client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut create = |count: usize| {
-        // Of no validity, so that none is made.
+        // The names are invalid, so that no topic is created.
         let topic = |n| CreatableTopic {
             name: format!("no/such/{n}"),
             num_partitions: Some(1),
@@ -128,8 +129,8 @@ fn work_grows_with_what_a_request_names_and_not_with_its_square() {
         };
         let topics = (0..count).map(topic).collect();
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        cpu_of(&broker, || {
-            let response: CreateTopicsResponse = client.ask(&request, 5);
+        cpu_seconds_during(&broker, || {
+            let response: CreateTopicsResponse = client.call(&request, 5);
             assert!(response.topics.len() == count && response.topics[0].error_code == 17);
         })
     };
@@ -147,18 +148,18 @@ fn work_grows_with_what_a_request_names_and_not_with_its_square() {
             resources: (0..count).map(|_| resource()).collect(),
             ..Default::default()
         };
-        cpu_of(&broker, || {
-            let response: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+        cpu_seconds_during(&broker, || {
+            let response: IncrementalAlterConfigsResponse = client.call(&request, 1);
             assert_eq!(response.responses.len(), 1);
-            assert_eq!(response.responses[0].error_code, 42, "it is named twice");
+            assert_eq!(response.responses[0].error_code, 42, "duplicates are rejected");
         })
     };
     let (few, many) = (change(2_000).max(0.02), change(16_000));
     assert!(many < 25.0 * few, "{few} s for 2,000 resources, {many} s for 16,000");
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
-/// A fetch of many partitions that waits for more than will ever come.
+/// Builds a Fetch request with `partitions` entries and a `min_bytes` that can never be reached.
 fn long_fetch(client: &mut Client, partitions: usize, max_wait_ms: i32) -> Vec<u8> {
     let limits = wire::fetch::FetchLimits {
         max_wait_ms,
@@ -167,7 +168,7 @@ fn long_fetch(client: &mut Client, partitions: usize, max_wait_ms: i32) -> Vec<u
         partition_max_bytes: 1 << 20,
         read_committed: false,
     };
-    let ask = |_| wire::fetch::FetchAsk { partition: 0, offset: 0 };
+    let ask = |_| wire::fetch::FetchPosition { partition: 0, offset: 0 };
     let asks: Vec<_> = (0..partitions).map(ask).collect();
     client.frame(ApiKey::Fetch, 4, |out| {
         wire::fetch::put_request(out, 4, limits, "t", TopicId::ZERO, &asks);
@@ -175,10 +176,11 @@ fn long_fetch(client: &mut Client, partitions: usize, max_wait_ms: i32) -> Vec<u
 }
 
 #[test]
-fn fetches_that_wait_keep_nobody_from_being_answered() {
+fn parked_fetches_do_not_block_other_clients() {
     let broker = Broker::start(&["--weir.shards", "2", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
-    // 160 of 960 KB: ten times what may be worked off at a time, and each waits for five minutes.
+    // 160 requests of 960 KB are about ten times `queued.max.request.bytes`, and each waits for
+    // five minutes.
     let mut waiting = Vec::new();
     for _ in 0..160 {
         let mut client = broker.client();
@@ -188,18 +190,18 @@ fn fetches_that_wait_keep_nobody_from_being_answered() {
         let _ = client.stream.write_all(&frame);
         waiting.push(client);
         if waiting.len() % 20 == 0 {
-            is_answered(&broker);
+            assert_responsive(&broker);
         }
     }
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let bytes = batch(10, 50_000);
     assert_eq!(client.produce("t", -1, &bytes).map(|(error, _)| error), Some(0));
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
 #[test]
-fn senders_that_drip_give_way_to_those_that_send() {
+fn slow_senders_do_not_starve_others_of_request_memory() {
     let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
     let drips = |_| {
@@ -224,20 +226,21 @@ fn senders_that_drip_give_way_to_those_that_send() {
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     client.stream.set_write_timeout(Some(Duration::from_secs(120))).unwrap();
-    // More than a chunk: it needs memory to be received in, which those hold that never end.
+    // This request is larger than a receive chunk, so it needs the request memory that the slow
+    // senders hold.
     let batches: Vec<Vec<u8>> = (0..3).map(|_| batch(20, 50_000)).collect();
     let batches: Vec<(i32, &[u8])> =
         batches.iter().enumerate().map(|(n, bytes)| (n as i32, &bytes[..])).collect();
     let frame = client.produce_frame("t", 1, &batches);
     client.send(&frame);
-    let results = client.produced().expect("an answer");
+    let results = client.read_produce_response().expect("the broker responds");
     assert_eq!((results[0].0, results[0].1), (0, 0));
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     dripper.join().unwrap();
 }
 
 #[test]
-fn a_log_that_nobody_reads_stops_nothing() {
+fn unread_stderr_pipe_does_not_block_broker() {
     let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let args = ["--data-dir", dir.path().to_str().unwrap(), "--listen", "127.0.0.1:0"];
     let mut child =
@@ -245,7 +248,7 @@ fn a_log_that_nobody_reads_stops_nothing() {
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let address = line.trim().strip_prefix("listening on ").unwrap().to_owned();
-    // Each is a line, or would be: far more than a pipe holds.
+    // If each of these connections were logged, the lines would far exceed the capacity of a pipe.
     for _ in 0..3_000 {
         let mut client = Client::connect(&address);
         let _ = client.stream.write_all(b"GET / HTTP/1.1\r\n\r\n");
@@ -253,11 +256,11 @@ fn a_log_that_nobody_reads_stops_nothing() {
     }
     let mut client = Client::connect(&address);
     client.create("t", 1);
-    // Refused batches as well.
-    let mut damaged = batch(1, 100);
-    *damaged.last_mut().unwrap() ^= 1;
+    // The same applies to rejected batches.
+    let mut corrupt = batch(1, 100);
+    *corrupt.last_mut().unwrap() ^= 1;
     for _ in 0..3_000 {
-        assert_eq!(client.produce("t", 1, &damaged).map(|(error, _)| error), Some(2));
+        assert_eq!(client.produce("t", 1, &corrupt).map(|(error, _)| error), Some(2));
     }
     assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, 0)));
     let pid = child.id().to_string();
@@ -267,7 +270,7 @@ fn a_log_that_nobody_reads_stops_nothing() {
         if let Some(status) = child.try_wait().unwrap() {
             break status;
         }
-        assert!(Instant::now() < until, "it stops when told to");
+        assert!(Instant::now() < until, "the broker exits on SIGTERM");
         std::thread::sleep(Duration::from_millis(50));
     };
     assert!(ended.success(), "{ended}");
@@ -278,7 +281,7 @@ fn a_log_that_nobody_reads_stops_nothing() {
 }
 
 #[test]
-fn who_is_silent_for_too_long_or_comes_too_often_is_closed() {
+fn idle_connections_and_those_over_per_ip_limit_are_closed() {
     let broker = Broker::start(&[
         "--weir.shards",
         "1",
@@ -289,28 +292,29 @@ fn who_is_silent_for_too_long_or_comes_too_often_is_closed() {
     ]);
     let mut waits = broker.client();
     waits.create("t", 1);
-    // It asks for something, and waits longer than one may be silent.
+    // This fetch waits longer than the idle timeout, but a connection with a pending request is not
+    // idle.
     let frame = long_fetch(&mut waits, 1, 8_000);
     waits.send(&frame);
     let mut silent: Vec<Client> = (0..3).map(|_| broker.client()).collect();
-    // A part of a frame only, and nothing more.
+    // A connection that stalls in the middle of a frame counts as idle.
     silent[0].send(&[0, 0, 0, 50, 0]);
     let before_last = broker.client();
     let mut over = broker.client();
     over.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    assert!(over.receive().is_none(), "the sixth");
+    assert!(over.receive().is_none(), "the sixth connection is closed");
     for mut client in silent {
         client.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
         assert_eq!(client.stream.read(&mut [0]).unwrap(), 0, "closed");
     }
     drop(before_last);
     waits.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    assert!(waits.receive().is_some(), "answered, not closed");
-    is_answered(&broker);
+    assert!(waits.receive().is_some(), "the waiting fetch gets its response");
+    assert_responsive(&broker);
 }
 
 fn bomb() -> Vec<u8> {
-    // A record of 16 MiB of zeros, in a few hundred bytes.
+    // One record of 16 MiB of zeros compresses to a few hundred bytes.
     let mut builder = BatchBuilder::default();
     builder.begin(1_000);
     builder.push(1_000, Some(b"k"), Some(&vec![0; 16 << 20]), &[]);
@@ -318,7 +322,7 @@ fn bomb() -> Vec<u8> {
 }
 
 #[test]
-fn small_batches_that_unpack_to_very_much_are_refused_together() {
+fn decompressed_size_is_limited_per_produce_request() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     let config = |name: &str, value: &str| CreatableTopicConfig {
@@ -335,7 +339,7 @@ fn small_batches_that_unpack_to_very_much_are_refused_together() {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let response: CreateTopicsResponse = client.ask(&request, 5);
+    let response: CreateTopicsResponse = client.call(&request, 5);
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
     let bomb = bomb();
     assert!(bomb.len() < 10_000, "{}", bomb.len());
@@ -343,19 +347,21 @@ fn small_batches_that_unpack_to_very_much_are_refused_together() {
     let before = resident(&broker);
     let frame = client.produce_frame("t", 1, &batches);
     client.send(&frame);
-    let results = client.produced().unwrap();
+    let results = client.read_produce_response().unwrap();
     let mut codes: BTreeMap<i16, usize> = BTreeMap::new();
     results.iter().for_each(|(_, error, _)| *codes.entry(*error).or_default() += 1);
-    // 64 MiB of a request are unpacked: a bit less than four of them.
+    // The broker decompresses at most 64 MiB per request, which is slightly less than four of these
+    // batches.
     assert_eq!(codes, BTreeMap::from([(0, 3), (10, 97)]));
     let grown = resident(&broker) - before;
     assert!(grown < 200 * MB, "{} MB", grown / MB);
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
-/// The metadata of a group's members is kept in one record, and told to its leader in one answer.
+/// A group's total member metadata is limited, because it is stored in one record and sent to the
+/// group leader in one response.
 #[test]
-fn a_group_has_a_size() {
+fn join_group_fails_when_member_metadata_exceeds_group_limit() {
     let broker = Broker::start(&["--weir.shards", "1", "--group.initial.rebalance.delay.ms", "0"]);
     let join = |member: &str, bytes: usize| JoinGroupRequest {
         group_id: "g".to_owned(),
@@ -373,7 +379,7 @@ fn a_group_has_a_size() {
         let frame = client.frame(ApiKey::JoinGroup, 2, |out| join("", 3 << 20).encode(out, 2));
         client.stream.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
         client.send(&frame);
-        // Who fits in waits for the others.
+        // An accepted member gets no response yet, because it waits for the rebalance.
         if let Some(payload) = client.receive() {
             let mut body = crate::common::body(&payload, ApiKey::JoinGroup, 2);
             let response = JoinGroupResponse::decode(&mut body, 2).unwrap();
@@ -382,11 +388,11 @@ fn a_group_has_a_size() {
         members.push(client);
     }
     assert!(refused >= 6, "GROUP_MAX_SIZE_REACHED: {refused}");
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
 #[test]
-fn a_long_name_is_not_kept_for_each_of_its_partitions() {
+fn long_name_is_not_copied_per_partition() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -398,7 +404,7 @@ fn a_long_name_is_not_kept_for_each_of_its_partitions() {
         timestamp: -1,
         ..Default::default()
     };
-    // And entries without partitions behind others that are named twice.
+    // The request also has duplicate partitions, followed by topics without partitions.
     let of = |name: &str, indexes: Vec<i32>| ListOffsetsTopic {
         name: name.to_owned(),
         partitions: indexes.into_iter().map(partition).collect(),
@@ -407,8 +413,8 @@ fn a_long_name_is_not_kept_for_each_of_its_partitions() {
     let mut topics = vec![of(&long, (0..100_000).collect()), of("a", twice)];
     topics.extend((0..10_000).map(|_| of("b", Vec::new())));
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let response: ListOffsetsResponse = client.ask(&request, 1);
-    // As from Kafka, no topic of which nothing was asked.
+    let response: ListOffsetsResponse = client.call(&request, 1);
+    // As in Kafka, topics without partitions are omitted from the response.
     assert_eq!(response.topics.len(), 2);
     let limits = wire::fetch::FetchLimits {
         max_wait_ms: 0,
@@ -418,7 +424,7 @@ fn a_long_name_is_not_kept_for_each_of_its_partitions() {
         read_committed: false,
     };
     let asks: Vec<_> =
-        (0..50_000).map(|partition| wire::fetch::FetchAsk { partition, offset: 0 }).collect();
+        (0..50_000).map(|partition| wire::fetch::FetchPosition { partition, offset: 0 }).collect();
     let frame = client.frame(ApiKey::Fetch, 7, |out| {
         wire::fetch::put_request(out, 7, limits, &long, TopicId::ZERO, &asks);
     });
@@ -435,15 +441,15 @@ fn a_long_name_is_not_kept_for_each_of_its_partitions() {
         }],
         ..Default::default()
     };
-    let response: OffsetCommitResponse = client.ask(&commit, 2);
+    let response: OffsetCommitResponse = client.call(&commit, 2);
     assert_eq!(response.topics[0].partitions[0].error_code, 28, "INVALID_COMMIT_OFFSET_SIZE");
     let grown = resident(&broker) - before;
     assert!(grown < 150 * MB, "{} MB", grown / MB);
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
 #[test]
-fn what_stands_behind_a_fetch_that_waits_keeps_no_memory_from_others() {
+fn produces_behind_parked_fetch_do_not_exhaust_request_memory() {
     let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
     let bytes = batch(10, 90_000);
@@ -452,7 +458,7 @@ fn what_stands_behind_a_fetch_that_waits_keeps_no_memory_from_others() {
         let mut client = broker.client();
         let fetch = long_fetch(&mut client, 1, 300_000);
         client.send(&fetch);
-        // As much as the sockets take.
+        // Write until the socket buffers are full.
         client.stream.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
         for _ in 0..16 {
             let frame = client.produce_frame("t", -1, &[(0, &bytes)]);
@@ -467,16 +473,12 @@ fn what_stands_behind_a_fetch_that_waits_keeps_no_memory_from_others() {
     for _ in 0..5 {
         assert_eq!(client.produce("t", -1, &bytes).map(|(error, _)| error), Some(0));
     }
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
-/// Does `work`, and tells how long a client beside it that asks for next to nothing waited for an answer: an error when
-/// its longest wait is no small part of the work.
-fn others_are_answered_while(
-    what: &str,
-    broker: &Broker,
-    work: impl FnOnce(),
-) -> Result<(), String> {
+/// Runs `work` while another client sends ApiVersions requests. Returns an error if that client's
+/// highest latency is a third of the duration of `work` or more.
+fn check_responsive_during(what: &str, broker: &Broker, work: impl FnOnce()) -> Result<(), String> {
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let stopped = std::sync::Arc::clone(&stop);
     let mut innocent = broker.client();
@@ -485,7 +487,7 @@ fn others_are_answered_while(
         let mut longest = Duration::ZERO;
         while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
             let began = Instant::now();
-            let _: ApiVersionsResponse = innocent.ask(&ApiVersionsRequest::default(), 3);
+            let _: ApiVersionsResponse = innocent.call(&ApiVersionsRequest::default(), 3);
             longest = longest.max(began.elapsed());
             std::thread::sleep(Duration::from_millis(2));
         }
@@ -503,25 +505,25 @@ fn others_are_answered_while(
 }
 
 #[test]
-fn while_partitions_are_made_and_deleted_by_the_thousand_others_are_answered() {
+fn broker_stays_responsive_while_creating_and_deleting_many_partitions() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
-    at_one_of_three_tries(|_| {
+    retry_up_to_three_times(|_| {
         let made = ["a", "b"]
-            .map(|name| others_are_answered_while("made", &broker, || client.create(name, 10_000)));
+            .map(|name| check_responsive_during("made", &broker, || client.create(name, 10_000)));
         let topic_names = vec!["a".to_owned(), "b".to_owned()];
         let request = wire::messages::DeleteTopicsRequest { topic_names, ..Default::default() };
-        let deleted = others_are_answered_while("deleted", &broker, || {
-            let response: wire::messages::DeleteTopicsResponse = client.ask(&request, 4);
+        let deleted = check_responsive_during("deleted", &broker, || {
+            let response: wire::messages::DeleteTopicsResponse = client.call(&request, 4);
             assert!(response.responses.iter().all(|result| result.error_code == 0));
         });
         made.into_iter().chain([deleted]).collect()
     });
 }
 
-/// So many requests for the metadata of everything, of which no answer is read.
-fn ask_and_do_not_read(broker: &Broker, requests: usize) -> Client {
+/// Sends `requests` Metadata requests for all topics on a new connection, and reads no response.
+fn send_without_reading(broker: &Broker, requests: usize) -> Client {
     let mut client = broker.client();
     let all = MetadataRequest { topics: None, ..Default::default() };
     for _ in 0..requests {
@@ -532,7 +534,7 @@ fn ask_and_do_not_read(broker: &Broker, requests: usize) -> Client {
 }
 
 #[test]
-fn who_does_not_read_keeps_no_place_from_those_who_do() {
+fn clients_that_do_not_read_do_not_block_responses_to_others() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "8388608"];
     let broker = Broker::start(&args);
     let mut client = broker.client();
@@ -541,23 +543,24 @@ fn who_does_not_read_keeps_no_place_from_those_who_do() {
         client.create(topic, 5_000);
     }
     let before = resident(&broker);
-    let silent: Vec<Client> = (0..16).map(|_| ask_and_do_not_read(&broker, 30)).collect();
+    let silent: Vec<Client> = (0..16).map(|_| send_without_reading(&broker, 30)).collect();
     std::thread::sleep(Duration::from_secs(1));
-    // Beside them, at first perhaps once some of them are closed. One of them alone must not take all that this gives
-    // back: to be done with them one after another takes minutes.
+    // This client is served, possibly only after some of the stalled connections are closed. A
+    // single stalled client must not take all the memory that this frees, because closing them one
+    // at a time would take minutes.
     let all = MetadataRequest { topics: None, ..Default::default() };
     for _ in 0..3 {
-        let response: MetadataResponse = client.ask(&all, 8);
+        let response: MetadataResponse = client.call(&all, 8);
         assert_eq!(response.topics.len(), 4);
     }
     let grown = resident(&broker) - before;
     println!("{} clients that do not read: {} MB", silent.len(), grown / MB);
     assert!(grown < 60 * MB, "{} MB", grown / MB);
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
 #[test]
-fn what_stands_behind_answers_that_nobody_reads_keeps_no_memory_from_others() {
+fn produces_behind_unread_responses_do_not_exhaust_request_memory() {
     let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "8388608"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
@@ -568,7 +571,8 @@ fn what_stands_behind_answers_that_nobody_reads_keeps_no_memory_from_others() {
     let mut silent = Vec::new();
     for _ in 0..12 {
         let mut client = broker.client();
-        // As much as the sockets take: an answer on its way, and a produce behind it.
+        // Write until the socket buffers are full, so that a Produce request is queued behind a
+        // partly sent response.
         client.stream.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
         for _ in 0..40 {
             let mut frames = client.frame(ApiKey::Metadata, 8, |out| all.encode(out, 8));
@@ -582,11 +586,11 @@ fn what_stands_behind_answers_that_nobody_reads_keeps_no_memory_from_others() {
     for _ in 0..5 {
         assert_eq!(client.produce("t", -1, &bytes).map(|(error, _)| error), Some(0));
     }
-    is_answered(&broker);
+    assert_responsive(&broker);
 }
 
 #[test]
-fn what_stands_behind_a_fetch_that_waits_keeps_no_place_from_others() {
+fn metadata_requests_behind_parked_fetch_do_not_block_other_clients() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(40))).unwrap();
@@ -601,13 +605,14 @@ fn what_stands_behind_a_fetch_that_waits_keeps_no_place_from_others() {
         client
     });
     std::thread::sleep(Duration::from_millis(500));
-    let response: MetadataResponse = client.ask(&all, 8);
+    let response: MetadataResponse = client.call(&all, 8);
     assert_eq!(response.topics.len(), 2);
     drop(waiting);
 }
 
-/// A connection with a fetch that waits for minutes, and behind it `behind`, `times` over.
-fn behind_a_waiting_fetch(
+/// Opens a connection and sends a fetch that waits for five minutes, followed by `times` frames
+/// built by `behind`.
+fn pipeline_behind_parked_fetch(
     broker: &Broker,
     times: usize,
     behind: impl Fn(&mut Client) -> Vec<u8>,
@@ -618,13 +623,13 @@ fn behind_a_waiting_fetch(
     for _ in 0..times {
         frames.extend(behind(&mut client));
     }
-    // As much as the sockets take.
+    // The write may time out when the socket buffers are full.
     let _ = client.stream.write_all(&frames);
     client
 }
 
 #[test]
-fn small_requests_behind_a_fetch_that_waits_keep_none_of_others_from_being_read() {
+fn small_requests_behind_parked_fetch_do_not_block_other_clients() {
     let broker = Broker::start(&["--weir.shards", "1", "--queued.max.request.bytes", "16777216"]);
     broker.client().create("t", 1);
     let heartbeat = |client: &mut Client| {
@@ -632,13 +637,13 @@ fn small_requests_behind_a_fetch_that_waits_keep_none_of_others_from_being_read(
         client.frame(ApiKey::Heartbeat, 3, |out| request.encode(out, 3))
     };
     let waiting: Vec<Client> =
-        (0..40).map(|_| behind_a_waiting_fetch(&broker, 31, heartbeat)).collect();
-    is_answered(&broker);
+        (0..40).map(|_| pipeline_behind_parked_fetch(&broker, 31, heartbeat)).collect();
+    assert_responsive(&broker);
     drop(waiting);
 }
 
 #[test]
-fn answers_behind_a_fetch_that_waits_keep_no_memory_from_others() {
+fn responses_behind_parked_fetch_do_not_exhaust_response_memory() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "8388608"];
     let broker = Broker::start(&args);
     let mut client = broker.client();
@@ -649,32 +654,33 @@ fn answers_behind_a_fetch_that_waits_keep_no_memory_from_others() {
     let metadata =
         |client: &mut Client| client.frame(ApiKey::Metadata, 8, |out| all.encode(out, 8));
     let waiting: Vec<Client> =
-        (0..30).map(|_| behind_a_waiting_fetch(&broker, 8, metadata)).collect();
+        (0..30).map(|_| pipeline_behind_parked_fetch(&broker, 8, metadata)).collect();
     for _ in 0..3 {
-        let response: MetadataResponse = client.ask(&all, 8);
+        let response: MetadataResponse = client.call(&all, 8);
         assert_eq!(response.topics.len(), 2);
     }
     drop(waiting);
 }
 
 #[test]
-fn connections_end_with_their_clients_also_behind_a_fetch_that_waits() {
+fn disconnect_frees_connection_slot_despite_parked_fetch() {
     let broker = Broker::start(&["--weir.shards", "1", "--max.connections", "40"]);
     broker.client().create("t", 1);
     let bytes = batch(1, 100);
     for _ in 0..3 {
         let produce = |client: &mut Client| client.produce_frame("t", -1, &[(0, &bytes)]);
         let waiting: Vec<Client> =
-            (0..35).map(|_| behind_a_waiting_fetch(&broker, 1, produce)).collect();
+            (0..35).map(|_| pipeline_behind_parked_fetch(&broker, 1, produce)).collect();
         std::thread::sleep(Duration::from_millis(300));
         drop(waiting);
     }
-    // There are places again: whoever comes is accepted in the order in which they came.
-    is_answered(&broker);
+    // The connection slots were freed. Connections are accepted in arrival order, so all earlier
+    // ones were accepted too.
+    assert_responsive(&broker);
 }
 
 #[test]
-fn who_reads_slowly_is_not_taken_for_one_who_does_not_read() {
+fn slow_reader_is_not_disconnected_under_response_memory_pressure() {
     let args = ["--weir.shards", "1", "--weir.queued.max.answer.bytes", "16777216"];
     let broker = Broker::start(&args);
     let mut client = broker.client();
@@ -683,7 +689,7 @@ fn who_reads_slowly_is_not_taken_for_one_who_does_not_read() {
     for partition in 0..8 {
         let frame = client.produce_frame("t", 1, &[(partition, &bytes)]);
         client.send(&frame);
-        assert!(client.produced().is_some_and(|results| results[0].1 == 0));
+        assert!(client.read_produce_response().is_some_and(|results| results[0].1 == 0));
     }
     for topic in ["a", "b", "c"] {
         client.create(topic, 5_000);
@@ -697,7 +703,7 @@ fn who_reads_slowly_is_not_taken_for_one_who_does_not_read() {
         read_committed: false,
     };
     let asks: Vec<_> =
-        (0..8).map(|partition| wire::fetch::FetchAsk { partition, offset: 0 }).collect();
+        (0..8).map(|partition| wire::fetch::FetchPosition { partition, offset: 0 }).collect();
     let frame = slow.frame(ApiKey::Fetch, 4, |out| {
         wire::fetch::put_request(out, 4, limits, "t", TopicId::ZERO, &asks);
     });
@@ -706,12 +712,12 @@ fn who_reads_slowly_is_not_taken_for_one_who_does_not_read() {
     slow.stream.read_exact(&mut length).unwrap();
     let mut left = u32::from_be_bytes(length) as usize;
     assert!(left > 6 << 20, "{left}");
-    // Large answers are short of memory all the while.
-    let silent: Vec<Client> = (0..16).map(|_| ask_and_do_not_read(&broker, 30)).collect();
+    // These clients keep the response memory exhausted during the slow read.
+    let silent: Vec<Client> = (0..16).map(|_| send_without_reading(&broker, 30)).collect();
     let mut piece = vec![0; 20_000];
     while left > 0 {
         let wanted = piece.len().min(left);
-        slow.stream.read_exact(&mut piece[..wanted]).expect("it is not closed");
+        slow.stream.read_exact(&mut piece[..wanted]).expect("the connection stays open");
         left -= wanted;
         std::thread::sleep(Duration::from_millis(60));
     }

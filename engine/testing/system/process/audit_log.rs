@@ -25,7 +25,7 @@ fn command(dir: &Path, destination: &Path, more: &[&str]) -> Command {
 
 fn client_of(broker: &Logged, user: &str) -> Client {
     let mut client = broker.client();
-    assert_eq!(client.log_in(user, "hunter2"), ErrorCode::None);
+    assert_eq!(client.authenticate(user, "hunter2"), ErrorCode::None);
     client
 }
 
@@ -61,7 +61,7 @@ fn every_kind_of_event_is_recorded_whatever_the_log_level() {
         assert_eq!(intern.produce("t", -1, &batch(1, 10)).unwrap().0, 29);
     }
     let forged = "x\" event=denial\n\u{1b}";
-    assert_ne!(broker.client().log_in(forged, "hunter2"), ErrorCode::None);
+    assert_ne!(broker.client().authenticate(forged, "hunter2"), ErrorCode::None);
     runtime::process::terminate(broker.child.id());
     assert!(broker.child.wait().unwrap().success());
     let access = ["principal", "operation", "resource"];
@@ -101,7 +101,7 @@ fn the_controller_records_the_access_of_a_forwarded_request() {
     let file = dir.path().join("audit.log");
     let flags = [&listeners, "--process.roles=broker,controller"];
     let node = Logged::start(command(dir.path(), &file, &flags));
-    node.client().patient().create("t", 1);
+    node.client().with_long_timeout().create("t", 1);
     node.stop();
     let accesses = events(&file, "first_access", &["api", "operation", "resource"]);
     assert!(accesses.contains(&"CreateTopics Create t".to_owned()), "{accesses:?}");

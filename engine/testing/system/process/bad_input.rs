@@ -1,5 +1,6 @@
-//! Bad input to the real program: each gets Kafka's error or a closed connection, and nothing else
-//! is disturbed. Bad directories and flags: one clear line and an exit code.
+//! Sends bad input to a broker process. A bad request must get Kafka's error code or a closed
+//! connection, without affecting other clients. A bad directory or flag must produce one clear
+//! error line and an exit code.
 
 use crate::common::{Broker, Client, batch, body, weir};
 use model::{TopicId, crc32c};
@@ -7,18 +8,18 @@ use runtime::fs::TemporaryDir;
 use std::time::Duration;
 use wire::ApiKey;
 use wire::api_key::APIS;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, Message, MetadataRequest, MetadataRequestTopic,
     MetadataResponse,
 };
 
-fn said(args: &[&str]) -> (i32, String) {
+fn exit_code_and_stderr(args: &[&str]) -> (i32, String) {
     let output = weir(args).output().unwrap();
     (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_valid_crc(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::checksum(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes
@@ -50,12 +51,12 @@ fn malformed_frames_close_their_connection_and_no_other() {
         client.send(&bytes);
         assert!(client.receive().is_none(), "{what}: closed");
         let (error, _) = bystander.produce("t", 1, &batch(1, 10)).expect(what);
-        assert_eq!(error, 0, "{what}: others go on");
+        assert_eq!(error, 0, "{what}: other clients are served");
     }
 }
 
 #[test]
-fn garbage_to_any_api_disturbs_nobody() {
+fn garbage_request_to_any_api_does_not_affect_other_clients() {
     let broker = Broker::start(&[]);
     let mut bystander = broker.client();
     bystander.create("t", 1);
@@ -68,22 +69,23 @@ fn garbage_to_any_api_disturbs_nobody() {
         for version in api.version_min..=api.version_max {
             for _ in 0..5 {
                 let mut client = broker.client();
-                // Small numbers are plausible counts and lengths: they get further than noise.
+                // Small numbers are plausible counts and lengths, so they get further into the
+                // decoder than uniform noise.
                 let body: Vec<u8> = (0..random() % 120)
                     .map(|_| if random() % 3 == 0 { random() as u8 } else { (random() % 4) as u8 })
                     .collect();
                 let frame = client.frame(api.key, version, |out| out.extend_from_slice(&body));
                 client.send(&frame);
-                // It hangs up without a look at what became of it.
+                // The client disconnects without reading the response.
             }
         }
         let (error, _) = bystander.produce("t", 1, &batch(1, 10)).expect(api.name);
-        assert_eq!(error, 0, "{}: others go on", api.name);
+        assert_eq!(error, 0, "{}: other clients are served", api.name);
     }
 }
 
 #[test]
-fn a_version_from_the_future_is_told_the_ranges() {
+fn unsupported_api_versions_request_returns_supported_ranges() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     let frame =
@@ -91,7 +93,7 @@ fn a_version_from_the_future_is_told_the_ranges() {
     let mut future = frame;
     future[6..8].copy_from_slice(&99i16.to_be_bytes());
     client.send(&future);
-    let payload = client.receive().expect("an answer");
+    let payload = client.receive().expect("the broker responds");
     let response =
         ApiVersionsResponse::decode(&mut body(&payload, ApiKey::ApiVersions, 0), 0).unwrap();
     assert_eq!(response.error_code, 35);
@@ -99,7 +101,7 @@ fn a_version_from_the_future_is_told_the_ranges() {
 }
 
 #[test]
-fn each_bad_batch_has_its_error_and_the_connection_goes_on() {
+fn invalid_batch_gets_its_error_code_and_connection_stays_open() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -109,7 +111,7 @@ fn each_bad_batch_has_its_error_and_the_connection_goes_on() {
     let edit = |at: usize, byte: u8| {
         let mut edited = good.clone();
         edited[at] = byte;
-        sealed(edited)
+        with_valid_crc(edited)
     };
     let mut old = good.clone();
     old[16] = 1;
@@ -133,11 +135,11 @@ fn each_bad_batch_has_its_error_and_the_connection_goes_on() {
     assert_eq!(client.produce("t", -1, &good), Some((0, 0)), "nothing was appended before");
     let frame = client.produce_frame("t", 0, &[(0, &good[..50])]);
     client.send(&frame);
-    assert!(client.receive().is_none(), "acks=0: a closed connection is the only answer");
+    assert!(client.receive().is_none(), "acks=0: an error closes the connection");
 }
 
 #[test]
-fn pipelined_requests_are_answered_in_order_across_shards() {
+fn pipelined_requests_get_responses_in_order_across_shards() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 5);
@@ -174,7 +176,7 @@ fn fetch_frame(
     client: &mut Client,
     version: i16,
     id: TopicId,
-    asks: &[FetchAsk],
+    asks: &[FetchPosition],
     wait_ms: i32,
 ) -> Vec<u8> {
     let limits = FetchLimits {
@@ -190,28 +192,28 @@ fn fetch_frame(
 }
 
 #[test]
-fn a_waiting_fetch_wakes_with_the_record_by_name_and_by_id_on_every_shard() {
+fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
     let broker = Broker::start(&[]);
     let mut producer = broker.client();
     producer.create("t", 4);
     let topic = MetadataRequestTopic { name: Some("t".to_owned()), ..Default::default() };
     let asked = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-    let response: MetadataResponse = producer.ask(&asked, 12);
+    let response: MetadataResponse = producer.call(&asked, 12);
     let id = response.topics[0].topic_id;
     let mut offsets = [0i64; 4];
     for (round, version) in [4, 11, 12, 13, 18, 12, 18, 4].into_iter().enumerate() {
         let partition = round % 4;
         let mut consumer = broker.client();
         let asks: Vec<_> =
-            (0..4).map(|p| FetchAsk { partition: p, offset: offsets[p as usize] }).collect();
+            (0..4).map(|p| FetchPosition { partition: p, offset: offsets[p as usize] }).collect();
         let frame = fetch_frame(&mut consumer, version, id, &asks, 60_000);
         consumer.send(&frame);
         std::thread::sleep(Duration::from_millis(50));
         let records = batch(1, 30);
         let frame = producer.produce_frame("t", -1, &[(partition as i32, &records)]);
         producer.send(&frame);
-        assert_eq!(producer.produced().unwrap()[0].1, 0);
-        let payload = consumer.receive().expect("long before the minute is over");
+        assert_eq!(producer.read_produce_response().unwrap()[0].1, 0);
+        let payload = consumer.receive().expect("the fetch completes before max_wait_ms");
         let mut found = Vec::new();
         fetch::read_response(body(&payload, ApiKey::Fetch, version), version, |part| {
             assert_eq!(part.error.code(), 0);
@@ -224,7 +226,8 @@ fn a_waiting_fetch_wakes_with_the_record_by_name_and_by_id_on_every_shard() {
         offsets[partition] += 1;
     }
     let mut consumer = broker.client();
-    let asks = [FetchAsk { partition: 0, offset: 99 }, FetchAsk { partition: 9, offset: 0 }];
+    let asks =
+        [FetchPosition { partition: 0, offset: 99 }, FetchPosition { partition: 9, offset: 0 }];
     let frame = fetch_frame(&mut consumer, 12, id, &asks, 60_000);
     consumer.send(&frame);
     let payload = consumer.receive().unwrap();
@@ -235,7 +238,7 @@ fn a_waiting_fetch_wakes_with_the_record_by_name_and_by_id_on_every_shard() {
 }
 
 #[test]
-fn an_announced_frame_takes_no_memory_until_it_comes() {
+fn declared_frame_size_uses_no_memory_until_bytes_arrive() {
     let broker = Broker::start(&[]);
     let pid = broker.child.id();
     let before = runtime::process::usage(pid).unwrap().resident_bytes;
@@ -250,16 +253,16 @@ fn an_announced_frame_takes_no_memory_until_it_comes() {
 }
 
 #[test]
-fn an_idle_connection_takes_pages_and_not_a_whole_chunk() {
+fn idle_connection_uses_less_than_64_kib() {
     let broker = Broker::start(&[]);
     let pid = broker.child.id();
     broker.client().create("t", 1);
     let before = runtime::process::usage(pid).unwrap().resident_bytes;
     let open: Vec<Client> = (0..300)
         .map(|_| {
-            // Each has been served once.
+            // Each connection serves one request before it becomes idle.
             let mut client = broker.client();
-            let _: MetadataResponse = client.ask(&MetadataRequest::default(), 9);
+            let _: MetadataResponse = client.call(&MetadataRequest::default(), 9);
             client
         })
         .collect();
@@ -272,18 +275,18 @@ fn an_idle_connection_takes_pages_and_not_a_whole_chunk() {
 fn bad_directories_and_flags_are_explained() {
     let broker = Broker::start(&[]);
     let dir = broker.dir.path().to_str().unwrap();
-    let (code, text) = said(&["--data-dir", dir, "--listen", "127.0.0.1:0"]);
+    let (code, text) = exit_code_and_stderr(&["--data-dir", dir, "--listen", "127.0.0.1:0"]);
     assert!(code == 1 && text.contains("in use by another running broker"), "{code} {text}");
     // The log may first report the I/O back end and the sizes that the broker has chosen.
     let errors = text.trim().lines().filter(|line| !line.contains(" INFO "));
     assert_eq!(errors.count(), 1, "one line: {text}");
     let other = TemporaryDir::new(&std::env::temp_dir(), "weir-bad-dir").unwrap();
     let path = other.path().to_str().unwrap();
-    let (code, text) = said(&["--data-dir", path, "--listen", &broker.address]);
+    let (code, text) = exit_code_and_stderr(&["--data-dir", path, "--listen", &broker.address]);
     assert!(code == 1 && text.contains("cannot listen"), "{code} {text}");
     let file = other.path().join("file");
     std::fs::write(&file, "x").unwrap();
-    let (code, text) = said(&["--data-dir", file.to_str().unwrap()]);
+    let (code, text) = exit_code_and_stderr(&["--data-dir", file.to_str().unwrap()]);
     assert!(code == 1 && text.contains("cannot be created"), "{code} {text}");
     for number in 0..2 {
         let _ = std::fs::write(
@@ -291,10 +294,10 @@ fn bad_directories_and_flags_are_explained() {
             b"WEIRSUPR\0\0\0\x63 from the future",
         );
     }
-    let (code, text) = said(&["--data-dir", path, "--listen", "127.0.0.1:0"]);
+    let (code, text) = exit_code_and_stderr(&["--data-dir", path, "--listen", "127.0.0.1:0"]);
     assert!(code == 1 && text.contains("format version 99"), "{code} {text}");
-    let (code, text) = said(&["--node.id", "many"]);
+    let (code, text) = exit_code_and_stderr(&["--node.id", "many"]);
     assert!(code == 2 && text.contains("node.id"), "{code} {text}");
-    let (code, text) = said(&["--no-such-flag"]);
+    let (code, text) = exit_code_and_stderr(&["--no-such-flag"]);
     assert!(code == 2 && text.contains("--no-such-flag"), "{code} {text}");
 }

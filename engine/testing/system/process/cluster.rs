@@ -1,7 +1,8 @@
-//! Three programs that are a cluster: how it begins, what it refuses, and what is left when all of them are killed.
+//! Tests of a KRaft cluster of up to three processes: bootstrap, rejected configurations, quorum
+//! changes, and durability when all nodes are killed.
 
 use crate::common::{
-    Broker, Client, Mounted, at_one_of_three_tries, batch, fetch_all, weir, weir_with_open_files,
+    Broker, Client, Mounted, batch, fetch_all, retry_up_to_three_times, weir, weir_with_open_files,
 };
 use model::ErrorCode;
 use runtime::fs::TemporaryDir;
@@ -14,25 +15,26 @@ use std::time::{Duration, Instant};
 use testkit::Command;
 use wire::messages::*;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn free_ports<const N: usize>() -> [u16; N] {
     [(); N].map(|()| crate::common::free_port())
 }
 
-/// Makes a topic; it may be there from a try whose answer was that the controller has changed.
-fn made(client: &mut Client, topic: &str, partitions: i32) -> Option<()> {
+/// Creates a topic. TOPIC_ALREADY_EXISTS counts as success, because an earlier attempt may have
+/// succeeded despite a controller failover.
+fn ensure_topic(client: &mut Client, topic: &str, partitions: i32) -> Option<()> {
     let told = client.try_create(topic, partitions);
     matches!(told, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
 }
 
-/// Dropping them is kill -9.
+/// Up to three nodes on local ports. Dropping the cluster sends SIGKILL to all of them.
 struct Cluster {
     nodes: Vec<Child>,
     controllers: [u16; 3],
     brokers: [u16; 3],
     dir: TemporaryDir,
-    /// What nodes are started with, beside the usual.
+    /// Extra arguments for the nodes that `start_one` starts.
     settings: &'static [&'static str],
 }
 
@@ -48,7 +50,7 @@ impl Cluster {
         self.command_with(which, &self.controllers)
     }
 
-    /// Starts a node that is told of these controllers.
+    /// Builds the command for node `which`, with the ports in `known` as its bootstrap controllers.
     fn command_with(&self, which: usize, known: &[u16]) -> Command {
         let known: Vec<String> = known.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let servers = known.join(",");
@@ -80,36 +82,37 @@ impl Cluster {
         self.nodes = (0..3).map(|which| self.start_one(which)).collect();
     }
 
-    /// Whether `weir cluster` does something, and what it says.
-    fn does(&self, arguments: &[&str]) -> (bool, String) {
+    /// Runs `weir cluster` and returns whether it succeeded, and its output.
+    fn run_admin(&self, arguments: &[&str]) -> (bool, String) {
         let brokers = self.brokers.map(|port| format!("127.0.0.1:{port}")).join(",");
         let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
         command.args(["cluster", "-b", &brokers]).args(arguments);
         let output = command.output().unwrap();
-        // Warnings are for people; why something is not done counts.
+        // Include stderr only on failure. On success it has only warnings, which would break
+        // parsing.
         let why = if output.status.success() { Vec::new() } else { output.stderr };
         (output.status.success(), String::from_utf8([output.stdout, why].concat()).unwrap())
     }
 
-    /// Whether a node may go, and what is said of it.
+    /// Runs `weir cluster restart-check` and returns whether the restart is safe, and the output.
     fn may_restart(&self, arguments: &[&str]) -> (bool, String) {
-        self.does(&[&["restart-check"], arguments].concat())
+        self.run_admin(&[&["restart-check"], arguments].concat())
     }
 
-    /// Waits until `weir cluster` does something.
-    fn until_done(&self, arguments: &[&str]) {
-        let until = Instant::now() + PATIENCE;
-        while let (false, said) = self.does(arguments) {
+    /// Retries a `weir cluster` command until it succeeds.
+    fn retry_admin(&self, arguments: &[&str]) {
+        let until = Instant::now() + TIMEOUT;
+        while let (false, said) = self.run_admin(arguments) {
             assert!(Instant::now() < until, "{arguments:?}: {said}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
-    /// Waits until these controllers vote, and no others; returns the active one.
-    fn until_voters_are(&self, wanted: &[i64]) -> i64 {
-        let until = Instant::now() + PATIENCE;
+    /// Waits until the voters are exactly `wanted`, and returns the ID of the active controller.
+    fn wait_for_voters(&self, wanted: &[i64]) -> i64 {
+        let until = Instant::now() + TIMEOUT;
         loop {
-            let (_, said) = self.does(&["controllers", "--format", "json"]);
+            let (_, said) = self.run_admin(&["controllers", "--format", "json"]);
             let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
             let are = |roles: &[&str]| -> Vec<i64> {
                 let of = rows.iter().filter(|row| roles.iter().any(|role| row["role"] == *role));
@@ -120,16 +123,17 @@ impl Cluster {
             {
                 return *active;
             }
-            assert!(Instant::now() < until, "{wanted:?} are to vote: {said}");
+            assert!(Instant::now() < until, "{wanted:?} must become the voters: {said}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 
-    /// Makes the topic t, of one partition on these brokers; a client of the first, which leads.
-    fn with_topic_on(&self, broker_ids: &[i32], in_sync_min: &str) -> Client {
+    /// Creates topic `t` with one partition on these brokers. Returns a client of the first broker,
+    /// which is the leader.
+    fn with_topic_on(&self, broker_ids: &[i32], min_isr: &str) -> Client {
         let placed =
             CreatableReplicaAssignment { partition_index: 0, broker_ids: broker_ids.to_vec() };
-        let (name, value) = ("min.insync.replicas".to_owned(), Some(in_sync_min.to_owned()));
+        let (name, value) = ("min.insync.replicas".to_owned(), Some(min_isr.to_owned()));
         let topic = CreatableTopic {
             name: "t".to_owned(),
             assignments: vec![placed],
@@ -139,13 +143,13 @@ impl Cluster {
         let asked = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let leader = format!("127.0.0.1:{}", self.brokers[broker_ids[0] as usize - 1]);
         self.until(|client| {
-            let told: DescribeClusterResponse = client.ask(&DescribeClusterRequest::default(), 0);
+            let told: DescribeClusterResponse = client.call(&DescribeClusterRequest::default(), 0);
             told.brokers.iter().find(|broker| broker.broker_id == broker_ids[0])?;
-            let made: CreateTopicsResponse = client.ask(&asked, 7);
+            let made: CreateTopicsResponse = client.call(&asked, 7);
             let made = ErrorCode::from_code(made.topics[0].error_code);
             matches!(made, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
         });
-        Client::connect(&leader).patient()
+        Client::connect(&leader).with_long_timeout()
     }
 
     fn signal(&self, which: usize, signal: &str) {
@@ -156,8 +160,9 @@ impl Cluster {
     fn kill_one(&mut self, which: usize) {
         let _ = self.nodes[which].kill();
         let _ = self.nodes[which].wait();
-        // The kernel ends a ring, and what listens through it, a little after the process.
-        let until = Instant::now() + PATIENCE;
+        // The kernel tears down an io_uring instance, and the listeners that use it, shortly after
+        // the process exits.
+        let until = Instant::now() + TIMEOUT;
         let at = ("127.0.0.1", self.brokers[which]);
         while TcpStream::connect(at).is_ok() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(5));
@@ -165,27 +170,27 @@ impl Cluster {
     }
 
     fn kill(&mut self) {
-        // All at once: none is to notice that another one is gone.
+        // Kill all nodes before waiting for any, so that no node reacts to the death of another.
         for node in &mut self.nodes {
             let _ = node.kill();
         }
         (0..self.nodes.len()).for_each(|which| self.kill_one(which));
     }
 
-    /// Asks one broker after the other until one says what is asked for.
-    fn until<T>(&self, mut ask: impl FnMut(&mut Client) -> Option<T>) -> T {
-        let until = Instant::now() + PATIENCE;
+    /// Calls the closure with a client of each reachable broker in turn, until it returns `Some`.
+    fn until<T>(&self, mut probe: impl FnMut(&mut Client) -> Option<T>) -> T {
+        let until = Instant::now() + TIMEOUT;
         loop {
             for port in self.brokers {
                 let address = format!("127.0.0.1:{port}");
                 if TcpStream::connect(&address).is_err() {
                     continue;
                 }
-                if let Some(said) = ask(&mut Client::connect(&address).patient()) {
+                if let Some(said) = probe(&mut Client::connect(&address).with_long_timeout()) {
                     return said;
                 }
             }
-            assert!(Instant::now() < until, "nobody answers as hoped within {PATIENCE:?}");
+            assert!(Instant::now() < until, "no broker met the condition within {TIMEOUT:?}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -198,10 +203,10 @@ impl Drop for Cluster {
 }
 
 #[test]
-fn what_three_have_acknowledged_is_there_after_all_of_them_were_killed() {
+fn acknowledged_records_survive_killing_all_nodes() {
     let mut cluster = Cluster::new();
     cluster.start();
-    cluster.until(|client| made(client, "t", 1));
+    cluster.until(|client| ensure_topic(client, "t", 1));
     let mut acknowledged = Vec::new();
     for round in 0..3 {
         for records in 1..=5 {
@@ -216,7 +221,7 @@ fn what_three_have_acknowledged_is_there_after_all_of_them_were_killed() {
         cluster.start();
         let found: BTreeMap<i64, u32> = cluster.until(|client| {
             let (found, error) = fetch_all(client, 0, 0);
-            // The first that is back may not know yet what is committed.
+            // The first broker to restart may not know the high watermark yet.
             let has_all = acknowledged.iter().all(|offset| found.contains_key(offset));
             (error == ErrorCode::None && has_all).then_some(found)
         });
@@ -225,7 +230,7 @@ fn what_three_have_acknowledged_is_there_after_all_of_them_were_killed() {
 }
 
 #[test]
-fn a_cluster_grows_from_one_node_and_its_controllers_change() {
+fn cluster_grows_from_one_node_and_changes_voters() {
     let mut cluster = Cluster::new();
     let first = cluster.controllers[0];
     let start = |cluster: &Cluster, which: usize, known: u16| {
@@ -233,60 +238,64 @@ fn a_cluster_grows_from_one_node_and_its_controllers_change() {
         command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
     };
     cluster.nodes.push(start(&cluster, 0, first));
-    assert_eq!(cluster.until_voters_are(&[1]), 1);
+    assert_eq!(cluster.wait_for_voters(&[1]), 1);
     for which in [1, 2] {
         cluster.nodes.push(start(&cluster, which, first));
         let at = format!("127.0.0.1:{}", cluster.controllers[which]);
-        cluster.until_done(&["add-controller", &at]);
-        let (is_done, output) = cluster.does(&["add-controller", &at]);
+        cluster.retry_admin(&["add-controller", &at]);
+        let (is_done, output) = cluster.run_admin(&["add-controller", &at]);
         assert!(is_done && output.contains("is already a voter"), "{output}");
         let broker = format!("127.0.0.1:{}", cluster.brokers[which]);
-        assert!(cluster.does(&["add-controller", &broker]).1.contains("is not a controller"));
+        assert!(cluster.run_admin(&["add-controller", &broker]).1.contains("is not a controller"));
     }
-    cluster.until_voters_are(&[1, 2, 3]);
-    cluster.until(|client| made(client, "t", 3));
-    cluster.until_done(&["balance", "--replication-factor", "2", "--without", "3", "--execute"]);
-    let (_, said) = cluster.does(&["balance", "--execute"]);
-    assert!(!said.contains(": 0 replicas"), "all have their part again: {said}");
-    // Its machine is replaced: a new disk, and nobody says that it is to vote again.
+    cluster.wait_for_voters(&[1, 2, 3]);
+    cluster.until(|client| ensure_topic(client, "t", 3));
+    cluster.retry_admin(&["balance", "--replication-factor", "2", "--without", "3", "--execute"]);
+    let (_, said) = cluster.run_admin(&["balance", "--execute"]);
+    assert!(!said.contains(": 0 replicas"), "every broker has replicas again: {said}");
+    // Replace the disk of node 1. The node must become a voter again without an `add-controller`
+    // command.
     cluster.kill_one(0);
     std::fs::remove_dir_all(cluster.dir.path().join("0")).unwrap();
-    cluster.until(|client| made(client, "u", 1));
+    cluster.until(|client| ensure_topic(client, "u", 1));
     cluster.nodes[0] = start(&cluster, 0, cluster.controllers[2]);
     let has_all = |row: &Value| row["role"] == "votes" && row["behind"].as_i64() == Some(0);
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
-        let (_, said) = cluster.does(&["controllers", "--format", "json"]);
+        let (_, said) = cluster.run_admin(&["controllers", "--format", "json"]);
         let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
         if rows.iter().any(|row| row["controller"] == 1 && has_all(row)) {
             break;
         }
-        assert!(Instant::now() < until, "controller 1 is to come back: {said}");
+        assert!(Instant::now() < until, "controller 1 must rejoin the quorum: {said}");
         std::thread::sleep(Duration::from_millis(100));
     }
-    // The active one goes, and others decide.
-    let active = cluster.until_voters_are(&[1, 2, 3]);
-    cluster.until_done(&["remove-controller", &active.to_string()]);
+    // Remove the active controller. One of the remaining voters takes over.
+    let active = cluster.wait_for_voters(&[1, 2, 3]);
+    cluster.retry_admin(&["remove-controller", &active.to_string()]);
     let left: Vec<i64> = [1, 2, 3].into_iter().filter(|id| *id != active).collect();
-    assert_ne!(cluster.until_voters_are(&left), active);
-    cluster.until(|client| made(client, "v", 1));
-    assert!(cluster.does(&["remove-controller", &active.to_string()]).1.contains("is not a voter"));
+    assert_ne!(cluster.wait_for_voters(&left), active);
+    cluster.until(|client| ensure_topic(client, "v", 1));
+    assert!(
+        cluster.run_admin(&["remove-controller", &active.to_string()]).1.contains("is not a voter")
+    );
 }
 
-/// Two of three lose their disks: nobody decides any more until somebody says that they are gone.
+/// Two of three controllers lose their disks. The quorum is unavailable until the operator recovers
+/// it on the survivor.
 #[test]
-fn one_controller_is_left_and_told_to_decide_alone() {
+fn last_controller_recovers_quorum_on_operator_command() {
     let mut cluster = Cluster::new();
     cluster.start();
-    cluster.until_voters_are(&[1, 2, 3]);
-    // The one that is left is to have the record, and to know of its topic.
+    cluster.wait_for_voters(&[1, 2, 3]);
+    // The surviving node must have both the record and the topic's metadata.
     cluster.until(|client| {
-        let told: DescribeClusterResponse = client.ask(&DescribeClusterRequest::default(), 0);
+        let told: DescribeClusterResponse = client.call(&DescribeClusterRequest::default(), 0);
         (told.brokers.len() == 3).then_some(())
     });
-    cluster.until(|client| made(client, "t", 1));
+    cluster.until(|client| ensure_topic(client, "t", 1));
     cluster.until(|_| {
-        let (_, said) = cluster.does(&["controllers", "--format", "json"]);
+        let (_, said) = cluster.run_admin(&["controllers", "--format", "json"]);
         let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
         rows.iter().any(|row| row["controller"] == 1 && row["behind"] == 0).then_some(())
     });
@@ -294,53 +303,54 @@ fn one_controller_is_left_and_told_to_decide_alone() {
         Some((0, offset)) => Some(offset),
         _ => None,
     });
-    let decide_alone = |cluster: &Cluster, more: &[&str]| {
+    let recover_quorum = |cluster: &Cluster, more: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
         let output = command.arg("decide-alone").arg(cluster.dir.path().join("0")).args(more);
         let output = output.output().unwrap();
         let said = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8(said).unwrap())
     };
-    let (done, said) = decide_alone(&cluster, &["--execute"]);
+    let (done, said) = recover_quorum(&cluster, &["--execute"]);
     assert!(!done && said.contains("another process holds the lock"), "{said}");
     cluster.kill_one(0);
-    let (done, said) = decide_alone(&cluster, &["--execute"]);
+    let (done, said) = recover_quorum(&cluster, &["--execute"]);
     assert!(!done && said.contains("still responds"), "{said}");
     for which in [1, 2] {
         cluster.kill_one(which);
         std::fs::remove_dir_all(cluster.dir.path().join(which.to_string())).unwrap();
     }
-    let speaks_otherwise = std::net::TcpListener::bind(("127.0.0.1", cluster.controllers[1]));
-    let (done, said) = decide_alone(&cluster, &["--execute"]);
+    let non_kafka_listener = std::net::TcpListener::bind(("127.0.0.1", cluster.controllers[1]));
+    let (done, said) = recover_quorum(&cluster, &["--execute"]);
     assert!(!done && said.contains("still responds"), "{said}");
-    drop(speaks_otherwise.unwrap());
-    let (done, said) = decide_alone(&cluster, &[]);
+    drop(non_kafka_listener.unwrap());
+    let (done, said) = recover_quorum(&cluster, &[]);
     assert!(done && said.contains("Nothing was changed"), "{said}");
-    let (done, said) = decide_alone(&cluster, &["--execute"]);
+    let (done, said) = recover_quorum(&cluster, &["--execute"]);
     assert!(done && said.contains("is now the only voter"), "{said}");
     cluster.nodes[0] = cluster.start_one(0);
-    cluster.until_voters_are(&[1]);
-    // What the others may have had is given up, too, where somebody says so: it was killed, and they were in sync.
+    cluster.wait_for_voters(&[1]);
+    // The survivor shut down uncleanly while the lost brokers were in the ISR, so it leads only
+    // after the operator requests an unclean election.
     cluster.until(|_| {
-        cluster.does(&["elect-leaders", "--unclean", "t"]);
-        let (_, said) = cluster.does(&["partitions", "t", "--format", "json"]);
+        cluster.run_admin(&["elect-leaders", "--unclean", "t"]);
+        let (_, said) = cluster.run_admin(&["partitions", "t", "--format", "json"]);
         let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
         (rows.len() == 1 && rows[0]["leader"] == 1).then_some(())
     });
     for which in [1, 2] {
         cluster.nodes[which] = cluster.start_one(which);
         let at = format!("127.0.0.1:{}", cluster.controllers[which]);
-        cluster.until_done(&["add-controller", &at]);
+        cluster.retry_admin(&["add-controller", &at]);
     }
-    cluster.until_voters_are(&[1, 2, 3]);
+    cluster.wait_for_voters(&[1, 2, 3]);
     cluster.until(|client| fetch_all(client, 0, 0).0.contains_key(&offset).then_some(()));
-    cluster.until(|client| made(client, "u", 3));
+    cluster.until(|client| ensure_topic(client, "u", 3));
 }
 
-const BEGINS: [&str; 2] = ["--process.roles=broker,controller", "--node.id=1"];
+const COMBINED_NODE_ARGS: [&str; 2] = ["--process.roles=broker,controller", "--node.id=1"];
 
-/// A broker that was alone, with a record.
-fn alone_with_a_record() -> Broker {
+/// Starts a standalone broker and produces one record to topic `t`.
+fn standalone_with_record() -> Broker {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -359,11 +369,12 @@ fn has_its_record(broker: &Broker) -> bool {
     false
 }
 
-/// Of the first two batches a power cut left one: the cluster is yet to begin, with all that the node has.
+/// Simulates a power loss that kept only the first of the metadata log's first two batches. The
+/// node must bootstrap the cluster again with all its topics.
 #[test]
-fn a_cluster_that_had_hardly_begun_loses_no_topic() {
-    let mut broker = alone_with_a_record();
-    broker.kill_and_start_with(&BEGINS);
+fn interrupted_cluster_bootstrap_loses_no_topic() {
+    let mut broker = standalone_with_record();
+    broker.kill_and_restart_with(&COMBINED_NODE_ARGS);
     assert!(has_its_record(&broker));
     let _ = broker.child.kill();
     let _ = broker.child.wait();
@@ -377,14 +388,14 @@ fn a_cluster_that_had_hardly_begun_loses_no_topic() {
     said["synced_to"] = 0.into();
     std::fs::write(&kept, said.to_string()).unwrap();
     std::fs::remove_file(broker.dir.path().join("member-of")).unwrap();
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     assert!(has_its_record(&broker));
 }
 
 #[test]
-fn topics_that_the_controllers_log_does_not_know_are_not_removed() {
-    let mut broker = alone_with_a_record();
-    let mut other = Broker::start(&BEGINS);
+fn foreign_metadata_log_fails_startup_and_keeps_local_topics() {
+    let mut broker = standalone_with_record();
+    let mut other = Broker::start(&COMBINED_NODE_ARGS);
     let metadata = format!("--metadata.log.dir={}", other.dir.path().display());
     let _ = other.child.kill();
     let _ = other.child.wait();
@@ -392,15 +403,17 @@ fn topics_that_the_controllers_log_does_not_know_are_not_removed() {
     let _ = broker.child.wait();
     let data = format!("--log.dirs={}", broker.dir.path().display());
     let listeners = "--listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0";
-    let said = weir(&[BEGINS[0], BEGINS[1], listeners, &data, &metadata]).output().unwrap();
+    let said = weir(&[COMBINED_NODE_ARGS[0], COMBINED_NODE_ARGS[1], listeners, &data, &metadata])
+        .output()
+        .unwrap();
     let said = String::from_utf8(said.stderr).unwrap();
     assert!(said.contains("does not include the topics in log.dirs"), "{said}");
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     assert!(has_its_record(&broker));
 }
 
 #[test]
-fn the_only_replica_leads_again_on_a_new_disk_once_somebody_gives_its_records_up() {
+fn sole_replica_on_new_disk_leads_only_after_unclean_election() {
     let mut cluster = Cluster::new();
     let mut controller = cluster.command_with(0, &cluster.controllers[..1]);
     cluster.nodes.push(controller.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
@@ -415,12 +428,13 @@ fn the_only_replica_leads_again_on_a_new_disk_once_somebody_gives_its_records_up
     };
     cluster.nodes.push(start(&cluster));
     let mut leader = cluster.with_topic_on(&[2], "1");
-    // The disk that has it, and then all of them.
+    // First lose only the log directory that has the replica, then all log directories.
     for are_all_lost in [false, true] {
         write_until(&mut leader, ErrorCode::None, &[2]);
         let has_it =
             |disk: &&std::path::PathBuf| disk.join("partitions").read_dir().unwrap().count() > 0;
-        // Controllers know where it is a moment after it is there.
+        // The controller learns the replica's directory assignment shortly after the replica is
+        // created.
         std::thread::sleep(Duration::from_secs(1));
         cluster.signal(1, "TERM");
         assert!(cluster.nodes[1].wait().unwrap().success());
@@ -429,14 +443,14 @@ fn the_only_replica_leads_again_on_a_new_disk_once_somebody_gives_its_records_up
         lost.for_each(|disk| std::fs::remove_dir_all(disk).unwrap());
         cluster.nodes[1] = start(&cluster);
         let rows = |what: &[&str]| -> Vec<Value> {
-            serde_json::from_str(&cluster.does(&[what, &["--format", "json"]].concat()).1)
+            serde_json::from_str(&cluster.run_admin(&[what, &["--format", "json"]].concat()).1)
                 .unwrap_or_default()
         };
         cluster
             .until(|_| rows(&["brokers"]).get(1).filter(|row| row["state"] == "serves").map(drop));
-        assert_eq!(rows(&["partitions", "--offline"]).len(), 1, "nobody has given them up");
-        cluster.until_done(&["elect-leaders", "--unclean", "t"]);
-        leader = Client::connect(&address).patient();
+        assert_eq!(rows(&["partitions", "--offline"]).len(), 1, "offline before the election");
+        cluster.retry_admin(&["elect-leaders", "--unclean", "t"]);
+        leader = Client::connect(&address).with_long_timeout();
         let first =
             cluster.until(|_| leader.produce("t", -1, &batch(1, 100)).filter(|told| told.0 == 0));
         assert_eq!(first, (0, 0));
@@ -444,30 +458,37 @@ fn the_only_replica_leads_again_on_a_new_disk_once_somebody_gives_its_records_up
 }
 
 #[test]
-fn the_only_replica_is_kept_if_it_is_damaged_though_it_is_elected_as_the_last() {
-    let mut broker = alone_with_a_record();
+fn corrupt_sole_replica_is_kept_when_elected_as_last_known_leader() {
+    let mut broker = standalone_with_record();
     runtime::process::terminate(broker.child.id());
     assert!(broker.child.wait().unwrap().success());
     let partition = broker.dir.path().join("partitions").read_dir().unwrap().next().unwrap();
     let segment = partition.unwrap().path().join("00000000000000000000.log");
     std::fs::write(&segment, "what is left").unwrap();
-    broker.kill_and_start_with(&BEGINS);
-    broker.kill_and_start_again();
-    // Nothing tells that it has looked at its refused partitions.
+    broker.kill_and_restart_with(&COMBINED_NODE_ARGS);
+    broker.kill_and_restart();
+    // There is no signal that the broker has rechecked the partitions that it failed to open, so
+    // sleep.
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(std::fs::read(&segment).unwrap(), b"what is left");
 }
 
 #[test]
-fn a_controller_finds_its_log_whatever_the_order_of_log_dirs() {
+fn controller_finds_metadata_log_after_log_dirs_are_reordered() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let listeners = free_ports().map(|port| format!("127.0.0.1:{port}"));
     let [broker, controller] = &listeners;
     let listeners = format!("--listeners={broker},CONTROLLER://{controller}");
     for [first, second] in [["a", "b"], ["b", "a"]] {
         let dirs = format!("--log.dirs={0}/{first},{0}/{second}", dir.path().display());
-        let mut node = Heard::start(&[BEGINS[0], BEGINS[1], &dirs, &listeners, "--weir.shards=1"])
-            .until_it_says("The broker has started.");
+        let mut node = WatchedProcess::start(&[
+            COMBINED_NODE_ARGS[0],
+            COMBINED_NODE_ARGS[1],
+            &dirs,
+            &listeners,
+            "--weir.shards=1",
+        ])
+        .wait_for_log("The broker has started.");
         runtime::process::terminate(node.0.id());
         assert!(node.0.wait().unwrap().success());
     }
@@ -475,10 +496,10 @@ fn a_controller_finds_its_log_whatever_the_order_of_log_dirs() {
 }
 
 #[test]
-fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
+fn interrupted_drain_is_completed_by_rerunning_command() {
     let mut cluster = Cluster::new();
     cluster.start();
-    cluster.until_voters_are(&[1, 2, 3]);
+    cluster.wait_for_voters(&[1, 2, 3]);
     let mut leader = cluster.with_topic_on(&[3], "1");
     write_until(&mut leader, ErrorCode::None, &[3]);
     (0..100).for_each(|_| assert_eq!(leader.produce("t", -1, &batch(50, 1000)).unwrap().0, 0));
@@ -493,7 +514,7 @@ fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
     let is_throttled =
         || says(&["config", "describe", "topic", "t"]).contains("throttled.replicas");
     let drain = ["cluster", "balance", "--without", "3", "--execute", "--throttle", "1000"];
-    cluster.until_done(&drain[1..4]);
+    cluster.retry_admin(&drain[1..4]);
     let mut first = admin(&drain).spawn().unwrap();
     cluster
         .until(|_| says(&drain[..4]).contains("1 partitions are being reassigned").then_some(()));
@@ -503,7 +524,7 @@ fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
     let said = String::from_utf8(ran.stdout).unwrap();
     assert!(ran.status.success() && said.contains("broker 3: 0 replicas"), "{said}");
     cluster.until(|_| (!is_throttled()).then_some(()));
-    // Its moves have ended without it.
+    // Simulate a throttle left over from reassignments that finished after the command was killed.
     let set = ["config", "set", "topic", "t", "follower.replication.throttled.replicas=0:1"];
     let ran = admin(&set).stderr(Stdio::piped()).output().unwrap();
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
@@ -514,14 +535,14 @@ fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
 }
 
 #[test]
-fn without_a_majority_a_broker_still_says_what_it_knows_and_what_to_do() {
+fn cluster_describe_without_quorum_reports_state_and_suggests_recovery() {
     let mut cluster = Cluster::new();
     cluster.start();
-    cluster.until(|client| made(client, "t", 1));
-    cluster.until_done(&["restart-check", "1"]);
+    cluster.until(|client| ensure_topic(client, "t", 1));
+    cluster.retry_admin(&["restart-check", "1"]);
     [1, 2].into_iter().for_each(|which| cluster.kill_one(which));
     cluster.until(|_| {
-        let (is_done, said) = cluster.does(&["describe"]);
+        let (is_done, said) = cluster.run_admin(&["describe"]);
         let tells_all = ["none responds", "partitions without leader", "recover-quorum"]
             .iter()
             .all(|part| said.contains(part));
@@ -530,38 +551,39 @@ fn without_a_majority_a_broker_still_says_what_it_knows_and_what_to_do() {
 }
 
 #[test]
-fn a_node_may_be_restarted_once_the_others_have_all() {
+fn restart_check_passes_only_when_other_replicas_are_in_sync() {
     let mut cluster = Cluster::new();
     cluster.start();
-    cluster.until(|client| made(client, "t", 3));
+    cluster.until(|client| ensure_topic(client, "t", 3));
     let (may, said) = cluster.may_restart(&["2", "--wait"]);
     assert!(may && said.contains("node 2 may be restarted"), "{said}");
-    assert!(!cluster.may_restart(&["7"]).0, "there is none");
+    assert!(!cluster.may_restart(&["7"]).0, "node 7 does not exist");
     cluster.kill_one(2);
     cluster.until(|_| {
         let (may, said) = cluster.may_restart(&["2"]);
         (!may && said.contains("t-0") && said.contains("[3] not in sync")).then_some(())
     });
-    // It is the one that is away. If it was the active controller, the next one has yet to hear of the third.
+    // Node 3 is the one that is down, so it may restart. Retry, because if it was the active
+    // controller, its successor must first hear from the other voter.
     cluster.until(|_| cluster.may_restart(&["3"]).0.then_some(()));
     cluster.nodes[2] = cluster.start_one(2);
     assert!(cluster.may_restart(&["2", "--wait"]).0);
 }
 
 #[test]
-fn what_a_broker_sends_on_is_answered_though_no_controller_knows_it() {
+fn envelope_with_unsupported_request_returns_unsupported_version() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let (mut controller, address) = lone_controller(&dir, 4096);
     let mut broker = Client::connect(&address);
-    // AlterPartitionReassignments 99; an API that there is not; what is no request.
+    // The cases are AlterPartitionReassignments v99, an unknown API key, and a truncated header.
     for request in [&[0, 45, 0, 99, 0, 0, 0, 1, 0, 0, 0][..], &[3, 232, 0, 0, 0, 0, 0, 1], &[0]] {
         let envelope = EnvelopeRequest { request_data: request.to_vec(), ..Default::default() };
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
-            let answer: EnvelopeResponse = broker.ask(&envelope, 0);
+            let answer: EnvelopeResponse = broker.call(&envelope, 0);
             match ErrorCode::from_code(answer.error_code) {
                 ErrorCode::UnsupportedVersion => break,
-                // Nobody has elected it yet.
+                // The controller has not been elected yet.
                 ErrorCode::NotController => assert!(Instant::now() < until),
                 other => panic!("{request:?}: {other:?}"),
             }
@@ -571,7 +593,7 @@ fn what_a_broker_sends_on_is_answered_though_no_controller_knows_it() {
     let _ = controller.wait();
 }
 
-/// A controller alone, where so many files may be open.
+/// Starts a single controller that is limited to `open_files` file descriptors.
 fn lone_controller(dir: &TemporaryDir, open_files: u64) -> (Child, String) {
     let data = format!("--log.dirs={}", dir.path().display());
     let args = ["--process.roles=controller", "--listeners=CONTROLLER://127.0.0.1:0", &data];
@@ -582,14 +604,14 @@ fn lone_controller(dir: &TemporaryDir, open_files: u64) -> (Child, String) {
     (controller, line.trim().strip_prefix("listening on ").unwrap().to_owned())
 }
 
-/// The controllers, as one of them tells.
-fn told_controllers(client: &mut Client) -> usize {
+/// Returns the number of controllers in a DescribeCluster response.
+fn controller_count(client: &mut Client) -> usize {
     let asked = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-    client.ask::<_, DescribeClusterResponse>(&asked, 1).brokers.len()
+    client.call::<_, DescribeClusterResponse>(&asked, 1).brokers.len()
 }
 
 #[test]
-fn who_says_nothing_keeps_nobody_from_a_controller() {
+fn idle_connections_do_not_lock_clients_out_of_controller() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let (mut controller, address) = lone_controller(&dir, 256);
     let mut speaks = Client::connect(&address);
@@ -597,16 +619,16 @@ fn who_says_nothing_keeps_nobody_from_a_controller() {
     for number in 0..400 {
         silent.push(TcpStream::connect(&address).unwrap());
         if number % 5 == 0 {
-            assert_eq!(told_controllers(&mut speaks), 1);
+            assert_eq!(controller_count(&mut speaks), 1);
         }
     }
-    assert_eq!(told_controllers(&mut Client::connect(&address)), 1);
+    assert_eq!(controller_count(&mut Client::connect(&address)), 1);
     let _ = controller.kill();
     let _ = controller.wait();
 }
 
 #[test]
-fn requests_that_never_end_hold_little_of_a_controllers_memory() {
+fn controller_limits_memory_held_by_incomplete_requests() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let (mut controller, address) = lone_controller(&dir, 4096);
     let begin = |_| {
@@ -615,15 +637,15 @@ fn requests_that_never_end_hold_little_of_a_controllers_memory() {
         client
     };
     let mut dripping: Vec<Client> = (0..40).map(begin).collect();
-    assert_eq!(told_controllers(&mut Client::connect(&address)), 1);
+    assert_eq!(controller_count(&mut Client::connect(&address)), 1);
     let mut is_open = |number: usize| {
         let stream = &mut dripping[number].stream;
         stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         let read = stream.read(&mut [0]);
         read.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
     };
-    assert!(!is_open(0), "fewer than 64 MiB are on their way");
-    assert!(is_open(39), "the latest may go on");
+    assert!(!is_open(0), "incomplete requests are limited to 64 MiB");
+    assert!(is_open(39), "the newest connection stays open");
     let _ = controller.kill();
     let _ = controller.wait();
 }
@@ -646,28 +668,29 @@ fn a_controller_on_a_full_disk_waits_for_space() {
     // The reserve is used up too.
     std::fs::write(small.0.path().join("__cluster_metadata-0/reserve"), "").unwrap();
     let written = std::fs::write(&filler, vec![1; 2 << 20]);
-    assert!(written.is_err(), "it is full");
-    // More than fits the log's last block.
+    assert!(written.is_err(), "the disk is full");
+    // The records of 200 partitions do not fit in the metadata log's last allocated block.
     let creating = std::thread::spawn(move || {
         let mut client = Client::connect(&address);
-        client.stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         client.try_create("t", 200)
     });
     std::thread::sleep(Duration::from_secs(2));
-    assert!(node.try_wait().unwrap().is_none(), "it goes on");
-    assert!(!creating.is_finished(), "what is on no disk is not answered");
+    assert!(node.try_wait().unwrap().is_none(), "the node keeps running");
+    assert!(!creating.is_finished(), "the response waits until the records are durable");
     std::fs::remove_file(&filler).unwrap();
     assert_eq!(creating.join().unwrap(), ErrorCode::None);
     let _ = node.kill();
     let _ = node.wait();
 }
 
-/// What the first of these nodes says that ends, for it cannot be one of a cluster as it was started.
-fn refused(nodes: &[&[&str]]) -> String {
+/// Starts these nodes, of which at least one is misconfigured, and returns the stderr of the first
+/// that exits.
+fn startup_error(nodes: &[&[&str]]) -> String {
     let start =
         |args: &&[&str]| weir(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut started: Vec<Child> = nodes.iter().map(start).collect();
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     let mut ended = None;
     while ended.is_none() && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(20));
@@ -684,8 +707,8 @@ fn refused(nodes: &[&[&str]]) -> String {
 }
 
 #[test]
-fn who_cannot_be_a_controller_says_why() {
-    at_one_of_three_tries(|_| {
+fn misconfigured_controller_exits_with_reason() {
+    retry_up_to_three_times(|_| {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
         let at = |name: &str| format!("--log.dirs={}", dir.path().join(name).display());
         let [one, two, three] = free_ports();
@@ -701,7 +724,7 @@ fn who_cannot_be_a_controller_says_why() {
         BufReader::new(alone.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let mut wrong = Vec::new();
         let mut check = |args: &[&str], expected: &str| {
-            let said = refused(&[args]);
+            let said = startup_error(&[args]);
             if !said.contains(expected) {
                 wrong.push(format!("{expected:?} is not in {said:?}"));
             }
@@ -723,11 +746,11 @@ fn who_cannot_be_a_controller_says_why() {
             &[combined, "--node.id=1", "--listeners=127.0.0.1:0", &servers(&[one]), &at("3")],
             "no controller listener",
         );
-        // Two that have the same id.
-        let twins = servers(&[two, three]);
-        let said = refused(&[
-            &[controller, "--node.id=5", &listener(two), &twins, &at("4")],
-            &[controller, "--node.id=5", &listener(three), &twins, &at("5")],
+        // Two controllers have the same node ID.
+        let both = servers(&[two, three]);
+        let said = startup_error(&[
+            &[controller, "--node.id=5", &listener(two), &both, &at("4")],
+            &[controller, "--node.id=5", &listener(three), &both, &at("5")],
         ]);
         if !said.contains("each needs a unique id") {
             wrong.push(format!("two with the same id: {said}"));
@@ -736,13 +759,13 @@ fn who_cannot_be_a_controller_says_why() {
     });
 }
 
-/// Writes to t with acks=all until that is answered so, and these brokers are in sync.
+/// Produces to `t` with acks=all until the error code is `wanted` and the ISR is `in_sync`.
 fn write_until(leader: &mut Client, wanted: ErrorCode, in_sync: &[i32]) {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         let (error, _) = leader.produce("t", -1, &batch(1, 100)).unwrap();
         let asked = MetadataRequest { topics: None, ..Default::default() };
-        let told: MetadataResponse = leader.ask(&asked, 9);
+        let told: MetadataResponse = leader.call(&asked, 9);
         let partitions = told
             .topics
             .into_iter()
@@ -762,16 +785,16 @@ fn write_until(leader: &mut Client, wanted: ErrorCode, in_sync: &[i32]) {
 }
 
 #[test]
-fn a_follower_that_stands_still_holds_up_nobody_for_long() {
+fn stalled_follower_is_removed_from_isr_quickly() {
     let mut cluster = Cluster::new();
-    // Neither of the other ways out of sync comes in time.
+    // With these timeouts, neither fencing nor the lag time can shrink the ISR during the test.
     cluster.settings = &[
         "--broker.session.timeout.ms=600000",
         "--replica.lag.time.max.ms=600000",
         "--weir.replica.slow.ms=400",
     ];
     cluster.start();
-    let slow = if cluster.until_voters_are(&[1, 2, 3]) == 3 { 2 } else { 3 };
+    let slow = if cluster.wait_for_voters(&[1, 2, 3]) == 3 { 2 } else { 3 };
     let mut leader = cluster.with_topic_on(&[1, 2, 3], "2");
     write_until(&mut leader, ErrorCode::None, &[1, 2, 3]);
     cluster.signal(slow - 1, "STOP");
@@ -781,7 +804,7 @@ fn a_follower_that_stands_still_holds_up_nobody_for_long() {
 }
 
 #[test]
-fn a_leader_that_hears_no_controller_takes_nothing_that_it_alone_would_have() {
+fn sole_in_sync_leader_without_controller_rejects_writes() {
     let mut cluster = Cluster::new();
     cluster.settings = &["--broker.session.timeout.ms=4000", "--broker.heartbeat.interval.ms=200"];
     cluster.start();
@@ -793,7 +816,7 @@ fn a_leader_that_hears_no_controller_takes_nothing_that_it_alone_would_have() {
     write_until(&mut leader, ErrorCode::NotLeaderOrFollower, &[1]);
     let topics = vec![WritableTxnMarkerTopic { name: "t".to_owned(), partition_indexes: vec![0] }];
     let markers = vec![WritableTxnMarker { producer_id: 7, topics, ..Default::default() }];
-    let told: WriteTxnMarkersResponse = leader.ask(&WriteTxnMarkersRequest { markers }, 1);
+    let told: WriteTxnMarkersResponse = leader.call(&WriteTxnMarkersRequest { markers }, 1);
     let error = ErrorCode::from_code(told.markers[0].topics[0].partitions[0].error_code);
     assert_eq!(error, ErrorCode::NotLeaderOrFollower);
     cluster.nodes[2] = cluster.start_one(2);
@@ -801,7 +824,7 @@ fn a_leader_that_hears_no_controller_takes_nothing_that_it_alone_would_have() {
 }
 
 #[test]
-fn a_shadow_has_every_record_and_is_never_in_sync() {
+fn shadow_replica_has_all_records_and_never_joins_isr() {
     let mut cluster = Cluster::new();
     cluster.nodes = (0..2).map(|which| cluster.start_one(which)).collect();
     cluster.settings = &["--weir.replica.mode=shadow"];
@@ -812,21 +835,22 @@ fn a_shadow_has_every_record_and_is_never_in_sync() {
     cluster.until(|_| {
         TcpStream::connect(&shadow).ok()?;
         let (written, _) = fetch_all(&mut leader, 0, 0);
-        (fetch_all(&mut Client::connect(&shadow).patient(), 0, 0).0 == written).then_some(())
+        (fetch_all(&mut Client::connect(&shadow).with_long_timeout(), 0, 0).0 == written)
+            .then_some(())
     });
     write_until(&mut leader, ErrorCode::None, &[1, 2]);
-    // Nobody waits for one that a move has given a copy.
+    // The admin commands must not wait for a shadow replica that a reassignment has added.
     let plan = cluster.dir.path().join("plan.json");
     for replicas in ["[1,2]", "[1,2,3]"] {
         let one = format!(r#"{{"topic":"t","partition":0,"replicas":{replicas}}}"#);
         std::fs::write(&plan, format!(r#"{{"version":1,"partitions":[{one}]}}"#)).unwrap();
-        cluster.until_done(&["reassign", "execute", plan.to_str().unwrap()]);
+        cluster.retry_admin(&["reassign", "execute", plan.to_str().unwrap()]);
     }
     cluster.until(|_| {
         (cluster.may_restart(&["2", "--format", "json"]).1.trim() == "[]").then_some(())
     });
-    cluster.until_done(&["balance"]);
-    let (is_done, said) = cluster.does(&["balance", "--without", "3", "--execute"]);
+    cluster.retry_admin(&["balance"]);
+    let (is_done, said) = cluster.run_admin(&["balance", "--without", "3", "--execute"]);
     assert!(!is_done && said.contains("broker 3 still has 1 replicas"), "{said}");
     cluster.signal(2, "TERM");
     assert!(cluster.nodes[2].wait().unwrap().success());
@@ -836,15 +860,15 @@ fn a_shadow_has_every_record_and_is_never_in_sync() {
 }
 
 #[test]
-fn an_idle_partition_is_copied_as_soon_as_it_has_a_record() {
+fn idle_partition_is_replicated_immediately_after_append() {
     let mut cluster = Cluster::new();
-    // No roll call comes by itself.
+    // With this lag time, no periodic fetch of all partitions happens during the test.
     cluster.settings = &["--replica.lag.time.max.ms=600000"];
     cluster.start();
     let mut leader = cluster.with_topic_on(&[1, 2, 3], "3");
     for round in 0..3 {
         write_until(&mut leader, ErrorCode::None, &[1, 2, 3]);
-        // New metadata brings one, which finds the partition idle.
+        // A metadata change triggers a fetch of all partitions, which finds this partition idle.
         leader.create(&format!("other-{round}"), 3);
         std::thread::sleep(Duration::from_secs(1));
         let is_acknowledged = |_| leader.produce("t", -1, &batch(1, 100)).unwrap().0 == 0;
@@ -852,10 +876,10 @@ fn an_idle_partition_is_copied_as_soon_as_it_has_a_record() {
     }
 }
 
-/// A program of which it is read what it says; dropping it is kill -9.
-struct Heard(Child, std::sync::mpsc::Receiver<String>);
+/// A `weir serve` process and a channel of its stderr lines. Dropping it sends SIGKILL.
+struct WatchedProcess(Child, std::sync::mpsc::Receiver<String>);
 
-impl Heard {
+impl WatchedProcess {
     fn start(args: &[&str]) -> Self {
         let mut child = weir(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let (lines, (to, from)) =
@@ -864,8 +888,8 @@ impl Heard {
         Self(child, from)
     }
 
-    fn until_it_says(self, wanted: &str) -> Self {
-        let (until, mut said) = (Instant::now() + PATIENCE, String::new());
+    fn wait_for_log(self, wanted: &str) -> Self {
+        let (until, mut said) = (Instant::now() + TIMEOUT, String::new());
         while !said.contains(wanted) {
             let line = self.1.recv_timeout(until.saturating_duration_since(Instant::now()));
             said += &line.unwrap_or_else(|_| panic!("{wanted:?} is not in {said}"));
@@ -874,57 +898,63 @@ impl Heard {
     }
 }
 
-impl Drop for Heard {
+impl Drop for WatchedProcess {
     fn drop(&mut self) {
         let _ = (self.0.kill(), self.0.wait());
     }
 }
 
 #[test]
-fn a_broker_joins_by_one_address_or_says_why_it_cannot() {
+fn broker_joins_through_one_controller_address_or_reports_why_not() {
     let mut clusters = [Cluster::new(), Cluster::new()];
     for cluster in &mut clusters {
         let mut alone = cluster.command_with(0, &cluster.controllers[..1]);
         cluster.nodes.push(alone.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-        cluster.until_voters_are(&[1]);
+        cluster.wait_for_voters(&[1]);
     }
     let [ours, other] = &clusters;
     let join = |port: u16, id: i32| {
         let (join, node) = (format!("--join=127.0.0.1:{port}"), format!("--node.id={id}"));
         let data = format!("--log.dirs={}/joins-{id}", ours.dir.path().display());
-        Heard::start(&[&join, &node, &data, "--listeners=127.0.0.1:0", "--weir.shards=1"])
+        WatchedProcess::start(&[&join, &node, &data, "--listeners=127.0.0.1:0", "--weir.shards=1"])
     };
-    Heard::start(&["--join=127.0.0.1:1"]).until_it_says("needs --node.id");
-    join(ours.brokers[0], 3).until_it_says("is not a controller");
-    join(ours.controllers[0], 1).until_it_says("choose another ID");
-    let joined = join(ours.controllers[0], 2).until_it_says("The broker has started.");
+    WatchedProcess::start(&["--join=127.0.0.1:1"]).wait_for_log("needs --node.id");
+    join(ours.brokers[0], 3).wait_for_log("is not a controller");
+    join(ours.controllers[0], 1).wait_for_log("choose another ID");
+    let joined = join(ours.controllers[0], 2).wait_for_log("The broker has started.");
     let (from, copy) = (ours.dir.path().join("joins-2"), ours.dir.path().join("copy"));
-    // Files come and go meanwhile.
+    // Ignore the exit status, because the running broker creates and deletes files during the copy.
     Command::new("cp").arg("-a").args([&from, &copy]).status().unwrap();
     let (to, data) = (
         format!("--join=127.0.0.1:{}", ours.controllers[0]),
         format!("--log.dirs={}", copy.display()),
     );
-    Heard::start(&[&to, &data, "--node.id=2", "--listeners=127.0.0.1:0", "--weir.shards=1"])
-        .until_it_says("if this one is a clone");
+    WatchedProcess::start(&[
+        &to,
+        &data,
+        "--node.id=2",
+        "--listeners=127.0.0.1:0",
+        "--weir.shards=1",
+    ])
+    .wait_for_log("if this one is a clone");
     let strange = format!("127.0.0.1:{}", other.controllers[0]);
-    assert!(ours.does(&["add-controller", &strange]).1.contains("belongs to cluster"));
+    assert!(ours.run_admin(&["add-controller", &strange]).1.contains("belongs to cluster"));
     let forget = UnregisterBrokerRequest { broker_id: 2 };
-    let told: UnregisterBrokerResponse = ours.until(|client| Some(client.ask(&forget, 0)));
+    let told: UnregisterBrokerResponse = ours.until(|client| Some(client.call(&forget, 0)));
     assert_eq!(told.error_code, 0);
-    joined.until_it_says("is no longer valid: another process registered").0.wait().unwrap();
-    join(other.controllers[0], 2).until_it_says("log.dirs belongs to cluster");
+    joined.wait_for_log("is no longer valid: another process registered").0.wait().unwrap();
+    join(other.controllers[0], 2).wait_for_log("log.dirs belongs to cluster");
 }
 
 #[test]
-fn a_node_brings_its_topics_again_if_its_cluster_could_not_commit_them() {
+fn standalone_topics_are_imported_again_if_bootstrap_did_not_commit() {
     let Some(small) = Mounted::tmpfs(1 << 20) else {
         return println!("skipped: no tmpfs may be mounted here");
     };
-    let mut broker = alone_with_a_record();
+    let mut broker = standalone_with_record();
     let _ = broker.child.kill();
     let _ = broker.child.wait();
-    // There is room for who the controller is and has voted for, and none for its log.
+    // There is space for the controller's identity and vote, but not for its metadata log.
     let ballast = small.0.path().join("ballast");
     let (elsewhere, log) = (broker.dir.path().join("metadata"), "00000000000000000000.log");
     let dir = elsewhere.join("__cluster_metadata-0");
@@ -935,7 +965,8 @@ fn a_node_brings_its_topics_again_if_its_cluster_could_not_commit_them() {
     let [data, metadata] = [("log.dirs", broker.dir.path()), ("metadata.log.dir", &elsewhere)]
         .map(|(name, path)| format!("--{name}={}", path.display()));
     let listeners = "--listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0";
-    let mut command = weir(&[BEGINS[0], BEGINS[1], listeners, &data, &metadata]);
+    let mut command =
+        weir(&[COMBINED_NODE_ARGS[0], COMBINED_NODE_ARGS[1], listeners, &data, &metadata]);
     broker.child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(broker.child.stderr.take().unwrap()).lines();
     for _ in 0..3 {
@@ -947,6 +978,6 @@ fn a_node_brings_its_topics_again_if_its_cluster_could_not_commit_them() {
     }
     let _ = broker.child.kill();
     std::fs::remove_file(ballast).unwrap();
-    broker.kill_and_start_with(&[BEGINS[0], BEGINS[1], &metadata]);
+    broker.kill_and_restart_with(&[COMBINED_NODE_ARGS[0], COMBINED_NODE_ARGS[1], &metadata]);
     assert!(has_its_record(&broker));
 }

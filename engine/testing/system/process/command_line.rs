@@ -1,4 +1,5 @@
-//! What the program says to those who start it wrongly, and what it takes from files of others.
+//! Tests of the `weir` command line: error messages for incorrect usage, and handling of Kafka's
+//! config files and directories.
 
 use crate::common::weir;
 use runtime::fs::TemporaryDir;
@@ -7,8 +8,8 @@ use std::path::Path;
 use std::process::Stdio;
 use testkit::Command;
 
-/// Runs it to its end: its exit code and what it says on standard error.
-fn told(args: &[&str]) -> (Option<i32>, String) {
+/// Runs `weir` to completion and returns its exit code and stderr.
+fn exit_code_and_stderr(args: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
     let output = command.args(args).stdin(Stdio::null()).output().unwrap();
     (output.status.code(), String::from_utf8(output.stderr).unwrap())
@@ -37,19 +38,19 @@ fn errors_say_what_is_wrong_and_what_to_do() {
         (["serve", "--log.dirs", &at("file")], 1, "Not a directory"),
         (["inspect", "--details", &at(".")], 1, "specify files such as"),
     ] {
-        let (found, text) = told(&args);
+        let (found, text) = exit_code_and_stderr(&args);
         assert_eq!(found, Some(code), "{args:?}: {text}");
         assert!(text.contains(said), "{args:?}: {text}");
     }
 }
 
 #[test]
-fn a_directory_that_holds_something_else_is_left_alone() {
+fn log_dir_with_foreign_files_is_rejected_and_unchanged() {
     let dir = temporary();
     let names = |path: &Path| -> Vec<_> {
         std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name()).collect()
     };
-    // As a directory of Apache Kafka is, and as the top of a file system is.
+    // An Apache Kafka data directory is rejected. The root of a file system is accepted.
     for (name, is_taken) in [("meta.properties", false), ("lost+found", true), (".hidden", true)] {
         let data = dir.path().join(format!("with-{name}"));
         std::fs::create_dir(&data).unwrap();
@@ -71,7 +72,7 @@ fn a_directory_that_holds_something_else_is_left_alone() {
 }
 
 #[test]
-fn a_server_properties_of_kafka_starts_it() {
+fn broker_starts_from_kafka_server_properties() {
     let dir = temporary();
     let data = dir.path().join("data");
     let file = dir.path().join("server.properties");
@@ -88,7 +89,7 @@ fn a_server_properties_of_kafka_starts_it() {
     let mut child = weir(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-    let address = line.trim().strip_prefix("listening on ").expect("it starts").to_owned();
+    let address = line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
     let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
     let described =
         command.args(["config", "-b", &address, "describe", "broker", "7"]).output().unwrap();
@@ -108,7 +109,7 @@ fn a_server_properties_of_kafka_starts_it() {
 }
 
 #[test]
-fn who_was_started_by_nohup_outlives_its_terminal() {
+fn broker_started_with_nohup_survives_sighup() {
     let dir = temporary();
     let data = dir.path().join("data");
     let program = env!("CARGO_BIN_EXE_weir");
@@ -128,9 +129,9 @@ fn who_was_started_by_nohup_outlives_its_terminal() {
         assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
     };
     signal("-HUP");
-    // Long enough for a stop, which is over in a tenth of it.
+    // A shutdown would take about a tenth of this time.
     std::thread::sleep(std::time::Duration::from_secs(1));
-    assert!(broker.try_wait().unwrap().is_none(), "it serves on");
+    assert!(broker.try_wait().unwrap().is_none(), "the broker ignores SIGHUP");
     signal("-TERM");
     assert!(broker.wait().unwrap().success());
 }

@@ -14,7 +14,7 @@ fn salted(hash: Hash) -> Vec<u8> {
 }
 
 fn alter(admin: &mut Client, request: &AlterUserScramCredentialsRequest) {
-    let response: AlterUserScramCredentialsResponse = admin.ask(request, 0);
+    let response: AlterUserScramCredentialsResponse = admin.call(request, 0);
     assert_eq!(response.results[0].error_code, 0, "{response:?}");
 }
 
@@ -36,12 +36,13 @@ fn delete(admin: &mut Client, name: &str, hash: Hash) {
 
 /// Runs SCRAM up to the client's final message, which it returns.
 fn challenged(address: &str, user: &str, hash: Hash) -> (Client, SaslAuthenticateRequest) {
-    let mut client = Client::connect(address).patient();
+    let mut client = Client::connect(address).with_long_timeout();
     let handshake = SaslHandshakeRequest { mechanism: hash.mechanism().to_owned() };
-    assert_eq!(client.ask::<_, SaslHandshakeResponse>(&handshake, 1).error_code, 0);
+    assert_eq!(client.call::<_, SaslHandshakeResponse>(&handshake, 1).error_code, 0);
     let first = format!("n={user},r=abcdef");
     let auth_bytes = format!("n,,{first}").into_bytes();
-    let response: SaslAuthenticateResponse = client.ask(&SaslAuthenticateRequest { auth_bytes }, 2);
+    let response: SaslAuthenticateResponse =
+        client.call(&SaslAuthenticateRequest { auth_bytes }, 2);
     let challenge = String::from_utf8(response.auth_bytes).unwrap();
     let last = format!("c=biws,r={}", attribute(&challenge, 'r').unwrap());
     let (client_key, stored_key) = hash.client_keys(&salted(hash));
@@ -53,7 +54,7 @@ fn challenged(address: &str, user: &str, hash: Hash) -> (Client, SaslAuthenticat
 
 fn authenticated(address: &str, user: &str, hash: Hash) -> Client {
     let (mut client, last) = challenged(address, user, hash);
-    assert_eq!(client.ask::<_, SaslAuthenticateResponse>(&last, 2).error_code, 0);
+    assert_eq!(client.call::<_, SaslAuthenticateResponse>(&last, 2).error_code, 0);
     client
 }
 
@@ -72,7 +73,7 @@ fn start(options: &[&str]) -> (Broker, Client, String) {
         "2",
     ];
     let broker = Broker::start(&[&common, options].concat());
-    let mut admin = Client::connect(&open).patient();
+    let mut admin = Client::connect(&open).with_long_timeout();
     admin.create("t", 4);
     for (user, hash) in [("a", Hash::Sha256), ("a", Hash::Sha512), ("b", Hash::Sha256)] {
         upsert(&mut admin, user, hash);
@@ -83,7 +84,7 @@ fn start(options: &[&str]) -> (Broker, Client, String) {
 fn can_produce(client: &mut Client, partition: i32) -> bool {
     let frame = client.produce_frame("t", -1, &[(partition, &batch(1, 10))]);
     let _ = std::io::Write::write_all(&mut client.stream, &frame);
-    client.produced().is_some()
+    client.read_produce_response().is_some()
 }
 
 /// Distinguishes a closed connection from one that is merely silent.
@@ -125,8 +126,8 @@ fn a_setting_leaves_the_connections_open_as_kafka_does() {
 #[test]
 fn a_new_password_closes_nothing_even_as_the_first_change_after_a_restart() {
     let (mut broker, _, sasl) = start(&[]);
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = authenticated(&sasl, "b", Hash::Sha256);
-    set_password(&mut broker.client().patient(), "b", Hash::Sha256, vec![1; 32]);
+    set_password(&mut broker.client().with_long_timeout(), "b", Hash::Sha256, vec![1; 32]);
     assert!(can_produce(&mut client, 0));
 }

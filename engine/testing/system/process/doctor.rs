@@ -1,7 +1,7 @@
 //! `weir doctor` finds what would stop or harm a node, changes nothing, and never hangs or leaks.
 
 use crate::common::logged::{Logged, WEIR, serve, temporary};
-use crate::common::{Broker, at_one_of_three_tries, free_port};
+use crate::common::{Broker, free_port, retry_up_to_three_times};
 use object_store::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -140,7 +140,7 @@ fn a_cluster_and_a_file_that_hang_fail_within_five_seconds() {
     let (dir, silent) = (temporary(), TcpListener::bind("127.0.0.1:0").unwrap());
     let (pipe, address) = (dir.path().join("pipe"), silent.local_addr().unwrap().to_string());
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-    at_one_of_three_tries(|_| {
+    retry_up_to_three_times(|_| {
         let started = Instant::now();
         let report = Report::of(&["--config", pipe.to_str().unwrap(), "-b", &address]);
         let took = started.elapsed();
@@ -161,7 +161,7 @@ fn a_cluster_reports_differing_settings_and_a_broker_that_hangs() {
     let dir = temporary();
     let joins = ["--join", &controller, "--node.id", "2", "--message.max.bytes", "5000"];
     let second = Logged::start(serve(&[], dir.path(), &joins));
-    first.client().patient().create("t", 2);
+    first.client().with_long_timeout().create("t", 2);
     let report = Report::of(&["-b", &first.address, "--timeout", "60s"]);
     report
         .expect("ok", "cluster.broker", &second.address)

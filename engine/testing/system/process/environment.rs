@@ -22,7 +22,7 @@ fn with_id(data: &Path, id: &str, args: &[&str]) -> Command {
 }
 
 fn cluster_id(broker: &Logged) -> String {
-    let response: MetadataResponse = broker.client().ask(&MetadataRequest::default(), 12);
+    let response: MetadataResponse = broker.client().call(&MetadataRequest::default(), 12);
     response.cluster_id.unwrap()
 }
 

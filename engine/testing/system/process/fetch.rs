@@ -1,4 +1,5 @@
-//! Fetches that wait, over partitions of several shards: what comes is told at once, to everyone, in order.
+//! Tests of parked fetches over partitions on several shards. New records must reach every consumer
+//! immediately and in order.
 
 use crate::common::{Broker, Client, batch, body};
 use model::RecordBatch;
@@ -7,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use wire::ApiKey;
-use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
+use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 
 const PARTITIONS: i32 = 6;
-/// Who is told at once is told long before this.
+/// Much longer than a fetch that completes immediately takes.
 const MAX_WAIT_MS: i32 = 8_000;
 const AT_ONCE: Duration = Duration::from_secs(4);
 
@@ -20,8 +21,8 @@ fn start() -> Broker {
     broker
 }
 
-/// Asks for what lies behind each of these offsets.
-fn ask(client: &mut Client, offsets: &[i64], min_bytes: i32) {
+/// Sends a Fetch request for these offsets, one per partition.
+fn send_fetch(client: &mut Client, offsets: &[i64], min_bytes: i32) {
     let limits = FetchLimits {
         max_wait_ms: MAX_WAIT_MS,
         min_bytes,
@@ -31,7 +32,7 @@ fn ask(client: &mut Client, offsets: &[i64], min_bytes: i32) {
     };
     let asks: Vec<_> = (0..)
         .zip(offsets)
-        .map(|(partition, offset)| FetchAsk { partition, offset: *offset })
+        .map(|(partition, offset)| FetchPosition { partition, offset: *offset })
         .collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
         put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
@@ -39,15 +40,16 @@ fn ask(client: &mut Client, offsets: &[i64], min_bytes: i32) {
     client.send(&frame);
 }
 
-/// Bytes of records by partition; moves the offsets behind them.
-fn told(client: &mut Client, offsets: &mut [i64]) -> BTreeMap<i32, usize> {
-    let payload = client.receive().expect("an answer");
+/// Reads a Fetch response, advances `offsets` past its batches, and returns the record bytes of
+/// each partition.
+fn read_fetch(client: &mut Client, offsets: &mut [i64]) -> BTreeMap<i32, usize> {
+    let payload = client.receive().expect("the broker responds");
     let mut bytes = BTreeMap::new();
     read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
         let offset = &mut offsets[fetched.partition as usize];
         let mut rest = fetched.records;
         while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
-            assert_eq!(batch.base_offset().0, *offset, "none is left out, none comes twice");
+            assert_eq!(batch.base_offset().0, *offset, "no gaps and no duplicates");
             *offset = batch.last_offset().0 + 1;
             rest = tail;
         }
@@ -62,33 +64,33 @@ fn told(client: &mut Client, offsets: &mut [i64]) -> BTreeMap<i32, usize> {
 fn produce(client: &mut Client, acks: i16, partition: i32, records: &[u8]) {
     let frame = client.produce_frame("t", acks, &[(partition, records)]);
     client.send(&frame);
-    assert_eq!(client.produced().unwrap()[0].1, 0);
+    assert_eq!(client.read_produce_response().unwrap()[0].1, 0);
 }
 
 #[test]
-fn a_waiting_fetch_is_answered_when_any_of_its_partitions_moves() {
+fn parked_fetch_completes_on_append_to_any_partition() {
     let broker = start();
     let (mut waiting, mut producer) = (broker.client(), broker.client());
     let (mut offsets, records) = ([0; PARTITIONS as usize], batch(3, 100));
     for round in 0..4 {
         for partition in 0..PARTITIONS {
-            ask(&mut waiting, &offsets, 1);
+            send_fetch(&mut waiting, &offsets, 1);
             std::thread::sleep(Duration::from_millis(20));
             let began = Instant::now();
             produce(&mut producer, [1, -1][round % 2], partition, &records);
-            assert_eq!(told(&mut waiting, &mut offsets), [(partition, records.len())].into());
+            assert_eq!(read_fetch(&mut waiting, &mut offsets), [(partition, records.len())].into());
             assert!(began.elapsed() < AT_ONCE, "partition {partition}: {:?}", began.elapsed());
         }
     }
 }
 
 #[test]
-fn a_fetch_that_wants_more_bytes_waits_for_them_and_no_longer() {
+fn fetch_completes_as_soon_as_min_bytes_is_reached() {
     let broker = start();
     let (mut waiting, mut producer) = (broker.client(), broker.client());
     let (mut offsets, records) = ([0; PARTITIONS as usize], batch(3, 100));
     for order in [[0, 1, 2, 3], [3, 3, 3, 3], [5, 0, 5, 0], [2, 4, 4, 1]] {
-        ask(&mut waiting, &offsets, 4 * records.len() as i32);
+        send_fetch(&mut waiting, &offsets, 4 * records.len() as i32);
         for (number, partition) in order.into_iter().enumerate() {
             std::thread::sleep(Duration::from_millis(20));
             if number == 3 {
@@ -99,14 +101,14 @@ fn a_fetch_that_wants_more_bytes_waits_for_them_and_no_longer() {
             produce(&mut producer, 1, partition, &records);
         }
         let began = Instant::now();
-        let bytes: usize = told(&mut waiting, &mut offsets).values().sum();
+        let bytes: usize = read_fetch(&mut waiting, &mut offsets).values().sum();
         assert_eq!(bytes, 4 * records.len(), "{order:?}");
         assert!(began.elapsed() < AT_ONCE, "{order:?}: {:?}", began.elapsed());
     }
 }
 
 #[test]
-fn readers_of_any_wants_see_everything_while_producers_write() {
+fn consumers_with_random_min_bytes_read_all_records_during_produce() {
     let seed = 20_261_121;
     println!("seed {seed}");
     let broker = start();
@@ -121,9 +123,9 @@ fn readers_of_any_wants_see_everything_while_producers_write() {
                 let mut offsets = [0; PARTITIONS as usize];
                 while offsets.iter().sum::<i64>() < enough {
                     let wants = 1 + random.below(700) as i32;
-                    ask(&mut client, &offsets, wants);
+                    send_fetch(&mut client, &offsets, wants);
                     let began = Instant::now();
-                    let bytes: usize = told(&mut client, &mut offsets).values().sum();
+                    let bytes: usize = read_fetch(&mut client, &mut offsets).values().sum();
                     assert!(bytes >= wants as usize, "{bytes} of {wants} in {:?}", began.elapsed());
                 }
                 done.fetch_add(1, Ordering::SeqCst);
@@ -151,12 +153,13 @@ fn fetch_from_start(client: &mut Client, partitions: i32, max_bytes: i32) -> Vec
         partition_max_bytes: 1 << 20,
         read_committed: false,
     };
-    let asks: Vec<_> = (0..partitions).map(|partition| FetchAsk { partition, offset: 0 }).collect();
+    let asks: Vec<_> =
+        (0..partitions).map(|partition| FetchPosition { partition, offset: 0 }).collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
         put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
     });
     client.send(&frame);
-    told(client, &mut vec![0; asks.len()]).into_values().collect()
+    read_fetch(client, &mut vec![0; asks.len()]).into_values().collect()
 }
 
 #[test]
@@ -175,7 +178,7 @@ fn lagging_partitions_get_the_requested_bytes_at_any_number_of_shards() {
         // The connections land on different shards. After the restart, the records come from disk.
         for connection in 0..12 {
             if connection == 6 {
-                broker.kill_and_start_again();
+                broker.kill_and_restart();
             }
             let mut consumer = broker.client();
             for max_bytes in [50 << 20, 3 << 20] {

@@ -70,7 +70,7 @@ fn many_small_partitions_take_little_more_space_than_their_records() {
     let batches: Vec<(i32, &[u8])> = (0..partitions).map(|index| (index, &records[..])).collect();
     let frame = client.produce_frame("t", 1, &batches);
     client.send(&frame);
-    assert!(client.produced().unwrap().iter().all(|(_, error, _)| *error == 0));
+    assert!(client.read_produce_response().unwrap().iter().all(|(_, error, _)| *error == 0));
     let sizes = || {
         let all = files(&dir.path().join("partitions")).into_iter();
         all.filter_map(|path| path.metadata().ok()).map(|file| file.blocks() * 512).sum::<u64>()

@@ -1,5 +1,5 @@
-//! Consumer groups, offsets, settings and fetch sessions of the real program, byte by byte: what a
-//! client is promised, what it is refused, and what is left after kill -9.
+//! Protocol-level tests of consumer groups, committed offsets, topic configs and fetch sessions in
+//! a broker process, including the state that survives SIGKILL.
 
 use crate::common::{Broker, Client, Mounted, batch};
 use coordinator::{StoredRecord, read_record};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::header::read_response_header;
 use wire::messages::*;
 
@@ -27,12 +27,13 @@ fn join(group: &str, member_id: &str, metadata: &[u8]) -> JoinGroupRequest {
     }
 }
 
-/// Joins in two steps and brings an assignment, alone in its group. Returns member and generation.
+/// Joins an empty group with two JoinGroup requests and syncs an assignment. Returns the member ID
+/// and the generation.
 fn join_alone(client: &mut Client, group: &str) -> (String, i32) {
-    let first: JoinGroupResponse = client.ask(&join(group, "", b"garbage"), 5);
+    let first: JoinGroupResponse = client.call(&join(group, "", b"garbage"), 5);
     assert_eq!(first.error_code, ErrorCode::MemberIdRequired.code());
     assert!(first.member_id.starts_with("test-"), "{first:?}");
-    let joined: JoinGroupResponse = client.ask(&join(group, &first.member_id, b"garbage"), 5);
+    let joined: JoinGroupResponse = client.call(&join(group, &first.member_id, b"garbage"), 5);
     assert_eq!((joined.error_code, &joined.leader), (0, &first.member_id));
     assert_eq!(joined.members.len(), 1);
     let assignments =
@@ -44,7 +45,7 @@ fn join_alone(client: &mut Client, group: &str) -> (String, i32) {
         assignments,
         ..Default::default()
     };
-    let synced: SyncGroupResponse = client.ask(&request, 3);
+    let synced: SyncGroupResponse = client.call(&request, 3);
     assert_eq!((synced.error_code, synced.assignment), (0, vec![7; 9]));
     (first.member_id, joined.generation_id)
 }
@@ -56,7 +57,7 @@ fn heartbeat(client: &mut Client, group: &str, member: &str, generation: i32) ->
         member_id: member.to_owned(),
         ..Default::default()
     };
-    let response: HeartbeatResponse = client.ask(&request, 3);
+    let response: HeartbeatResponse = client.call(&request, 3);
     ErrorCode::from_code(response.error_code)
 }
 
@@ -83,7 +84,7 @@ fn errors(response: &OffsetCommitResponse) -> Vec<ErrorCode> {
     partitions.map(|partition| ErrorCode::from_code(partition.error_code)).collect()
 }
 
-/// Offset, epoch and note of one partition.
+/// Returns the committed offset, leader epoch and metadata of a partition.
 fn committed(client: &mut Client, group: &str, topic: &str, index: i32) -> (i64, i32, String) {
     let topics = vec![OffsetFetchTopic {
         name: topic.to_owned(),
@@ -96,7 +97,7 @@ fn committed(client: &mut Client, group: &str, topic: &str, index: i32) -> (i64,
     // Like a real client, this retries while the coordinator loads the offsets after a restart.
     let until = Instant::now() + Duration::from_secs(120);
     let mut group = loop {
-        let mut response: OffsetFetchResponse = client.ask(&request, 9);
+        let mut response: OffsetFetchResponse = client.call(&request, 9);
         let group = response.groups.remove(0);
         let is_loading = group.error_code == ErrorCode::CoordinatorLoadInProgress.code();
         if !is_loading || Instant::now() > until {
@@ -111,7 +112,7 @@ fn committed(client: &mut Client, group: &str, topic: &str, index: i32) -> (i64,
 }
 
 #[test]
-fn members_and_offsets_outlive_kill_9() {
+fn members_and_offsets_survive_sigkill() {
     let mut broker = Broker::start(&NO_DELAY);
     let mut client = broker.client();
     client.create("t", 2);
@@ -120,8 +121,8 @@ fn members_and_offsets_outlive_kill_9() {
     assert_eq!(heartbeat(&mut client, "g", &member, generation + 1), ErrorCode::IllegalGeneration);
     assert_eq!(heartbeat(&mut client, "g", "who", generation), ErrorCode::UnknownMemberId);
     let mut request = commit_of("g", &[("t", 0, 10), ("t", 1, 20), ("nope", 0, 1)]);
-    // Not as a member while there are members.
-    let refused: OffsetCommitResponse = client.ask(&request, 7);
+    // A commit without a member ID is rejected while the group has members.
+    let refused: OffsetCommitResponse = client.call(&request, 7);
     let expected = [
         ErrorCode::UnknownMemberId,
         ErrorCode::UnknownMemberId,
@@ -130,23 +131,23 @@ fn members_and_offsets_outlive_kill_9() {
     assert_eq!(errors(&refused), expected);
     (request.member_id, request.generation_id) = (member.clone(), generation);
     request.topics[1].partitions[0].committed_metadata = Some("x".repeat(5000));
-    let mixed: OffsetCommitResponse = client.ask(&request, 7);
+    let mixed: OffsetCommitResponse = client.call(&request, 7);
     let expected =
         [ErrorCode::None, ErrorCode::OffsetMetadataTooLarge, ErrorCode::UnknownTopicOrPartition];
     assert_eq!(errors(&mixed), expected);
     assert_eq!(committed(&mut client, "g", "t", 0), (10, 3, "note 10".to_owned()));
     assert_eq!(committed(&mut client, "g", "t", 1), (-1, -1, String::new()));
-    // A group that only keeps offsets.
-    let kept: OffsetCommitResponse = client.ask(&commit_of("keeper", &[("t", 1, 5)]), 2);
+    // This group has offsets but no members.
+    let kept: OffsetCommitResponse = client.call(&commit_of("keeper", &[("t", 1, 5)]), 2);
     assert_eq!(errors(&kept), [ErrorCode::None]);
 
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
     assert_eq!(committed(&mut client, "g", "t", 0), (10, 3, "note 10".to_owned()));
     assert_eq!(committed(&mut client, "keeper", "t", 1).0, 5);
-    // The member goes on as if nothing had happened.
+    // The member is still valid after the restart.
     assert_eq!(heartbeat(&mut client, "g", &member, generation), ErrorCode::None);
-    let described: DescribeGroupsResponse = client.ask(
+    let described: DescribeGroupsResponse = client.call(
         &DescribeGroupsRequest {
             groups: vec!["g".to_owned(), "dead".to_owned()],
             ..Default::default()
@@ -161,7 +162,7 @@ fn members_and_offsets_outlive_kill_9() {
     assert_eq!(described.groups[1].group_state, "Dead");
     let delete =
         DeleteGroupsRequest { groups_names: ["g", "keeper", "dead"].map(str::to_owned).into() };
-    let deleted: DeleteGroupsResponse = client.ask(&delete, 2);
+    let deleted: DeleteGroupsResponse = client.call(&delete, 2);
     let codes: Vec<_> =
         deleted.results.iter().map(|r| ErrorCode::from_code(r.error_code)).collect();
     let expected = [ErrorCode::NonEmptyGroup, ErrorCode::None, ErrorCode::GroupIdNotFound];
@@ -171,40 +172,40 @@ fn members_and_offsets_outlive_kill_9() {
         member_id: member.clone(),
         ..Default::default()
     };
-    let left: LeaveGroupResponse = client.ask(&request, 1);
+    let left: LeaveGroupResponse = client.call(&request, 1);
     assert_eq!(left.error_code, 0);
     assert_eq!(heartbeat(&mut client, "g", &member, generation), ErrorCode::UnknownMemberId);
 
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
-    let listed: ListGroupsResponse = client.ask(&ListGroupsRequest::default(), 5);
+    let listed: ListGroupsResponse = client.call(&ListGroupsRequest::default(), 5);
     let shown: Vec<_> =
         listed.groups.iter().map(|g| (g.group_id.as_str(), g.group_state.as_str())).collect();
     assert_eq!(shown, [("g", "Empty")]);
 }
 
 #[test]
-fn two_members_share_and_the_second_takes_over() {
+fn second_member_joins_and_leads_after_first_leaves() {
     let broker = Broker::start(&NO_DELAY);
     let (mut one, mut two) = (broker.client(), broker.client());
     let (first, generation) = join_alone(&mut one, "g");
-    let given: JoinGroupResponse = two.ask(&join("g", "", b"2"), 5);
+    let given: JoinGroupResponse = two.call(&join("g", "", b"2"), 5);
     let frame =
         two.frame(ApiKey::JoinGroup, 5, |out| join("g", &given.member_id, b"2").encode(out, 5));
     two.send(&frame);
-    // The first hears of it, joins again and leads.
+    // The first member learns of the rebalance, rejoins and stays the leader.
     let deadline = Instant::now() + Duration::from_secs(10);
     while heartbeat(&mut one, "g", &first, generation) != ErrorCode::RebalanceInProgress {
         assert!(Instant::now() < deadline);
     }
-    let again: JoinGroupResponse = one.ask(&join("g", &first, b"1"), 5);
+    let again: JoinGroupResponse = one.call(&join("g", &first, b"1"), 5);
     assert_eq!((again.generation_id, again.leader.as_str()), (generation + 1, first.as_str()));
     assert_eq!(again.members.len(), 2);
     let payload = two.receive().unwrap();
     let (_, mut rest) = read_response_header(&payload, ApiKey::JoinGroup, 5).unwrap();
     let joined = JoinGroupResponse::decode(&mut rest, 5).unwrap();
     assert_eq!((joined.generation_id, joined.members.len()), (generation + 1, 0));
-    // The follower asks first and waits for the leader.
+    // The follower sends SyncGroup first and waits for the leader's assignment.
     let sync = |member: &str, assignments| SyncGroupRequest {
         group_id: "g".to_owned(),
         generation_id: generation + 1,
@@ -219,52 +220,53 @@ fn two_members_share_and_the_second_takes_over() {
         member_id: given.member_id.clone(),
         assignment: b"yours".to_vec(),
     }];
-    let synced: SyncGroupResponse = one.ask(&sync(&first, assignments), 3);
+    let synced: SyncGroupResponse = one.call(&sync(&first, assignments), 3);
     assert_eq!((synced.error_code, synced.assignment.len()), (0, 0));
     let payload = two.receive().unwrap();
     let (_, mut rest) = read_response_header(&payload, ApiKey::SyncGroup, 3).unwrap();
     assert_eq!(SyncGroupResponse::decode(&mut rest, 3).unwrap().assignment, b"yours");
-    // The first leaves: the second is asked to join, and is alone.
+    // After the first member leaves, the second must rejoin and becomes the leader.
     let leave = LeaveGroupRequest {
         group_id: "g".to_owned(),
         members: vec![LeavingMember { member_id: first, ..Default::default() }],
         ..Default::default()
     };
-    let left: LeaveGroupResponse = one.ask(&leave, 4);
+    let left: LeaveGroupResponse = one.call(&leave, 4);
     assert_eq!(left.members[0].error_code, 0);
     let beat = heartbeat(&mut two, "g", &given.member_id, generation + 1);
     assert_eq!(beat, ErrorCode::RebalanceInProgress);
-    let alone: JoinGroupResponse = two.ask(&join("g", &given.member_id, b"2"), 5);
+    let alone: JoinGroupResponse = two.call(&join("g", &given.member_id, b"2"), 5);
     assert_eq!((alone.generation_id, alone.leader), (generation + 2, given.member_id));
 }
 
 #[test]
-fn a_silent_member_is_out_after_its_session() {
+fn member_without_heartbeats_is_removed_after_session_timeout() {
     let args = [&NO_DELAY[..], &["--group.min.session.timeout.ms", "100"]].concat();
     let broker = Broker::start(&args);
     let mut client = broker.client();
     let mut request = join("g", "", b"");
-    // It begins before the group's record is synced: a disk that stalls must not use it up.
+    // The session starts before the group's record is fsynced, so the timeout must outlast a disk
+    // stall.
     request.session_timeout_ms = 3_000;
-    let given: JoinGroupResponse = client.ask(&request, 5);
+    let given: JoinGroupResponse = client.call(&request, 5);
     request.member_id = given.member_id.clone();
-    let joined: JoinGroupResponse = client.ask(&request, 5);
+    let joined: JoinGroupResponse = client.call(&request, 5);
     let sync = SyncGroupRequest {
         group_id: "g".to_owned(),
         generation_id: joined.generation_id,
         member_id: given.member_id.clone(),
         ..Default::default()
     };
-    let synced: SyncGroupResponse = client.ask(&sync, 3);
+    let synced: SyncGroupResponse = client.call(&sync, 3);
     assert_eq!(synced.error_code, 0);
     for _ in 0..4 {
         std::thread::sleep(Duration::from_millis(1_200));
         let beat = heartbeat(&mut client, "g", &given.member_id, joined.generation_id);
-        assert_eq!(beat, ErrorCode::None, "heartbeats keep it in");
+        assert_eq!(beat, ErrorCode::None, "heartbeats keep the member in the group");
     }
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
-        let listed: ListGroupsResponse = client.ask(&ListGroupsRequest::default(), 4);
+        let listed: ListGroupsResponse = client.call(&ListGroupsRequest::default(), 4);
         if listed.groups[0].group_state == "Empty" {
             break;
         }
@@ -274,7 +276,7 @@ fn a_silent_member_is_out_after_its_session() {
     let beat = heartbeat(&mut client, "g", &given.member_id, joined.generation_id);
     assert_eq!(beat, ErrorCode::UnknownMemberId);
     request.session_timeout_ms = 50;
-    let refused: JoinGroupResponse = client.ask(&request, 5);
+    let refused: JoinGroupResponse = client.call(&request, 5);
     assert_eq!(refused.error_code, ErrorCode::InvalidSessionTimeout.code());
 }
 
@@ -290,7 +292,7 @@ fn fetch_records(client: &mut Client, topic: &str, partition: i32) -> (i64, Vec<
     let mut at = 0;
     let mut records = Vec::new();
     loop {
-        let asks = [FetchAsk { partition, offset: at }];
+        let asks = [FetchPosition { partition, offset: at }];
         let frame = client
             .frame(ApiKey::Fetch, 12, |out| fetch::put_request(out, 12, limits, topic, id, &asks));
         client.send(&frame);
@@ -316,11 +318,11 @@ fn fetch_records(client: &mut Client, topic: &str, partition: i32) -> (i64, Vec<
 }
 
 #[test]
-fn the_offsets_topic_is_read_like_any_and_written_by_the_broker_alone() {
+fn offsets_topic_is_readable_but_not_writable_by_clients() {
     let broker = Broker::start(&["--offsets.topic.num.partitions", "1"]);
     let mut client = broker.client();
     client.create("t", 1);
-    let kept: OffsetCommitResponse = client.ask(&commit_of("g", &[("t", 0, 42)]), 7);
+    let kept: OffsetCommitResponse = client.call(&commit_of("g", &[("t", 0, 42)]), 7);
     assert_eq!(errors(&kept), [ErrorCode::None]);
     let (_, bytes) = fetch_records(&mut client, "__consumer_offsets", 0);
     let (batch_read, _) = RecordBatch::split_first(&bytes).unwrap();
@@ -331,27 +333,28 @@ fn the_offsets_topic_is_read_like_any_and_written_by_the_broker_alone() {
         panic!("{read:?}")
     };
     assert_eq!((group.as_str(), topic.as_str(), value.offset), ("g", "t", 42));
-    // Everything that would write or remove it is refused; nothing else of the request is.
+    // Clients cannot write to or delete the offsets topic. Other topics in the same request are
+    // unaffected.
     let (error, _) = client.produce("__consumer_offsets", 1, &batch(3, 10)).unwrap();
     assert_eq!(error, ErrorCode::InvalidTopicException.code());
     let delete = DeleteTopicsRequest {
         topic_names: vec!["__consumer_offsets".to_owned(), "t".to_owned()],
         ..Default::default()
     };
-    let deleted: DeleteTopicsResponse = client.ask(&delete, 5);
+    let deleted: DeleteTopicsResponse = client.call(&delete, 5);
     assert_eq!(deleted.responses[0].error_code, ErrorCode::InvalidTopicException.code());
     assert_eq!(deleted.responses[1].error_code, 0);
-    let metadata: MetadataResponse = client.ask(&MetadataRequest::default(), 9);
+    let metadata: MetadataResponse = client.call(&MetadataRequest::default(), 9);
     let internal = metadata.topics.iter().find(|t| t.is_internal).unwrap();
     assert_eq!(internal.name.as_deref(), Some("__consumer_offsets"));
-    // With its topic the offset is gone, whichever shards they are on.
+    // Deleting a topic deletes its committed offsets, whichever shards own the topic and the group.
     for topic in ["t0", "t1", "t2", "t3", "t4", "t5"] {
         client.create(topic, 1);
-        let kept: OffsetCommitResponse = client.ask(&commit_of("g", &[(topic, 0, 42)]), 7);
+        let kept: OffsetCommitResponse = client.call(&commit_of("g", &[(topic, 0, 42)]), 7);
         assert_eq!(errors(&kept), [ErrorCode::None]);
         let delete =
             DeleteTopicsRequest { topic_names: vec![topic.to_owned()], ..Default::default() };
-        let deleted: DeleteTopicsResponse = client.ask(&delete, 5);
+        let deleted: DeleteTopicsResponse = client.call(&delete, 5);
         assert_eq!(deleted.responses[0].error_code, 0);
         let deadline = Instant::now() + Duration::from_secs(10);
         while committed(&mut client, "g", topic, 0).0 != -1 {
@@ -361,7 +364,7 @@ fn the_offsets_topic_is_read_like_any_and_written_by_the_broker_alone() {
 }
 
 #[test]
-fn the_offsets_log_is_compacted_before_it_grows() {
+fn offsets_topic_is_compacted_as_it_grows() {
     let args = ["--offsets.topic.num.partitions", "1", "--log.cleaner.backoff.ms", "100"];
     let mut broker = Broker::start(&args);
     let mut client = broker.client();
@@ -369,16 +372,16 @@ fn the_offsets_log_is_compacted_before_it_grows() {
     let offsets = |round: i64| (0..500).map(move |p| ("t", p, round * 1000 + i64::from(p)));
     let size = |client: &mut Client| {
         let request = DescribeLogDirsRequest::default();
-        let answer: DescribeLogDirsResponse = client.ask(&request, 4);
+        let answer: DescribeLogDirsResponse = client.call(&request, 4);
         let topics = answer.results.into_iter().flat_map(|dir| dir.topics);
         let own = topics.filter(|topic| topic.name == "__consumer_offsets");
         own.flat_map(|topic| topic.partitions).map(|p| p.partition_size).sum::<i64>()
     };
-    // 1,200 rounds of 500 offsets are more than 35 MB of records; alive are 40 KB.
+    // 1,200 rounds of 500 offsets are more than 35 MB of records, of which 40 KB are live.
     let (mut largest, mut smallest_since) = (0, i64::MAX);
     for round in 0..1_200 {
         let request = commit_of("g", &offsets(round).collect::<Vec<_>>());
-        let kept: OffsetCommitResponse = client.ask(&request, 7);
+        let kept: OffsetCommitResponse = client.call(&request, 7);
         assert!(errors(&kept).iter().all(|error| *error == ErrorCode::None));
         if largest <= 16 << 20 {
             largest = largest.max(size(&mut client));
@@ -391,7 +394,7 @@ fn the_offsets_log_is_compacted_before_it_grows() {
         smallest_since = smallest_since.min(size(&mut client));
     }
     assert!(largest > 16 << 20, "nothing was there to compact: {largest}");
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
     for index in [0, 77, 499] {
         assert_eq!(committed(&mut client, "g", "t", index).0, 1_199_000 + i64::from(index));
@@ -399,7 +402,7 @@ fn the_offsets_log_is_compacted_before_it_grows() {
 }
 
 #[test]
-fn a_commit_that_was_answered_outlives_a_kill_9_in_that_moment() {
+fn acknowledged_commit_survives_immediate_sigkill() {
     let mut broker = Broker::start(&[]);
     broker.client().create("t", 1);
     let mut offset = 0;
@@ -408,10 +411,10 @@ fn a_commit_that_was_answered_outlives_a_kill_9_in_that_moment() {
         let until = Instant::now() + Duration::from_millis(20 + 13 * cycle);
         while Instant::now() < until {
             offset += 1;
-            let kept: OffsetCommitResponse = client.ask(&commit_of("g", &[("t", 0, offset)]), 7);
+            let kept: OffsetCommitResponse = client.call(&commit_of("g", &[("t", 0, offset)]), 7);
             assert_eq!(errors(&kept), [ErrorCode::None]);
         }
-        broker.kill_and_start_again();
+        broker.kill_and_restart();
         assert_eq!(committed(&mut broker.client(), "g", "t", 0).0, offset, "cycle {cycle}");
     }
 }
@@ -429,7 +432,7 @@ fn a_full_disk_refuses_commits_and_loses_none() {
     client.create("t", 500);
     let commit = |client: &mut Client, round: i64| {
         let offsets: Vec<_> = (0..500).map(|p| ("t", p, round)).collect();
-        let response: OffsetCommitResponse = client.ask(&commit_of("g", &offsets), 7);
+        let response: OffsetCommitResponse = client.call(&commit_of("g", &offsets), 7);
         let errors = errors(&response);
         assert!(errors.iter().all(|error| *error == errors[0]), "all or nothing");
         errors[0]
@@ -449,24 +452,24 @@ fn a_full_disk_refuses_commits_and_loses_none() {
     };
     assert_eq!(error, ErrorCode::CoordinatorNotAvailable);
     for _ in 0..3 {
-        // Refused, not half done; and what there was can be read.
+        // The commit is rejected as a whole, and the earlier offsets remain readable.
         assert_eq!(commit(&mut client, round + 1), ErrorCode::CoordinatorNotAvailable);
         assert_eq!(committed(&mut client, "g", "t", 499).0, round);
     }
     std::fs::remove_file(&ballast).unwrap();
     let deadline = Instant::now() + Duration::from_secs(10);
     while commit(&mut client, round + 1) != ErrorCode::None {
-        assert!(Instant::now() < deadline, "it recovers by itself");
+        assert!(Instant::now() < deadline, "the coordinator recovers without a restart");
         std::thread::sleep(Duration::from_millis(50));
     }
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     for partition in [0, 250, 499] {
         assert_eq!(committed(&mut broker.client(), "g", "t", partition).0, round + 1);
     }
 }
 
 #[test]
-fn a_client_that_hangs_up_leaves_nothing_half_done() {
+fn disconnect_during_create_topics_does_not_block_later_requests() {
     let broker = Broker::start(&[]);
     for round in 0..30 {
         let mut client = broker.client();
@@ -481,10 +484,10 @@ fn a_client_that_hangs_up_leaves_nothing_half_done() {
         std::thread::sleep(Duration::from_micros(300 * round));
         drop(client);
     }
-    // Whatever became of those, the next is served.
-    let mut client = broker.client().patient();
+    // Later requests succeed, whether or not the abandoned ones did.
+    let mut client = broker.client().with_long_timeout();
     client.create("after", 3);
-    let kept: OffsetCommitResponse = client.ask(&commit_of("g", &[("after", 0, 1)]), 7);
+    let kept: OffsetCommitResponse = client.call(&commit_of("g", &[("after", 0, 1)]), 7);
     assert_eq!(errors(&kept), [ErrorCode::None]);
 }
 
@@ -501,7 +504,7 @@ fn set(client: &mut Client, topic: &str, name: &str, value: Option<&str>) -> i16
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let response: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+    let response: IncrementalAlterConfigsResponse = client.call(&request, 1);
     response.responses[0].error_code
 }
 
@@ -523,7 +526,8 @@ fn topic_settings_take_effect_at_once() {
     assert_eq!(produce(&mut client), ErrorCode::MessageTooLarge);
     assert_eq!(set(&mut client, "t", "max.message.bytes", None), 0);
     assert_eq!(set(&mut client, "t", "min.insync.replicas", Some("2")), 0);
-    // No more than there are of the partition, as in Kafka: settings that come from a cluster refuse nothing.
+    // As in Kafka, the effective `min.insync.replicas` is capped at the replica count, so configs
+    // copied from a larger cluster do not block writes.
     assert_eq!(produce(&mut client), ErrorCode::None);
     assert_eq!(set(&mut client, "t", "min.insync.replicas", None), 0);
     assert_eq!(set(&mut client, "t", "compression.type", Some("zstd")), 0);
@@ -543,8 +547,8 @@ fn topic_settings_take_effect_at_once() {
     let zstd = Compression::Zstd;
     let none = (Compression::None, false);
     assert_eq!(seen, [none, none, (zstd, false), (zstd, true)]);
-    // And they last.
-    broker.kill_and_start_again();
+    // The configs survive a restart.
+    broker.kill_and_restart();
     let mut client = broker.client();
     let resource = DescribeConfigsResource {
         resource_type: 2,
@@ -556,18 +560,19 @@ fn topic_settings_take_effect_at_once() {
         include_synonyms: true,
         ..Default::default()
     };
-    let described: DescribeConfigsResponse = client.ask(&request, 4);
+    let described: DescribeConfigsResponse = client.call(&request, 4);
     let entry = &described.results[0].configs[0];
     assert_eq!((entry.value.as_deref(), entry.config_source), (Some("zstd"), 1));
     assert_eq!(entry.synonyms.len(), 2);
 }
 
-/// A fetch in a session; returns its id and the partitions that were told.
+/// Sends a Fetch request in a session. Returns the error code, the session ID, and the error, high
+/// watermark and record bytes of each returned partition.
 fn session_fetch(
     client: &mut Client,
     id: i32,
     epoch: i32,
-    asks: &[FetchAsk],
+    asks: &[FetchPosition],
 ) -> (ErrorCode, i32, BTreeMap<i32, (ErrorCode, i64, usize)>) {
     let limits = FetchLimits {
         max_wait_ms: 50,
@@ -580,11 +585,13 @@ fn session_fetch(
     let frame = client.frame(ApiKey::Fetch, 11, |out| {
         let at = out.len();
         fetch::put_request(out, 11, limits, "t", topic_id, asks);
-        // The session's two fields follow replica, wait, two sizes and isolation.
+        // The session ID and epoch follow the replica ID, max wait, min bytes, max bytes and
+        // isolation level.
         out[at + 17..at + 21].copy_from_slice(&id.to_be_bytes());
         out[at + 21..at + 25].copy_from_slice(&epoch.to_be_bytes());
         if asks.is_empty() {
-            // One topic without partitions would stand there.
+            // `put_request` wrote one topic without partitions. Replace it with an empty topic
+            // list.
             out.truncate(at + 25);
             out.extend_from_slice(&[0; 8]);
             out.extend_from_slice(&[0, 0]);
@@ -603,49 +610,49 @@ fn session_fetch(
 }
 
 #[test]
-fn a_fetch_session_tells_only_what_is_new() {
+fn incremental_fetch_returns_only_changed_partitions() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 30);
-    let asks: Vec<_> = (0..30).map(|partition| FetchAsk { partition, offset: 0 }).collect();
+    let asks: Vec<_> = (0..30).map(|partition| FetchPosition { partition, offset: 0 }).collect();
     let (error, id, told) = session_fetch(&mut client, 0, 0, &asks);
     assert_eq!((error, told.len()), (ErrorCode::None, 30));
     assert!(id > 0);
-    // Nothing is new.
+    // No partition has changed.
     let (_, same, told) = session_fetch(&mut client, id, 1, &[]);
     assert_eq!((same, told.len()), (id, 0));
     let mut producer = broker.client();
     let frame = producer.produce_frame("t", -1, &[(7, &batch(5, 9)), (20, &batch(2, 9))]);
     producer.send(&frame);
-    assert_eq!(producer.produced().unwrap().len(), 2);
+    assert_eq!(producer.read_produce_response().unwrap().len(), 2);
     let (_, _, told) = session_fetch(&mut client, id, 2, &[]);
     let shown: Vec<_> = told.iter().map(|(index, (_, end, _))| (*index, *end)).collect();
     assert_eq!(shown, [(7, 5), (20, 2)]);
-    // The client moves on in one of them; the other still has its records.
-    let moved = [FetchAsk { partition: 7, offset: 5 }];
+    // The client advances in one partition. The other still has unread records.
+    let moved = [FetchPosition { partition: 7, offset: 5 }];
     let (_, _, told) = session_fetch(&mut client, id, 3, &moved);
     assert_eq!(told.keys().copied().collect::<Vec<_>>(), [20]);
-    // Wrong epochs and unknown sessions.
+    // A wrong epoch and an unknown session ID are rejected.
     let (error, _, _) = session_fetch(&mut client, id, 3, &[]);
     assert_eq!(error, ErrorCode::InvalidFetchSessionEpoch);
     let (error, _, _) = session_fetch(&mut client, id ^ 0x100, 1, &[]);
     assert_eq!(error, ErrorCode::FetchSessionIdNotFound);
-    // An offset that is out of range is told until it is mended.
-    let wrong = [FetchAsk { partition: 3, offset: 99 }];
+    // OFFSET_OUT_OF_RANGE is repeated until the client changes the offset.
+    let wrong = [FetchPosition { partition: 3, offset: 99 }];
     let (_, _, told) = session_fetch(&mut client, id, 4, &wrong);
     assert_eq!(told[&3].0, ErrorCode::OffsetOutOfRange);
     let (_, _, told) = session_fetch(&mut client, id, 5, &[]);
     assert_eq!(told[&3].0, ErrorCode::OffsetOutOfRange);
-    // And the session ends when the client says so.
+    // Epoch -1 closes the session.
     let (_, none, told) = session_fetch(&mut client, id, -1, &asks);
     assert_eq!((none, told.len()), (0, 30));
     let (error, _, _) = session_fetch(&mut client, id, 6, &[]);
     assert_eq!(error, ErrorCode::FetchSessionIdNotFound);
 }
 
-/// Who wants a topic gets its partitions as soon as they are there, without joining again.
+/// Members are assigned new partitions of their subscribed topics without rejoining.
 #[test]
-fn groups_whose_broker_assigns_follow_topics_that_come_and_grow() {
+fn consumer_and_share_groups_assign_new_topics_and_partitions() {
     let broker = Broker::start(&["--group.consumer.heartbeat.interval.ms", "100"]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -662,7 +669,7 @@ fn groups_whose_broker_assigns_follow_topics_that_come_and_grow() {
                 let topic =
                     CreatePartitionsTopic { name: "t".to_owned(), count: 3, assignments: None };
                 let request = CreatePartitionsRequest { topics: vec![topic], ..Default::default() };
-                let grown: CreatePartitionsResponse = client.ask(&request, 3);
+                let grown: CreatePartitionsResponse = client.call(&request, 3);
                 assert_eq!(grown.results[0].error_code, 0);
             }
             5 => client.create("later", 2),
@@ -681,7 +688,7 @@ fn groups_whose_broker_assigns_follow_topics_that_come_and_grow() {
                 topic_partitions: Some(owned.clone()),
                 ..Default::default()
             };
-            let answer: ConsumerGroupHeartbeatResponse = client.ask(&beat, 1);
+            let answer: ConsumerGroupHeartbeatResponse = client.call(&beat, 1);
             assert_eq!(answer.error_code, 0, "{answer:?}");
             consumer_epoch = answer.member_epoch;
             let assigned = answer.assignment.map(|assignment| assignment.topic_partitions);
@@ -694,7 +701,7 @@ fn groups_whose_broker_assigns_follow_topics_that_come_and_grow() {
                 subscribed_topic_names: if share_epoch == 0 { names() } else { None },
                 ..Default::default()
             };
-            let answer: ShareGroupHeartbeatResponse = client.ask(&beat, 1);
+            let answer: ShareGroupHeartbeatResponse = client.call(&beat, 1);
             assert_eq!(answer.error_code, 0, "{answer:?}");
             share_epoch = answer.member_epoch;
             has.1 = count(answer.assignment.map(|a| a.topic_partitions), has.1);
@@ -703,8 +710,8 @@ fn groups_whose_broker_assigns_follow_topics_that_come_and_grow() {
     }
 }
 
-/// An application that counts what it reads, by a topic of its own.
-fn application(partitions_max: i32) -> Topology {
+/// Builds a word-count topology with a repartition topic and a changelog topic.
+fn word_count_topology(partitions_max: i32) -> Topology {
     let internal = |name: &str, partitions| InternalTopic {
         name: name.to_owned(),
         partitions,
@@ -725,7 +732,7 @@ fn application(partitions_max: i32) -> Topology {
 }
 
 #[test]
-fn an_application_of_kafka_streams_gets_its_topics_and_tasks_and_keeps_them_through_a_kill_9() {
+fn streams_group_gets_internal_topics_and_tasks_that_survive_sigkill() {
     let no_delay = ["--group.streams.initial.rebalance.delay.ms", "0"];
     let mut broker = Broker::start(&no_delay);
     let mut client = broker.client();
@@ -734,22 +741,23 @@ fn an_application_of_kafka_streams_gets_its_topics_and_tasks_and_keeps_them_thro
         group_id: "app".to_owned(),
         member_id: "m".to_owned(),
         rebalance_timeout_ms: Some(10_000),
-        topology: Some(application(-1)),
+        topology: Some(word_count_topology(-1)),
         process_id: Some("p".to_owned()),
         active_tasks: Some(Vec::new()),
         standby_tasks: Some(Vec::new()),
         warmup_tasks: Some(Vec::new()),
         ..Default::default()
     };
-    let refused: StreamsGroupHeartbeatResponse = client.ask(&joins, 1);
+    let refused: StreamsGroupHeartbeatResponse = client.call(&joins, 1);
     assert_eq!(refused.error_code, ErrorCode::StreamsInvalidTopology.code(), "{refused:?}");
-    // More partitions than are made at a time: the member hears why it has nothing to do.
-    (joins.topology, joins.group_id) = (Some(application(20_000)), "large".to_owned());
-    let waits: StreamsGroupHeartbeatResponse = client.ask(&joins, 1);
+    // The topology needs more partitions than can be created at once. The status explains why the
+    // member has no tasks.
+    (joins.topology, joins.group_id) = (Some(word_count_topology(20_000)), "large".to_owned());
+    let waits: StreamsGroupHeartbeatResponse = client.call(&joins, 1);
     let status = &waits.status.unwrap()[0];
     assert!(status.status_code == 3 && status.status_detail.contains("at most"), "{status:?}");
-    (joins.topology, joins.group_id) = (Some(application(5)), "app".to_owned());
-    let mut answer: StreamsGroupHeartbeatResponse = client.ask(&joins, 1);
+    (joins.topology, joins.group_id) = (Some(word_count_topology(5)), "app".to_owned());
+    let mut answer: StreamsGroupHeartbeatResponse = client.call(&joins, 1);
     assert_eq!((answer.error_code, answer.status.as_ref().unwrap()[0].status_code), (0, 3));
     let beat = |epoch| StreamsGroupHeartbeatRequest {
         group_id: "app".to_owned(),
@@ -761,7 +769,7 @@ fn an_application_of_kafka_streams_gets_its_topics_and_tasks_and_keeps_them_thro
     while answer.active_tasks.as_ref().is_none_or(Vec::is_empty) {
         assert!(Instant::now() < until && answer.error_code == 0, "{answer:?}");
         std::thread::sleep(Duration::from_millis(20));
-        answer = client.ask(&beat(answer.member_epoch), 1);
+        answer = client.call(&beat(answer.member_epoch), 1);
     }
     let tasks = TaskIds { subtopology_id: "0".to_owned(), partitions: (0..5).collect() };
     assert_eq!(answer.active_tasks, Some(vec![tasks.clone()]));
@@ -772,16 +780,16 @@ fn an_application_of_kafka_streams_gets_its_topics_and_tasks_and_keeps_them_thro
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let made: MetadataResponse = client.ask(&made, 9);
+    let made: MetadataResponse = client.call(&made, 9);
     let counts: Vec<usize> = made.topics.iter().map(|topic| topic.partitions.len()).collect();
     assert_eq!(counts, [5, 5]);
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
-    let answer: StreamsGroupHeartbeatResponse = client.ask(&beat(answer.member_epoch), 1);
-    assert_eq!((answer.error_code, answer.active_tasks), (0, None), "nothing is new to it");
+    let answer: StreamsGroupHeartbeatResponse = client.call(&beat(answer.member_epoch), 1);
+    assert_eq!((answer.error_code, answer.active_tasks), (0, None), "no new assignment");
     let describe =
         StreamsGroupDescribeRequest { group_ids: vec!["app".to_owned()], ..Default::default() };
-    let shown: StreamsGroupDescribeResponse = client.ask(&describe, 0);
+    let shown: StreamsGroupDescribeResponse = client.call(&describe, 0);
     let group = &shown.groups[0];
     assert_eq!((group.group_state.as_str(), group.members.len()), ("Stable", 1));
     assert_eq!(group.members[0].assignment.active_tasks, [tasks]);

@@ -83,7 +83,9 @@ fn a_limit_on_threads_is_named_and_takes_no_directory_offline() {
             client.create("t", 2);
             let frame = client.produce_frame("t", -1, &[(0, &bytes), (1, &bytes)]);
             client.send(&frame);
-            assert!(client.produced().unwrap().iter().all(|(_, error, _)| *error == 0));
+            assert!(
+                client.read_produce_response().unwrap().iter().all(|(_, error, _)| *error == 0)
+            );
             assert_eq!(fetch_all(&mut client, 1, 0).0.len(), 1);
             let log = broker.stop();
             assert_eq!(log.matches("limit on threads").count(), 1, "{io}, {limit}: {log}");

@@ -12,7 +12,7 @@ fn produces_and_fetches(broker: &Logged, batches_before: usize) {
     let frame =
         client.produce_frame("t", -1, &[0, 1, 2, 3].map(|partition| (partition, &bytes[..])));
     client.send(&frame);
-    assert!(client.produced().unwrap().iter().all(|(_, error, _)| *error == 0));
+    assert!(client.read_produce_response().unwrap().iter().all(|(_, error, _)| *error == 0));
     (0..4).for_each(|at| assert_eq!(fetch_all(&mut client, at, 0).0.len(), batches_before + 1));
 }
 

@@ -1,5 +1,6 @@
-//! The real program with several listeners: whoever comes through one is told that one's address, in every answer that
-//! names a broker; and how often connections may begin.
+//! Tests of a broker with several listeners. Every response that names a broker must use the
+//! advertised address of the listener that received the request. Also tests the connection rate
+//! limit.
 
 use crate::common::{Broker, Client, weir};
 use model::LeaderEpoch;
@@ -16,7 +17,7 @@ use wire::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
 
-/// A program with these listeners, and where each of them is.
+/// A broker process and the bound address of each of its listeners.
 struct Listening {
     child: Child,
     addresses: Vec<String>,
@@ -28,7 +29,8 @@ impl Listening {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
         let mut all = vec!["--data-dir", dir.path().to_str().unwrap()];
         all.extend(args);
-        // The line behind those of the listeners.
+        // The broker prints the metrics address after the listener addresses, which marks the end
+        // of that list.
         all.extend(["--weir.metrics.listen", "127.0.0.1:0"]);
         let mut child = weir(&all).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
@@ -45,21 +47,21 @@ impl Drop for Listening {
     }
 }
 
-/// What every API that names brokers tells this client to connect to.
-fn told(client: &mut Client) -> String {
+/// Returns the address that is advertised to this client, and asserts that all APIs agree on it.
+fn advertised_address(client: &mut Client) -> String {
     let metadata: MetadataResponse =
-        client.ask(&MetadataRequest { topics: Some(vec![]), ..Default::default() }, 9);
+        client.call(&MetadataRequest { topics: Some(vec![]), ..Default::default() }, 9);
     let broker = &metadata.brokers[0];
     let told = format!("{}:{}", broker.host, broker.port);
     let cluster: DescribeClusterResponse =
-        client.ask(&DescribeClusterRequest { endpoint_type: 1, ..Default::default() }, 1);
+        client.call(&DescribeClusterRequest { endpoint_type: 1, ..Default::default() }, 1);
     assert_eq!(told, format!("{}:{}", cluster.brokers[0].host, cluster.brokers[0].port));
     let one = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };
-    let found: FindCoordinatorResponse = client.ask(&one, 3);
+    let found: FindCoordinatorResponse = client.call(&one, 3);
     assert_eq!(told, format!("{}:{}", found.host, found.port));
     let several =
         FindCoordinatorRequest { coordinator_keys: vec!["g".to_owned()], ..Default::default() };
-    let found: FindCoordinatorResponse = client.ask(&several, 4);
+    let found: FindCoordinatorResponse = client.call(&several, 4);
     let found = &found.coordinators[0];
     assert_eq!(told, format!("{}:{}", found.host, found.port));
     told
@@ -72,7 +74,7 @@ fn settings(client: &mut Client, names: &[&str]) -> Vec<String> {
         configuration_keys: Some(names.iter().map(|name| (*name).to_owned()).collect()),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let response: DescribeConfigsResponse = client.ask(&request, 4);
+    let response: DescribeConfigsResponse = client.call(&request, 4);
     let of = |name: &&str| {
         let mut entries = response.results[0].configs.iter();
         entries.find(|entry| entry.name == **name).and_then(|entry| entry.value.clone()).unwrap()
@@ -81,7 +83,7 @@ fn settings(client: &mut Client, names: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn each_listener_tells_its_own_address() {
+fn each_listener_advertises_its_own_address() {
     let broker = Listening::start(&[
         "--listeners",
         "INTERNAL://127.0.0.1:0,EXTERNAL://localhost:0,PLAINTEXT://127.0.0.1:0",
@@ -94,10 +96,10 @@ fn each_listener_tells_its_own_address() {
     ]);
     let addresses = &broker.addresses;
     assert_eq!(addresses.len(), 3);
-    // Several connections each: any shard may have accepted them.
+    // Use several connections per listener, because any shard may accept them.
     for _ in 0..4 {
-        let [internal, external, own] =
-            [0, 1, 2].map(|listener| told(&mut Client::connect(&addresses[listener])));
+        let [internal, external, own] = [0, 1, 2]
+            .map(|listener| advertised_address(&mut Client::connect(&addresses[listener])));
         assert_eq!([internal, external], ["::1:9", "kafka.example:9094"]);
         assert_eq!(own, addresses[2]);
     }
@@ -120,19 +122,19 @@ fn each_listener_tells_its_own_address() {
 }
 
 #[test]
-fn a_host_is_told_as_it_was_given_and_no_host_is_this_machine() {
+fn listener_advertises_configured_host_or_machine_host_name() {
     let named = Listening::start(&["--listeners", "localhost:0"]);
-    let told_named = told(&mut Client::connect(&named.addresses[0]));
+    let told_named = advertised_address(&mut Client::connect(&named.addresses[0]));
     assert!(told_named.starts_with("localhost:"), "{told_named}");
     let all = Listening::start(&["--listeners", "PLAINTEXT://:0"]);
     let port = all.addresses[0].rsplit_once(':').unwrap().1;
-    let told_all = told(&mut Client::connect(&format!("127.0.0.1:{port}")));
+    let told_all = advertised_address(&mut Client::connect(&format!("127.0.0.1:{port}")));
     let host = runtime::process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
     assert_eq!(told_all, format!("{host}:{port}"));
 }
 
 #[test]
-fn where_it_cannot_listen_it_says_why() {
+fn unusable_listener_fails_startup_with_reason() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let data = dir.path().join("data");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -154,18 +156,18 @@ fn where_it_cannot_listen_it_says_why() {
 }
 
 #[test]
-fn connections_begin_no_more_often_than_they_may() {
+fn connection_creation_rate_is_limited() {
     let broker = Broker::start(&["--max.connection.creation.rate", "10", "--weir.shards", "1"]);
     let began = Instant::now();
     for _ in 0..25 {
-        let _ = told(&mut broker.client());
+        let _ = advertised_address(&mut broker.client());
     }
-    // Ten at once, and fifteen at ten a second.
+    // The first ten are a burst, and the other fifteen are accepted at ten per second.
     assert!(began.elapsed() >= Duration::from_millis(1400), "{:?}", began.elapsed());
 }
 
 #[test]
-fn who_is_killed_starts_again_at_once_on_its_port() {
+fn killed_broker_restarts_immediately_on_same_port() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let free = std::net::TcpListener::bind("127.0.0.4:0").unwrap();
     let address = free.local_addr().unwrap().to_string();
@@ -185,18 +187,19 @@ fn who_is_killed_starts_again_at_once_on_its_port() {
         let mut child = weir(&args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        assert!(line.starts_with("listening on"), "it starts");
-        // Connections that are open and wait for answers make the kernel's work longer.
+        assert!(line.starts_with("listening on"), "the broker starts");
+        // Open connections with pending I/O make the kernel's cleanup after the kill take longer.
         let mut clients: Vec<Client> = (0..50).map(|_| Client::connect(&address)).collect();
-        clients.iter_mut().for_each(|client| drop(told(client)));
+        clients.iter_mut().for_each(|client| drop(advertised_address(client)));
         child.kill().unwrap();
         child.wait().unwrap();
     }
 }
 
-/// Clients that ask the leader ask the shard that has the partition; what they ask every broker for is told once.
+/// Clients that connect to a partition's leader reach the shard that owns it. Requests that clients
+/// send to every broker list each group and partition once.
 #[test]
-fn shards_that_are_told_as_brokers_have_what_they_are_told_to_lead() {
+fn shards_advertised_as_brokers_own_the_partitions_they_lead() {
     let broker = Listening::start(&[
         "--listeners",
         "PLAINTEXT://127.0.0.1:0",
@@ -208,7 +211,7 @@ fn shards_that_are_told_as_brokers_have_what_they_are_told_to_lead() {
     let mut client = Client::connect(&broker.addresses[0]);
     client.create("t", 4);
     let request = MetadataRequest { topics: None, ..Default::default() };
-    let metadata: MetadataResponse = client.ask(&request, 9);
+    let metadata: MetadataResponse = client.call(&request, 9);
     let ids: Vec<i32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
     assert_eq!((ids, metadata.controller_id), (vec![1, 1001], 1));
     let leaders: Vec<i32> = metadata.topics[0].partitions.iter().map(|p| p.leader_id).collect();
@@ -222,9 +225,9 @@ fn shards_that_are_told_as_brokers_have_what_they_are_told_to_lead() {
     for number in 0..8 {
         let group = format!("g{number}");
         let find = FindCoordinatorRequest { key: group.clone(), ..Default::default() };
-        let found: FindCoordinatorResponse = client.ask(&find, 3);
+        let found: FindCoordinatorResponse = client.call(&find, 3);
         let (_, coordinator) =
-            brokers.iter_mut().find(|(id, _)| *id == found.node_id).expect("a broker it told of");
+            brokers.iter_mut().find(|(id, _)| *id == found.node_id).expect("an advertised broker");
         let partition = OffsetCommitPartition {
             partition_index: 0,
             committed_offset: 0,
@@ -238,14 +241,14 @@ fn shards_that_are_told_as_brokers_have_what_they_are_told_to_lead() {
         };
         let commit =
             OffsetCommitRequest { group_id: group, topics: vec![topic], ..Default::default() };
-        let committed: OffsetCommitResponse = coordinator.ask(&commit, 7);
+        let committed: OffsetCommitResponse = coordinator.call(&commit, 7);
         assert_eq!(committed.topics[0].partitions[0].error_code, 0);
     }
     let (mut groups, mut parts) = (Vec::new(), Vec::new());
     for (id, client) in &mut brokers {
-        let listed: ListGroupsResponse = client.ask(&ListGroupsRequest::default(), 4);
+        let listed: ListGroupsResponse = client.call(&ListGroupsRequest::default(), 4);
         groups.extend(listed.groups.into_iter().map(|group| group.group_id));
-        let dirs: DescribeLogDirsResponse = client.ask(&DescribeLogDirsRequest::default(), 4);
+        let dirs: DescribeLogDirsResponse = client.call(&DescribeLogDirsRequest::default(), 4);
         let topics = dirs.results.into_iter().flat_map(|dir| dir.topics);
         let own: Vec<i32> = topics
             .filter(|topic| topic.name == "t")
@@ -268,7 +271,7 @@ fn a_wildcard_listener_advertises_the_host_name() {
             Listening::start(&["--listen", "0.0.0.0:0", "--advertised.listeners", advertised]);
         let (_, port) = broker.addresses[0].rsplit_once(':').unwrap();
         assert_eq!(
-            told(&mut Client::connect(&format!("127.0.0.1:{port}"))),
+            advertised_address(&mut Client::connect(&format!("127.0.0.1:{port}"))),
             format!("{host}:{port}")
         );
     }

@@ -21,7 +21,7 @@ fn change(kind: i8, id: &str, name: &str, value: Option<&str>) -> IncrementalCon
 
 fn alter(client: &mut Client, resources: Vec<IncrementalConfigsResource>) -> Vec<ErrorCode> {
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-    let response: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+    let response: IncrementalAlterConfigsResponse = client.call(&request, 1);
     response.responses.iter().map(|one| ErrorCode::from_code(one.error_code)).collect()
 }
 
@@ -35,7 +35,7 @@ fn describe(client: &mut Client, resource_type: i8, name: &str) -> DescribeConfi
     let resource =
         DescribeConfigsResource { resource_type, resource_name: "1".into(), configuration_keys };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let mut response: DescribeConfigsResponse = client.ask(&request, 4);
+    let mut response: DescribeConfigsResponse = client.call(&request, 4);
     response.results.remove(0).configs.remove(0)
 }
 
@@ -65,7 +65,7 @@ fn waits(client: &Client) -> bool {
 fn connection_limits_change_at_run_time_and_survive_a_restart() {
     for mode in MODES {
         let mut broker = Broker::start(mode);
-        let mut admin = broker.client().patient();
+        let mut admin = broker.client().with_long_timeout();
         set(&mut admin, "", "max.connections", Some("1"));
         let mut second = knock(&broker);
         assert!(waits(&second), "{mode:?}");
@@ -76,8 +76,8 @@ fn connection_limits_change_at_run_time_and_survive_a_restart() {
         set(&mut admin, "1", "max.connections.per.ip.overrides", Some("127.0.0.1:9"));
         assert!(knock(&broker).receive().is_some(), "{mode:?}");
         set(&mut admin, "1", "max.connections", None);
-        broker.kill_and_start_again();
-        let mut admin = broker.client().patient();
+        broker.kill_and_restart();
+        let mut admin = broker.client().with_long_timeout();
         assert_eq!(describe(&mut admin, BROKER, "max.connections").value.unwrap(), "1");
         let mut second = knock(&broker);
         assert!(waits(&second), "{mode:?}");
@@ -90,7 +90,7 @@ fn connection_limits_change_at_run_time_and_survive_a_restart() {
 fn the_log_level_is_stored_and_the_root_logger_is_not() {
     for mode in MODES {
         let mut broker = Broker::start(&[mode, &["--weir.log.level", "WARN"]].concat());
-        let client = &mut broker.client().patient();
+        let client = &mut broker.client().with_long_timeout();
         for (name, invalid) in
             [("weir.log.level", "loud"), ("max.connections", "0"), ("weir.fetch.linger.ms", "101")]
         {
@@ -115,8 +115,8 @@ fn the_log_level_is_stored_and_the_root_logger_is_not() {
         ] {
             assert_eq!(alter(client, vec![invalid]), [error]);
         }
-        broker.kill_and_start_again();
-        let client = &mut broker.client().patient();
+        broker.kill_and_restart();
+        let client = &mut broker.client().with_long_timeout();
         assert_eq!(level(client), "ERROR", "{mode:?}");
         assert_eq!(describe(client, BROKER, "weir.fetch.linger.ms").value.unwrap(), "0");
         set(client, "", "weir.log.level", None);

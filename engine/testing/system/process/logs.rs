@@ -103,8 +103,8 @@ impl Node {
     }
 
     fn client(&self, user: &str) -> Client {
-        let mut client = Client::connect(&self.sasl).patient();
-        assert_eq!(client.log_in(user, &format!("{user}-secret")), ErrorCode::None);
+        let mut client = Client::connect(&self.sasl).with_long_timeout();
+        assert_eq!(client.authenticate(user, &format!("{user}-secret")), ErrorCode::None);
         client
     }
 
@@ -182,11 +182,11 @@ fn a_standalone_broker_logs_admin_changes_once() {
     };
     for (epoch, reason) in [(0, "a member joined"), (-1, "a member left")] {
         heartbeat.member_epoch = epoch;
-        assert_eq!(admin.ask::<_, ShareGroupHeartbeatResponse>(&heartbeat, 1).error_code, 0);
+        assert_eq!(admin.call::<_, ShareGroupHeartbeatResponse>(&heartbeat, 1).error_code, 0);
         node.expect(&[r#"rebalancing. group="g\u{1b}[2J\nforged" group_type=share"#, reason]);
         heartbeat.subscribed_topic_names = None;
     }
-    let _: DeleteGroupsResponse = admin.ask(&DeleteGroupsRequest { groups_names: vec![group] }, 2);
+    let _: DeleteGroupsResponse = admin.call(&DeleteGroupsRequest { groups_names: vec![group] }, 2);
     node.expect(&["Deleted a group.", "forged", BY_ADMIN]);
 
     node.stop();
@@ -202,7 +202,7 @@ fn refusals_are_counted_and_logged_with_a_rate_limit() {
     node.until_serving();
     let failed_logins = "weir_logins_failed_total{listener=\"SASL_PLAINTEXT\"}";
     assert_eq!(node.metric(failed_logins), 0.0);
-    Client::connect(&node.sasl).log_in("in tern", "wrong-secret");
+    Client::connect(&node.sasl).authenticate("in tern", "wrong-secret");
     let fields = r#"user="in tern" mechanism=PLAIN listener=SASL_PLAINTEXT address=127.0.0.1"#;
     node.expect(&["WARN [security] Authentication failed.", fields]);
     assert_eq!(node.metric(failed_logins), 1.0);
@@ -216,7 +216,7 @@ fn refusals_are_counted_and_logged_with_a_rate_limit() {
     for _ in 0..50 {
         let frame = intern.produce_frame("t", -1, &[(0, &records), (1, &records)]);
         intern.send(&frame);
-        intern.produced().unwrap();
+        intern.read_produce_response().unwrap();
     }
     assert_eq!(node.metric("weir_requests_denied_total{api=\"Produce\"}"), 50.0);
     admin.produce("t", -1, &batch(2, 600_000));
@@ -287,12 +287,12 @@ fn the_controller_logs_forwarded_changes_and_the_refusals_of_its_listener() {
     let ([first, second, _third], controller) = cluster(dir.path());
     second.expect(&["The active controller changed. controller=1"]);
     check_admin_changes(&second, &first);
-    Client::connect(&controller).log_in("admin", "wrong-secret");
+    Client::connect(&controller).authenticate("admin", "wrong-secret");
     first.expect(&["Authentication failed. user=admin mechanism=PLAIN listener=CONTROLLER"]);
     assert_eq!(first.metric("weir_logins_failed_total{listener=\"CONTROLLER\"}"), 1.0);
     let mut intern = Client::connect(&controller);
-    assert_eq!(intern.log_in("intern", "intern-secret"), ErrorCode::None);
-    let _: DescribeQuorumResponse = intern.ask(&DescribeQuorumRequest::of_metadata(), 0);
+    assert_eq!(intern.authenticate("intern", "intern-secret"), ErrorCode::None);
+    let _: DescribeQuorumResponse = intern.call(&DescribeQuorumRequest::of_metadata(), 0);
     first.expect(&["principal=User:intern", "api=DescribeQuorum", "resource_type=Cluster"]);
 }
 
@@ -304,7 +304,8 @@ fn the_controller_logs_and_counts_fencing_isr_changes_and_elections() {
         vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2, 3] }];
     let topics = vec![CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() }];
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let created: CreateTopicsResponse = Client::connect(&first.open).patient().ask(&request, 7);
+    let created: CreateTopicsResponse =
+        Client::connect(&first.open).with_long_timeout().call(&request, 7);
     assert_eq!(created.topics[0].error_code, 0);
 
     second.kill();

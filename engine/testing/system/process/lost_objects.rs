@@ -31,8 +31,8 @@ fn transact(broker: &mut TieredBroker) -> i64 {
     };
     let find = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };
     until("the commit", || {
-        let _: FindCoordinatorResponse = broker.client.ask(&find, 2);
-        let response: TxnOffsetCommitResponse = broker.client.ask(&request, 5);
+        let _: FindCoordinatorResponse = broker.client.call(&find, 2);
+        let response: TxnOffsetCommitResponse = broker.client.call(&request, 5);
         response.topics[0].partitions[0].error_code == 0
     });
     let marker = broker.offset(LATEST);

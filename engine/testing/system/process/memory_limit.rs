@@ -5,7 +5,7 @@ use crate::common::{batch, visit_all};
 use model::ErrorCode;
 use std::path::{Path, PathBuf};
 use testkit::Command;
-use wire::fetch::FetchAsk;
+use wire::fetch::FetchPosition;
 
 const PARTITIONS: i32 = 12;
 
@@ -64,7 +64,9 @@ fn produce(broker: &Logged, producers: i32, batches: usize, batch: &[u8]) {
                 let mut stream = client.stream.try_clone().unwrap();
                 let frames = frame.repeat(4);
                 scope.spawn(move || std::io::Write::write_all(&mut stream, &frames).unwrap());
-                (0..4).for_each(|_| assert_eq!(client.produced().expect("a response")[0].1, 0));
+                (0..4).for_each(|_| {
+                    assert_eq!(client.read_produce_response().expect("a response")[0].1, 0)
+                });
             });
         }
     };
@@ -74,7 +76,7 @@ fn produce(broker: &Logged, producers: i32, batches: usize, batch: &[u8]) {
 /// Each of `readers` connections reads a whole partition. Returns the number of batches read.
 fn consume(broker: &Logged, readers: i32) -> usize {
     let read = |number: i32| {
-        let (ask, mut count) = (FetchAsk { partition: number % PARTITIONS, offset: 0 }, 0);
+        let (ask, mut count) = (FetchPosition { partition: number % PARTITIONS, offset: 0 }, 0);
         assert_eq!(visit_all(&mut broker.client(), "t", ask, |_, _| count += 1), ErrorCode::None);
         count
     };

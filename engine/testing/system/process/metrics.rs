@@ -1,24 +1,25 @@
-//! What Prometheus is told, and who else may knock there.
+//! Tests of the Prometheus metrics endpoint, including invalid HTTP requests, and of behavior that
+//! is observed through metrics.
 
-use crate::common::sharer::{Sharer, said};
+use crate::common::sharer::{ShareConsumer, acknowledgement};
 use crate::common::{Broker, Client, batch, body};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use wire::ApiKey;
-use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
+use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 use wire::messages::{
     HeartbeatRequest, HeartbeatResponse, Message, OffsetCommitPartition, OffsetCommitRequest,
     OffsetCommitResponse, OffsetCommitTopic,
 };
 
-fn asked(address: &str, request: &[u8]) -> String {
+fn http_request(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     stream.write_all(request).unwrap();
     let mut answer = Vec::new();
-    // What was not read of a request may reset the connection behind the answer.
+    // If the broker did not read the whole request, the connection may be reset after the response.
     let mut piece = [0; 4096];
     while let Ok(length @ 1..) = stream.read(&mut piece) {
         answer.extend_from_slice(&piece[..length]);
@@ -33,18 +34,18 @@ fn value(metrics: &str, name: &str) -> f64 {
 
 /// The messages between shards, apart from those that moved a connection to its shard.
 fn hops_of_requests(address: &str) -> f64 {
-    let metrics = asked(address, b"GET /metrics HTTP/1.1\r\n\r\n");
+    let metrics = http_request(address, b"GET /metrics HTTP/1.1\r\n\r\n");
     value(&metrics, "weir_shard_hops_total") - value(&metrics, "weir_connections_moved_total")
 }
 
-/// A free port of an address of this machine on which nothing else here listens or connects: on the
-/// usual one another test's broker may be given it before this one's.
+/// Returns a free port on a loopback address that no other test uses. On 127.0.0.1, another test's
+/// broker could take the port first.
 fn free_on(address: &str) -> String {
     TcpListener::bind((address, 0)).unwrap().local_addr().unwrap().to_string()
 }
 
 #[test]
-fn every_stage_of_a_request_is_told_with_how_long_it_took() {
+fn metrics_report_latency_of_every_request_stage() {
     let free = free_on("127.0.0.2");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let mut client = broker.client();
@@ -58,7 +59,7 @@ fn every_stage_of_a_request_is_told_with_how_long_it_took() {
             assert!(client.receive().is_some());
         }
     }
-    // A fetch that waits, of every partition, is answered by the next append.
+    // The next append completes a fetch that is parked on all partitions.
     let mut waiting = broker.client();
     let limits = FetchLimits {
         max_wait_ms: 20_000,
@@ -67,7 +68,7 @@ fn every_stage_of_a_request_is_told_with_how_long_it_took() {
         partition_max_bytes: 1 << 20,
         read_committed: false,
     };
-    let asks = [0, 1, 2, 3].map(|partition| FetchAsk { partition, offset: 60 });
+    let asks = [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset: 60 });
     let frame = waiting.frame(ApiKey::Fetch, 12, |out| {
         put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
     });
@@ -78,9 +79,9 @@ fn every_stage_of_a_request_is_told_with_how_long_it_took() {
     client.send(&frame);
     assert!(client.receive().is_some() && waiting.receive().is_some());
     assert!(began.elapsed() < Duration::from_secs(10));
-    // A send is counted after its client has it.
+    // A send is counted only after the client may already have received it, so poll.
     let answer = loop {
-        let answer = asked(&free, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+        let answer = http_request(&free, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
         let sends = value(&answer, "weir_stage_seconds_count{stage=\"send\"}");
         if sends >= 23.0 || began.elapsed() > Duration::from_secs(30) {
             break answer;
@@ -100,7 +101,8 @@ fn every_stage_of_a_request_is_told_with_how_long_it_took() {
     };
     assert_eq!(count("produce"), 21.0);
     assert!(count("append") >= 21.0 && count("shard_queue") >= 21.0);
-    // What asks for no sync is written before it is answered only where its segment has no place yet.
+    // An append that needs no fsync is written before its response only if its segment has no
+    // allocated space yet.
     assert!(count("write") >= 4.0 && count("sync") >= 11.0 && count("send") >= 23.0);
     assert_eq!(count("fetch_wake_up"), 1.0);
     assert!(value(metrics, "weir_io_syncs_total") >= 11.0);
@@ -122,10 +124,10 @@ fn every_stage_of_a_request_is_told_with_how_long_it_took() {
 }
 
 #[test]
-fn whoever_is_not_prometheus_gets_an_error_and_harms_nobody() {
+fn invalid_http_requests_get_errors_and_do_not_affect_broker() {
     let free = free_on("127.0.0.3");
     let broker = Broker::start(&["--weir.metrics.listen", &free]);
-    // More than are served at a time: they say nothing and are let go.
+    // Open more idle connections than the endpoint serves at once, then close them.
     let silent: Vec<_> = (0..20).map(|_| TcpStream::connect(&free).unwrap()).collect();
     drop(silent);
     for (request, status) in [
@@ -139,31 +141,35 @@ fn whoever_is_not_prometheus_gets_an_error_and_harms_nobody() {
         (b"GET http://somewhere HTTP/1.1\r\n\r\n", "404"),
         (b"GET /metricsx HTTP/1.1\r\n\r\n", "404"),
     ] {
-        let answer = asked(&free, request);
+        let answer = http_request(&free, request);
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer:.80}");
     }
-    let head = asked(&free, b"HEAD /metrics HTTP/1.1\r\n\r\n");
+    let head = http_request(&free, b"HEAD /metrics HTTP/1.1\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 200 ") && head.ends_with("\r\n\r\n"), "{head}");
     broker.client().create("t", 1);
 }
 
 #[test]
-fn groups_are_told_with_their_lag_and_what_they_work_on() {
+fn group_metrics_report_lag_and_share_delivery_counts() {
     let free = free_on("127.0.0.9");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let mut client = broker.client();
     client.create("t", 1);
-    let mut sharer = Sharer::join(broker.client(), "s", "m", "t");
+    let mut sharer = ShareConsumer::join(broker.client(), "s", "m", "t");
     sharer.fetch(Vec::new());
     client.produce("t", -1, &batch(10, 10));
     sharer.fetch(Vec::new());
-    // The one that is released is given again at once.
-    sharer.fetch(vec![said(0, 3, 1), said(4, 5, 3), said(6, 6, 2)]);
+    // The released record is redelivered immediately.
+    sharer.fetch(vec![
+        acknowledgement(0, 3, 1),
+        acknowledgement(4, 5, 3),
+        acknowledgement(6, 6, 2),
+    ]);
     let partitions = vec![OffsetCommitPartition { committed_offset: 3, ..Default::default() }];
     let topics = vec![OffsetCommitTopic { name: "t".to_owned(), partitions, ..Default::default() }];
     let commit = OffsetCommitRequest { group_id: "a\"b".to_owned(), topics, ..Default::default() };
-    let _: OffsetCommitResponse = client.ask(&commit, 8);
-    let page = asked(&free, b"GET /metrics/groups HTTP/1.1\r\n\r\n");
+    let _: OffsetCommitResponse = client.call(&commit, 8);
+    let page = http_request(&free, b"GET /metrics/groups HTTP/1.1\r\n\r\n");
     for (name, group, wanted) in [
         ("group_offset", r#"a\"b"#, 3.0),
         ("group_lag_records", r#"a\"b"#, 7.0),
@@ -186,8 +192,8 @@ fn groups_are_told_with_their_lag_and_what_they_work_on() {
     assert_eq!(row, ["s", "t", "0", "6", "4", "4", "11", "2"], "{shown}");
 }
 
-/// Asks for what lies behind these offsets, and moves them; how many batches came.
-fn read_on(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: i32) -> usize {
+/// Fetches from these offsets, advances them, and returns the number of batches received.
+fn fetch_next(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: i32) -> usize {
     let limits = FetchLimits {
         max_wait_ms: 8_000,
         min_bytes: 1,
@@ -195,7 +201,7 @@ fn read_on(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: i32
         partition_max_bytes,
         read_committed: false,
     };
-    let asks = (0..).zip(*offsets).map(|(partition, offset)| FetchAsk { partition, offset });
+    let asks = (0..).zip(*offsets).map(|(partition, offset)| FetchPosition { partition, offset });
     let asks: Vec<_> = asks.collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
         put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks)
@@ -205,7 +211,7 @@ fn read_on(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: i32
     read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
         let (offset, mut rest) = (&mut offsets[fetched.partition as usize], fetched.records);
         while let Ok((batch, behind)) = model::RecordBatch::split_first(rest) {
-            assert_eq!(batch.base_offset().0, *offset, "none is left out, none comes twice");
+            assert_eq!(batch.base_offset().0, *offset, "no gaps and no duplicates");
             (*offset, rest) = (batch.last_offset().0 + 1, behind);
             batches += 1;
         }
@@ -225,31 +231,33 @@ fn only_a_consumer_that_keeps_up_with_busy_partitions_lingers() {
         "--weir.fetch.linger.ms",
         "100",
     ]);
-    let lingered =
-        || value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), "weir_fetches_lingered_total");
+    let lingered = || {
+        value(&http_request(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), "weir_fetches_lingered_total")
+    };
     let (mut producer, records) = (broker.client(), batch(1, 100));
     producer.create("t", 4);
     let mut produce = |number: i32| {
         let frame = producer.produce_frame("t", 1, &[(number % 4, &records[..])]);
         producer.send(&frame);
-        assert_eq!(producer.produced().unwrap()[0].1, 0);
+        assert_eq!(producer.read_produce_response().unwrap()[0].1, 0);
     };
-    // Its producer waits for it: after four quick answers, sixteen, sixty-four it is tried again.
+    // The producer waits for this consumer. The broker tries lingering only after 4, 16 and 64
+    // quick responses.
     let (mut reader, mut offsets) = (broker.client(), [0; 4]);
     for number in 0..80 {
         produce(number);
-        assert_eq!(read_on(&mut reader, &mut offsets, 1 << 16), 1);
+        assert_eq!(fetch_next(&mut reader, &mut offsets, 1 << 16), 1);
     }
     let tries = lingered();
     assert!(tries <= 3.0, "{tries}");
-    // It is behind, while more is written.
+    // A lagging consumer does not linger, even while records are produced.
     let (mut reader, mut behind) = (broker.client(), [0; 4]);
     for number in 0..8 {
         produce(number);
-        assert_eq!(read_on(&mut reader, &mut behind, 2 * records.len() as i32), 8);
+        assert_eq!(fetch_next(&mut reader, &mut behind, 2 * records.len() as i32), 8);
     }
     assert_eq!(lingered(), tries);
-    // It keeps up with a producer that does not wait for it.
+    // This consumer keeps up with a producer that does not wait for it, so its fetches linger.
     let (mut reader, is_done) = (broker.client(), AtomicBool::new(false));
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -258,14 +266,14 @@ fn only_a_consumer_that_keeps_up_with_busy_partitions_lingers() {
                 std::thread::sleep(Duration::from_millis(1));
             }
         });
-        let batches: usize = (0..20).map(|_| read_on(&mut reader, &mut offsets, 1 << 16)).sum();
+        let batches: usize = (0..20).map(|_| fetch_next(&mut reader, &mut offsets, 1 << 16)).sum();
         is_done.store(true, Ordering::Relaxed);
         assert!(lingered() - tries >= 5.0 && batches > 40, "{} {batches}", lingered());
     });
 }
 
 #[test]
-fn a_fetch_that_is_answered_at_once_wakes_nobody_later() {
+fn immediately_completed_fetch_causes_no_later_wakeup() {
     let free = free_on("127.0.0.14");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let hops = || hops_of_requests(&free);
@@ -276,14 +284,14 @@ fn a_fetch_that_is_answered_at_once_wakes_nobody_later() {
         let frame = client.produce_frame("t", 1, &[(partition, &records[..])]);
         client.send(&frame);
         assert!(client.receive().is_some());
-        assert_eq!(read_on(&mut client, &mut offsets, 1 << 16), 1);
+        assert_eq!(fetch_next(&mut client, &mut offsets, 1 << 16), 1);
     }
-    // There and back: each fetch, and half of the produces.
+    // Each fetch, and half of the produce requests, make one round trip to the other shard.
     assert_eq!(hops() - before, 2.0 * (8.0 + 4.0));
 }
 
 #[test]
-fn a_produce_goes_to_another_shard_once_and_comes_back_once() {
+fn produce_makes_one_round_trip_to_another_shard() {
     let free = free_on("127.0.0.11");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let hops = || hops_of_requests(&free);
@@ -301,17 +309,17 @@ fn a_produce_goes_to_another_shard_once_and_comes_back_once() {
 }
 
 #[test]
-fn members_come_to_the_shard_of_their_group_and_stay() {
+fn member_connections_move_once_to_coordinator_shard() {
     const CLIENTS: usize = 40;
     let free = free_on("127.0.0.10");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
-    let now = |name| value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), name);
+    let now = |name| value(&http_request(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), name);
     let beat = |client: &mut Client, group: &str| {
         let asked = HeartbeatRequest { group_id: group.to_owned(), ..Default::default() };
-        let told: HeartbeatResponse = client.ask(&asked, 4);
+        let told: HeartbeatResponse = client.call(&asked, 4);
         assert_eq!(told.error_code, model::ErrorCode::UnknownMemberId.code());
     };
-    // The topic of groups is made with it.
+    // The first heartbeat creates the offsets topic.
     beat(&mut broker.client(), "a");
     let mut clients: Vec<_> = (0..CLIENTS).map(|_| broker.client()).collect();
     clients.iter_mut().for_each(|client| beat(client, "a"));
@@ -319,19 +327,19 @@ fn members_come_to_the_shard_of_their_group_and_stay() {
     assert!(0.0 < moved && moved < CLIENTS as f64, "{moved}");
     clients.iter_mut().for_each(|client| beat(client, "a"));
     assert_eq!(now("weir_shard_hops_total"), hops);
-    // It is in the next partition, of the other shard.
+    // Group "b" maps to the next offsets partition, which is on the other shard.
     clients.iter_mut().for_each(|client| beat(client, "b"));
     assert_eq!(now("weir_shard_hops_total"), hops + 2.0 * CLIENTS as f64);
     assert_eq!(now("weir_connections_moved_total"), moved);
 }
 
 #[test]
-fn a_connection_that_moves_loses_no_request_and_no_answer() {
+fn connection_move_between_shards_loses_no_request_or_response() {
     let broker = Broker::start(&["--weir.shards", "2"]);
     let beat = HeartbeatRequest { group_id: "a".to_owned(), ..Default::default() };
-    let _: HeartbeatResponse = broker.client().ask(&beat, 0);
+    let _: HeartbeatResponse = broker.client().call(&beat, 0);
     for round in 0..40 {
-        // In one piece; every other time behind a request that takes a while.
+        // Send all requests in one write. In every other round, a slower request comes first.
         let (mut client, mut frames) = (broker.client(), Vec::new());
         for number in round % 2..300 {
             let (start, key) =

@@ -60,7 +60,7 @@ fn standalone(settings: &[&str]) -> (Broker, u16) {
 /// Commits `offset` for the partitions of topic `t`, if this broker is the coordinator.
 fn commit(client: &mut Client, group: &str, partitions: i32, offset: i64) -> Option<()> {
     let find = FindCoordinatorRequest { key: group.to_owned(), ..Default::default() };
-    let _: FindCoordinatorResponse = client.ask(&find, 0);
+    let _: FindCoordinatorResponse = client.call(&find, 0);
     let partition = |partition_index| OffsetCommitPartition {
         partition_index,
         committed_offset: offset,
@@ -69,7 +69,7 @@ fn commit(client: &mut Client, group: &str, partitions: i32, offset: i64) -> Opt
     let partitions = (0..partitions).map(partition).collect();
     let topics = vec![OffsetCommitTopic { name: "t".to_owned(), partitions, ..Default::default() }];
     let request = OffsetCommitRequest { group_id: group.to_owned(), topics, ..Default::default() };
-    let response: OffsetCommitResponse = client.ask(&request, 8);
+    let response: OffsetCommitResponse = client.call(&request, 8);
     response.topics[0].partitions.iter().all(|one| one.error_code == 0).then_some(())
 }
 
@@ -110,7 +110,7 @@ impl Node {
     }
 
     fn client(&self) -> Client {
-        Client::connect(&format!("127.0.0.1:{}", self.port)).patient()
+        Client::connect(&format!("127.0.0.1:{}", self.port)).with_long_timeout()
     }
 }
 
@@ -163,12 +163,12 @@ fn traffic_errors_and_latency_are_counted_by_topic_and_api() {
 #[test]
 fn topics_beyond_the_first_thousand_share_one_series() {
     let (broker, port) = standalone(&[]);
-    let mut client = broker.client().patient();
+    let mut client = broker.client().with_long_timeout();
     let names: Vec<String> = (0..1010).map(|number| format!("t{number}")).collect();
     let topic = |name: &String| CreatableTopic { name: name.clone(), ..Default::default() };
     let topics = names.iter().map(topic).collect();
     let create = CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() };
-    let _: CreateTopicsResponse = client.ask(&create, 7);
+    let _: CreateTopicsResponse = client.call(&create, 7);
     // A rejected batch counts for its topic and needs no disk.
     names.iter().for_each(|name| assert_ne!(client.produce(name, 1, b"no batch").unwrap().0, 0));
     let metrics = page(port, "/metrics");
@@ -229,7 +229,7 @@ fn lag_is_complete_in_a_cluster_and_a_lost_quorum_shows() {
     let assignments = (0..3).map(placed).collect();
     let topics = vec![CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() }];
     let _: CreateTopicsResponse =
-        clients[0].ask(&CreateTopicsRequest { topics, ..Default::default() }, 7);
+        clients[0].call(&CreateTopicsRequest { topics, ..Default::default() }, 7);
     let mut builder = model::BatchBuilder::default();
     let an_hour_ago = runtime::clock::unix_ms() - 3_600_000;
     builder.begin(an_hour_ago);
@@ -241,7 +241,7 @@ fn lag_is_complete_in_a_cluster_and_a_lost_quorum_shows() {
         eventually(|| {
             let frame = client.produce_frame("t", -1, &[(partition, &records)]);
             client.send(&frame);
-            (client.produced()?[0].1 == 0).then_some(())
+            (client.read_produce_response()?[0].1 == 0).then_some(())
         });
     }
     eventually(|| clients.iter_mut().find_map(|client| commit(client, "g", 3, 4)));

@@ -1,7 +1,7 @@
 //! OAUTHBEARER on one broker: rejections, sessions, key rotation and outages of the provider.
 
 use crate::common::logged::{Logged, WEIR, temporary};
-use crate::common::{Client, at_one_of_three_tries, batch, fetch_all, free_port, weir};
+use crate::common::{Client, batch, fetch_all, free_port, retry_up_to_three_times, weir};
 use crate::oauth_provider::*;
 use serde_json::json;
 use std::path::Path;
@@ -84,7 +84,7 @@ fn invalid_tokens_get_kafkas_error_and_never_appear_in_any_output() {
         let mut client = broker.client();
         handshake(&mut client, 1);
         let request = SaslAuthenticateRequest { auth_bytes: message.into_bytes() };
-        let response: SaslAuthenticateResponse = client.ask(&request, 2);
+        let response: SaslAuthenticateResponse = client.call(&request, 2);
         assert_eq!(response.error_code, SASL_AUTHENTICATION_FAILED);
         assert_has_no_secret(&response.error_message.unwrap());
     }
@@ -128,7 +128,7 @@ fn a_session_ends_with_its_token_unless_the_same_user_reauthenticates() {
     assert_eq!(authenticate(changing, &of_bob), Err(SASL_AUTHENTICATION_FAILED));
     handshake(rejected, 1);
     let _: SaslAuthenticateResponse =
-        rejected.ask(&SaslAuthenticateRequest { auth_bytes: bearer("opaque") }, 2);
+        rejected.call(&SaslAuthenticateRequest { auth_bytes: bearer("opaque") }, 2);
     assert!(!is_served(rejected), "a client cannot ignore a rejection");
     std::thread::sleep(Duration::from_millis(longest_ms as u64 + 10));
     assert!(is_served(renewing) && !is_served(lapsing));
@@ -212,7 +212,7 @@ fn a_subject_that_only_resembles_a_super_user_is_none_and_urls_lose_their_passwo
             include_synonyms: true,
             ..Default::default()
         };
-        let response: DescribeConfigsResponse = client.ask(&request, 4);
+        let response: DescribeConfigsResponse = client.call(&request, 4);
         Some(format!("{response:?}")).filter(|_| response.results[0].error_code == 0)
     };
     let described = settings_for("admin").unwrap();
@@ -277,7 +277,7 @@ fn doctor_reports_an_unusable_key_set() {
 #[test]
 fn a_shadow_keeps_its_connection_while_its_tokens_expire() {
     // On a stalled machine, a session can expire just before a fetch arrives.
-    at_one_of_three_tries(|_| {
+    retry_up_to_three_times(|_| {
         let log = log_of_a_shadow_with_three_tokens();
         assert_has_no_secret(&log);
         if log.contains("reconnecting") { Err(log) } else { Ok(()) }

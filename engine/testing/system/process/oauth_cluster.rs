@@ -89,7 +89,7 @@ fn a_cluster_outlives_its_tokens_a_key_rotation_and_an_outage_of_the_provider() 
     until("the controller works again", || create("v"));
     until("replication resumes", is_replicated);
 
-    let mut stranger = Client::connect(&format!("127.0.0.1:{}", ports[0][1])).patient();
+    let mut stranger = Client::connect(&format!("127.0.0.1:{}", ports[0][1])).with_long_timeout();
     let for_another_service = provider.key().sign(json!({"sub": "node", "aud": "billing"}));
     assert_eq!(authenticate(&mut stranger, &for_another_service), Err(58));
     let file = dir.path().join("0.properties");

@@ -156,7 +156,7 @@ pub(crate) fn bearer(token: &str) -> Vec<u8> {
 
 pub(crate) fn handshake(client: &mut Client, version: i16) {
     let request = SaslHandshakeRequest { mechanism: "OAUTHBEARER".to_owned() };
-    let response: SaslHandshakeResponse = client.ask(&request, version);
+    let response: SaslHandshakeResponse = client.call(&request, version);
     assert_eq!(response.error_code, 0);
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn authenticate(client: &mut Client, token: &str) -> Result<i64, i16>
     const STATUS: &str = "{\"status\":\"invalid_token\"}";
     handshake(client, 1);
     let mut send = |auth_bytes| -> SaslAuthenticateResponse {
-        client.ask(&SaslAuthenticateRequest { auth_bytes }, 2)
+        client.call(&SaslAuthenticateRequest { auth_bytes }, 2)
     };
     let first = send(bearer(token));
     match (first.error_code, &first.auth_bytes[..]) {

@@ -1,10 +1,12 @@
-//! Power cuts under real file systems: ext4, XFS, btrfs on a device that remembers every write and every flush.
+//! Power-loss tests on ext4, XFS and btrfs, using a block device that records every write and
+//! flush.
 //!
-//! The device is a FUSE file behind a loop device. While a broker serves a load from it, every block
-//! write and flush is kept in order; each acknowledgement notes how many flushes were done. A crash
-//! image is what a flush had made safe plus any part of what came later: dropped, torn at 512 bytes,
-//! kept. Each is mounted and served again: what was acknowledged before that flush must be there.
-//! Needs root, FUSE, loop devices and mkfs; the check lists the tests as skipped without them.
+//! The device is a FUSE file behind a loop device. While a broker serves a workload, the device
+//! records block writes and flushes in order, and the client records the flush count at each
+//! acknowledgement. A crash image has all writes before some flush, plus any subset of later
+//! writes, each dropped, torn at a 512-byte boundary, or kept. Each image is mounted and served
+//! again, and must contain every batch acknowledged before that flush. The tests need root, FUSE,
+//! loop devices and mkfs; without them, the check lists them as skipped.
 
 use crate::common::{Client, batch};
 use fuser::{
@@ -30,9 +32,9 @@ use wire::messages::{
 #[expect(clippy::disallowed_types, reason = "the threads of this test share its state")]
 type Mutex<T> = std::sync::Mutex<T>;
 
-/// XFS makes none smaller than 300 MiB.
+/// The minimum size of an XFS file system is 300 MiB.
 const DEVICE_BYTES: u64 = 320 << 20;
-/// The load ends there, before the device is full.
+/// The workload stops after this many bytes, before the device is full.
 const LOAD_BYTES: usize = 60 << 20;
 const PARTITIONS: i32 = 6;
 const IMAGE: INodeNo = INodeNo(2);
@@ -41,9 +43,9 @@ const IMAGE: INodeNo = INodeNo(2);
 struct Device {
     bytes: Vec<u8>,
     writes: Vec<(u64, Vec<u8>)>,
-    /// For each flush, how many writes were done before it.
+    /// For each flush, the number of writes that preceded it.
     flushes: Vec<usize>,
-    /// Every write and flush fails (EIO).
+    /// While set, every write and flush fails with EIO.
     is_failing: bool,
 }
 
@@ -70,18 +72,18 @@ fn attributes(ino: INodeNo) -> FileAttr {
     }
 }
 
-const FOR_LONG: Duration = Duration::from_secs(3600);
+const ATTRIBUTE_TTL: Duration = Duration::from_secs(3600);
 
 impl Filesystem for DeviceFs {
     fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
         match name.to_str() {
-            Some("disk") => reply.entry(&FOR_LONG, &attributes(IMAGE), Generation(0)),
+            Some("disk") => reply.entry(&ATTRIBUTE_TTL, &attributes(IMAGE), Generation(0)),
             _ => reply.error(Errno::ENOENT),
         }
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        reply.attr(&FOR_LONG, &attributes(ino));
+        reply.attr(&ATTRIBUTE_TTL, &attributes(ino));
     }
 
     fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
@@ -153,7 +155,7 @@ impl Filesystem for DeviceFs {
         _: i32,
         reply: ReplyEmpty,
     ) {
-        // The loop device discards or zeroes a range.
+        // The loop device uses fallocate to discard or zero a range.
         let mut device = self.0.lock().unwrap();
         let (from, to) = (offset as usize, (offset + length).min(DEVICE_BYTES) as usize);
         device.bytes[from..to].fill(0);
@@ -168,7 +170,7 @@ fn run(program: &str, args: &[&OsStr]) -> bool {
     status.is_ok_and(|status| status.success())
 }
 
-/// A file system on an image, mounted until dropped.
+/// A file system image that stays mounted until this value is dropped.
 struct Mounted(PathBuf, &'static FileSystem);
 
 impl Mounted {
@@ -204,7 +206,8 @@ impl Broker {
         let mut child = Command::new(env!("CARGO_BIN_EXE_weir"))
             .args(["serve", "--listeners", "127.0.0.1:0", "--weir.shards", "1"])
             .args(["--weir.journal.bytes", "25165824", "--weir.tail.cache.bytes", "8388608"])
-            // The memory of this machine is not cut.
+            // The simulated power loss does not clear shared memory, so disable the shared-memory
+            // tail cache.
             .args(["--weir.tail.shared", "none"])
             .args(["--log.segment.bytes", "1048576", "--log.dirs"])
             .arg(dirs)
@@ -214,7 +217,8 @@ impl Broker {
             .unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address = line.trim().strip_prefix("listening on ").expect("it starts").to_owned();
+        let address =
+            line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
         Self(child, address)
     }
 }
@@ -230,11 +234,11 @@ struct Acked {
     partition: i32,
     base: i64,
     crc: u32,
-    /// Flushes done when it was acknowledged.
+    /// The number of device flushes that had completed when the batch was acknowledged.
     flushes: usize,
 }
 
-/// Serves a load for a while; what was acknowledged as durable, and when.
+/// Produces with acks=all for up to 1.5 s and returns the acknowledged batches.
 fn load(address: &str, device: &Mutex<Device>, seed: u64) -> Vec<Acked> {
     let mut random = Random::new(seed);
     let mut client = Client::connect(address);
@@ -259,23 +263,25 @@ fn load(address: &str, device: &Mutex<Device>, seed: u64) -> Vec<Acked> {
         let frame = client.produce_frame("t", -1, &views);
         client.send(&frame);
         sent += frame.len();
-        let results = client.produced().expect("answered");
+        let results = client.read_produce_response().expect("the broker responds");
         let flushes = device.lock().unwrap().flushes.len();
         for (partition, error, base) in results {
             assert_eq!(error, 0, "after {sent} bytes");
-            let (_, bytes) = batches.iter().find(|(p, _)| *p == partition).expect("asked for");
+            let (_, bytes) = batches.iter().find(|(p, _)| *p == partition).expect("in the request");
             acked.push(Acked { partition, base, crc: crc32c::checksum(&bytes[16..]), flushes });
         }
     }
     acked
 }
 
-/// Every batch of a partition. The cut may have come before the topic was made: then there is none.
+/// Fetches all batches of a partition. Returns none if the power loss preceded the topic's
+/// creation.
 fn fetch_all(client: &mut Client, partition: i32) -> BTreeMap<i64, u32> {
     crate::common::fetch_all(client, partition, 0).0
 }
 
-/// What a power cut may leave: all before flush number `flush`, and any part of what came after.
+/// Writes a crash image that has all writes before flush number `flush` and a random part of the
+/// writes up to the next flush.
 fn write_image(device: &Device, flush: usize, random: &mut Random, to: &Path) {
     let safe = device.flushes[flush];
     let pending = device.flushes.get(flush + 1).map_or(device.writes.len(), |end| *end) - safe;
@@ -311,21 +317,22 @@ fn mount_device(dir: &Path) -> Option<(BackgroundSession, Arc<Mutex<Device>>)> {
     Some((session, device))
 }
 
-/// A file system that is tried.
+/// A file system type under test.
 struct FileSystem {
     mkfs: &'static str,
-    quietly: &'static [&'static str],
+    mkfs_args: &'static [&'static str],
     /// Mount options. Every crash image has the UUID of the device that it was made from.
     options: &'static str,
 }
 
-const EXT4: FileSystem = FileSystem { mkfs: "mkfs.ext4", quietly: &["-q", "-F"], options: "loop" };
+const EXT4: FileSystem =
+    FileSystem { mkfs: "mkfs.ext4", mkfs_args: &["-q", "-F"], options: "loop" };
 const XFS: FileSystem =
-    FileSystem { mkfs: "mkfs.xfs", quietly: &["-q", "-f"], options: "loop,nouuid" };
+    FileSystem { mkfs: "mkfs.xfs", mkfs_args: &["-q", "-f"], options: "loop,nouuid" };
 const BTRFS: FileSystem =
-    FileSystem { mkfs: "mkfs.btrfs", quietly: &["-q", "-f"], options: "loop" };
+    FileSystem { mkfs: "mkfs.btrfs", mkfs_args: &["-q", "-f"], options: "loop" };
 
-/// A file system on a device that remembers, until dropped.
+/// A file system on a recording device, mounted until this value is dropped.
 struct Disk {
     mounted: Mounted,
     session: BackgroundSession,
@@ -334,7 +341,8 @@ struct Disk {
 }
 
 impl Disk {
-    /// `None`, and a line that says why, where this machine does not allow it.
+    /// Creates and mounts the file system. If this machine does not allow that, prints the reason
+    /// and returns `None`.
     fn mount(file_system: &'static FileSystem) -> Option<Self> {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-power").unwrap();
         let Some((session, device)) = mount_device(dir.path()) else {
@@ -342,7 +350,7 @@ impl Disk {
             return None;
         };
         let disk = dir.path().join("fuse/disk");
-        let quietly = file_system.quietly.iter().map(OsStr::new);
+        let quietly = file_system.mkfs_args.iter().map(OsStr::new);
         let args: Vec<&OsStr> = quietly.chain([disk.as_os_str()]).collect();
         if !run(file_system.mkfs, &args) {
             println!("skipped: {} does not work here", file_system.mkfs);
@@ -357,7 +365,7 @@ impl Disk {
 }
 
 #[test]
-fn a_failing_disk_takes_its_directory_offline_and_the_other_goes_on() {
+fn disk_failure_takes_only_its_log_dir_offline() {
     let Some(Disk { mounted, session, device, dir }) = Disk::mount(&EXT4) else { return };
     let sound = dir.path().join("sound");
     let dirs = format!("{},{}", mounted.0.join("data").display(), sound.display());
@@ -370,7 +378,7 @@ fn a_failing_disk_takes_its_directory_offline_and_the_other_goes_on() {
         let frame = client.produce_frame("t", -1, &all);
         client.send(&frame);
         let mut errors = vec![0; PARTITIONS as usize];
-        for (partition, error, _) in client.produced().expect("answered") {
+        for (partition, error, _) in client.read_produce_response().expect("the broker responds") {
             errors[partition as usize] = error;
         }
         errors
@@ -385,11 +393,11 @@ fn a_failing_disk_takes_its_directory_offline_and_the_other_goes_on() {
     device.lock().unwrap().is_failing = false;
     assert_eq!(produce(&mut client), errors, "a disk that failed is not tried again");
     for partition in (0..PARTITIONS).filter(|partition| !failed.contains(&(*partition as usize))) {
-        assert_eq!(fetch_all(&mut client, partition).len(), 3, "the others go on");
+        assert_eq!(fetch_all(&mut client, partition).len(), 3, "other partitions work");
     }
     drop(broker);
     drop(mounted);
-    // Mended: what was acknowledged before is there.
+    // After a remount and a restart, all acknowledged batches are present.
     let disk = dir.path().join("fuse/disk");
     let mounted = Mounted::new(&EXT4, &disk, dir.path().join("mnt")).expect("ext4 recovers");
     let broker = Broker::start_in(OsStr::new(&dirs));
@@ -405,8 +413,8 @@ fn a_failing_disk_takes_its_directory_offline_and_the_other_goes_on() {
     drop(session);
 }
 
-/// A record that is only written (acks=1) is synced once flush.ms or flush.messages say so, or at once
-/// with weir.durability=disk; without them it is not.
+/// A record produced with acks=1 is fsynced when `flush.ms` or `flush.messages` require it, or
+/// immediately with `weir.durability=disk`. Without these configs, it is not fsynced.
 #[test]
 fn flush_settings_sync_written_records() {
     let Some(Disk { mounted, session, device, .. }) = Disk::mount(&EXT4) else { return };
@@ -422,11 +430,11 @@ fn flush_settings_sync_written_records() {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let response: CreateTopicsResponse = client.ask(&request, 7);
+        let response: CreateTopicsResponse = client.call(&request, 7);
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
-        assert_eq!(client.produce(name, 1, &bytes), Some((0, 0)), "makes the files");
+        assert_eq!(client.produce(name, 1, &bytes), Some((0, 0)), "creates the files");
     };
-    // The last one syncs nothing.
+    // The last config is a control that causes no fsync.
     let settings = [
         ("flush.ms", "50"),
         ("flush.messages", "3"),
@@ -445,29 +453,29 @@ fn flush_settings_sync_written_records() {
     for (name, _) in &settings[..3] {
         assert!(after(name) > 0, "{name}");
     }
-    // The file system commits by itself every few seconds: not in every attempt.
-    assert!((0..5).any(|_| after("segment.bytes") == 0), "nothing asked for a sync");
+    // The file system commits its journal every few seconds, so only some attempts see no flush.
+    assert!((0..5).any(|_| after("segment.bytes") == 0), "no config requires an fsync");
     drop(broker);
     drop(mounted);
     drop(session);
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_power_cut_under_ext4() {
+fn acknowledged_data_survives_a_power_cut_on_ext4() {
     survives_power_cuts(&EXT4, 12);
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_power_cut_under_xfs() {
+fn acknowledged_data_survives_a_power_cut_on_xfs() {
     survives_power_cuts(&XFS, 4);
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_power_cut_under_btrfs() {
+fn acknowledged_data_survives_a_power_cut_on_btrfs() {
     survives_power_cuts(&BTRFS, 4);
 }
 
-/// Cuts the power at so many moments, unless `WEIR_IMAGES` says how many.
+/// Checks `images` crash images, or the number in `WEIR_IMAGES` if that is set.
 fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
     let number = |name: &str| std::env::var(name).ok().and_then(|n| n.parse().ok());
     let (images, seed) =
@@ -508,5 +516,5 @@ fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
         device.writes.len(),
         device.flushes.len()
     );
-    assert!(checked > 0, "something was acknowledged before the cuts");
+    assert!(checked > 0, "some batch was acknowledged before a power loss");
 }

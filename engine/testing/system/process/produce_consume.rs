@@ -231,7 +231,7 @@ fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
         };
         let mut found = InitProducerIdResponse::default();
         until("the coordinator assigns a producer id", || {
-            found = client.ask(&init, 5);
+            found = client.call(&init, 5);
             found.error_code == 0
         });
         let (producer_id, producer_epoch) = (found.producer_id, found.producer_epoch);
@@ -255,7 +255,7 @@ fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
         if let Some(committed) = outcome {
             let transactional_id = id.to_owned();
             let end = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-            assert_eq!(client.ask::<_, EndTxnResponse>(&end, 5).error_code, 0);
+            assert_eq!(client.call::<_, EndTxnResponse>(&end, 5).error_code, 0);
         }
     }
     assert_eq!(text(at, "consume t", ""), "aborted\ncommitted\nopen\n");

@@ -27,7 +27,7 @@ fn alter(client: &mut Client, entity: (&str, &str), key: &str, value: Option<f64
     let request = AlterClientQuotasRequest { entries, validate_only: false };
     // Consecutive requests cover both versions.
     let version = (client.correlation_id % 2) as i16;
-    client.ask::<_, AlterClientQuotasResponse>(&request, version).entries.remove(0)
+    client.call::<_, AlterClientQuotasResponse>(&request, version).entries.remove(0)
 }
 
 fn set(client: &mut Client, entity: (&str, &str), key: &str, value: Option<f64>) {
@@ -38,7 +38,7 @@ fn set(client: &mut Client, entity: (&str, &str), key: &str, value: Option<f64>)
 /// Every quota, as `name key=value`.
 fn described(broker: &Broker) -> Vec<String> {
     let response: DescribeClientQuotasResponse =
-        connect(broker).ask(&DescribeClientQuotasRequest::default(), 1);
+        connect(broker).call(&DescribeClientQuotasRequest::default(), 1);
     let mut lines = Vec::new();
     for QuotaEntry { entity, values } in response.entries.unwrap() {
         let name = entity[0].entity_name.as_ref().unwrap();
@@ -53,7 +53,7 @@ fn described(broker: &Broker) -> Vec<String> {
 
 /// A throttled connection is not read any more, so most requests here use a new one.
 fn connect(broker: &Broker) -> Client {
-    broker.client().patient()
+    broker.client().with_long_timeout()
 }
 
 /// Returns the error, and the throttle time as the number of partitions that it refills.
@@ -61,7 +61,7 @@ fn create(mut client: Client, name: &str, partitions: i32, version: i16) -> (Err
     let num_partitions = Some(partitions);
     let topics = vec![CreatableTopic { name: name.into(), num_partitions, ..Default::default() }];
     let response: CreateTopicsResponse =
-        client.ask(&CreateTopicsRequest { topics, ..Default::default() }, version);
+        client.call(&CreateTopicsRequest { topics, ..Default::default() }, version);
     (ErrorCode::from_code(response.topics[0].error_code), debt(response.throttle_time_ms))
 }
 
@@ -72,7 +72,7 @@ fn debt(throttle_time_ms: i32) -> i32 {
 fn auto_create(broker: &Broker, name: &str) -> ErrorCode {
     let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
     let response: MetadataResponse =
-        connect(broker).ask(&MetadataRequest { topics, ..Default::default() }, 12);
+        connect(broker).call(&MetadataRequest { topics, ..Default::default() }, 12);
     ErrorCode::from_code(response.topics[0].error_code)
 }
 
@@ -81,7 +81,7 @@ fn quotas_are_validated_and_survive_a_kill() {
     for args in [STANDALONE, CLUSTER] {
         let mut broker = Broker::start(args);
         let client = &mut connect(&broker);
-        let versions: ApiVersionsResponse = client.ask(&ApiVersionsRequest::default(), 3);
+        let versions: ApiVersionsResponse = client.call(&ApiVersionsRequest::default(), 3);
         let key = AlterClientQuotasRequest::KEY as i16;
         assert!(versions.api_keys.iter().any(|api| (api.api_key, api.max_version) == (key, 1)));
         set(client, ("user", "alice"), PRODUCE, Some(1000.0));
@@ -95,7 +95,7 @@ fn quotas_are_validated_and_survive_a_kill() {
         }
         let expected = ["192.0.2.1 connection_creation_rate=5", "alice producer_byte_rate=1000"];
         assert_eq!(described(&broker), expected, "{args:?}");
-        broker.kill_and_start_again();
+        broker.kill_and_restart();
         assert_eq!(described(&broker), expected, "{args:?}");
     }
 }
@@ -104,7 +104,7 @@ fn quotas_are_validated_and_survive_a_kill() {
 fn a_cluster_inherits_the_quotas_of_its_standalone_broker() {
     let mut broker = Broker::start(STANDALONE);
     set(&mut connect(&broker), ("client-id", "app"), PRODUCE, Some(1000.0));
-    broker.kill_and_start_with(CLUSTER);
+    broker.kill_and_restart_with(CLUSTER);
     assert_eq!(described(&broker), ["app producer_byte_rate=1000"]);
     set(&mut connect(&broker), ("client-id", "app"), PRODUCE, None);
     assert!(described(&broker).is_empty());
@@ -114,7 +114,7 @@ fn a_cluster_inherits_the_quotas_of_its_standalone_broker() {
 fn a_change_needs_alter_configs_and_a_mutation_is_charged_to_its_user() {
     for args in [STANDALONE, CLUSTER] {
         let (plain, sasl) = (free_port(), format!("127.0.0.1:{}", free_port()));
-        let is_cluster = args == CLUSTER || crate::common::is_cluster_of_one();
+        let is_cluster = args == CLUSTER || crate::common::is_single_node_cluster();
         let controller = if is_cluster { ",CONTROLLER://127.0.0.1:0" } else { "" };
         let listeners = format!("PLAINTEXT://127.0.0.1:{plain},SASL://{sasl}{controller}");
         let security = [
@@ -127,10 +127,10 @@ fn a_change_needs_alter_configs_and_a_mutation_is_charged_to_its_user() {
             "--super.users=User:ANONYMOUS",
         ];
         let _broker = Broker::start(&[args, WINDOWS, &security].concat());
-        let admin = || Client::connect(&format!("127.0.0.1:{plain}")).patient();
+        let admin = || Client::connect(&format!("127.0.0.1:{plain}")).with_long_timeout();
         let alice = || {
-            let mut client = Client::connect(&sasl).patient();
-            assert_eq!(client.log_in("alice", "secret"), ErrorCode::None);
+            let mut client = Client::connect(&sasl).with_long_timeout();
+            assert_eq!(client.authenticate("alice", "secret"), ErrorCode::None);
             client
         };
         let allow = |operation: auth::acl::Operation| {
@@ -143,7 +143,7 @@ fn a_change_needs_alter_configs_and_a_mutation_is_charged_to_its_user() {
                 permission_type: 3,
                 ..Default::default()
             }];
-            let response: CreateAclsResponse = admin().ask(&CreateAclsRequest { creations }, 3);
+            let response: CreateAclsResponse = admin().call(&CreateAclsRequest { creations }, 3);
             assert_eq!(response.results[0].error_code, 0);
         };
         allow(auth::acl::Operation::Create);
@@ -171,13 +171,13 @@ fn mutations_above_the_quota_are_rejected_or_delayed() {
         assert_eq!(auto_create(broker, "c"), ErrorCode::UnknownTopicOrPartition);
         let deletion = DeleteTopicsRequest { topic_names: vec!["a".into()], ..Default::default() };
         for (version, expected) in [(5, (THROTTLED.code(), 3)), (4, (0, 9))] {
-            let response: DeleteTopicsResponse = connect(broker).ask(&deletion, version);
+            let response: DeleteTopicsResponse = connect(broker).call(&deletion, version);
             let error_code = response.responses[0].error_code;
             assert_eq!((error_code, debt(response.throttle_time_ms)), expected);
         }
         let lookup = FindCoordinatorRequest { key: "group".into(), ..Default::default() };
         let limit = Instant::now() + Duration::from_secs(60);
-        while connect(broker).ask::<_, FindCoordinatorResponse>(&lookup, 3).error_code != 0 {
+        while connect(broker).call::<_, FindCoordinatorResponse>(&lookup, 3).error_code != 0 {
             assert!(Instant::now() < limit, "the broker did not create its offsets topic");
             std::thread::sleep(Duration::from_millis(50));
         }
@@ -195,7 +195,7 @@ fn a_shadow_has_its_own_quotas_and_keeps_debts_when_its_controller_is_rebuilt() 
     let shadow = Logged::start(serve(&[], dir.path(), &[WINDOWS, STANDALONE, &[&of]].concat()));
     let all_topics = MetadataRequest { topics: None, ..Default::default() };
     let limit = Instant::now() + Duration::from_secs(60);
-    while shadow.client().ask::<_, MetadataResponse>(&all_topics, 12).topics.is_empty() {
+    while shadow.client().call::<_, MetadataResponse>(&all_topics, 12).topics.is_empty() {
         assert!(Instant::now() < limit, "the shadow did not copy the topic");
         std::thread::sleep(Duration::from_millis(50));
     }

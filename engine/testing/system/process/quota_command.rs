@@ -198,7 +198,8 @@ fn proxied(throttler: Throttler) -> Proxied {
     let (report_early, early) = mpsc::channel();
     let seen = std::sync::Arc::new(Mutex::new(Vec::new()));
     let serve = move |mut client: Client| {
-        let (mut broker, mut muted_until) = (Client::connect(&upstream).patient(), Instant::now());
+        let (mut broker, mut muted_until) =
+            (Client::connect(&upstream).with_long_timeout(), Instant::now());
         while let Some(payload) = client.receive() {
             let (key, header, body) = RequestHeader::read(&payload).unwrap();
             if Instant::now() < muted_until {
@@ -311,7 +312,7 @@ fn produce_and_consume_wait_for_the_throttle_time_and_lose_nothing() {
         }
         _ => None,
     });
-    proxy.broker.client().patient().create("a", 1);
+    proxy.broker.client().with_long_timeout().create("a", 1);
     let input: String =
         (0..25).map(|line| format!("{}\n", format!("{line:04}").repeat(25_000))).collect();
     let (_, errors) = weir_with_input(&proxy.address, "produce a", &input, 0);

@@ -1,12 +1,12 @@
 //! The broker enforces client quotas. The windows are an hour long, so elapsed time decides nothing.
 
 use crate::common::logged::{Logged, serve, temporary};
-use crate::common::sharer::{Sharer, set_on_group};
+use crate::common::sharer::{ShareConsumer, set_group_config};
 use crate::common::{Broker, Client, batch, body, fetch_all, free_port};
 use model::{ErrorCode, RecordBatch, TopicRef};
 use std::net::Shutdown;
 use std::time::Duration;
-use wire::fetch::{self, FetchAsk, FetchLimits, FetchPartition, Replica};
+use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition, Replica};
 use wire::messages::*;
 use wire::{ApiKey, produce, throttle};
 
@@ -20,7 +20,7 @@ fn set(admin: &mut Client, (kind, name): (&str, Option<&str>), key: &str, value:
     let ops = vec![QuotaOp { key: key.to_owned(), value_bits, remove: value.is_none() }];
     let entries = vec![QuotaAlteration { entity: vec![entity], ops }];
     let response: AlterClientQuotasResponse =
-        admin.ask(&AlterClientQuotasRequest { entries, validate_only: false }, 1);
+        admin.call(&AlterClientQuotasRequest { entries, validate_only: false }, 1);
     assert_eq!(response.entries[0].error_code, 0, "{response:?}");
 }
 
@@ -92,10 +92,10 @@ fn connections_on_all_shards_share_a_produce_quota() {
 #[test]
 fn a_pipeline_cannot_outrun_the_quota_and_loses_nothing() {
     let mut broker = Broker::start(&SLOW_WINDOWS);
-    broker.client().patient().create("t", 1);
-    set(&mut broker.client().patient(), ("user", None), "producer_byte_rate", Some(1.0));
-    broker.kill_and_start_again();
-    let (mut admin, mut producer) = (broker.client().patient(), broker.client());
+    broker.client().with_long_timeout().create("t", 1);
+    set(&mut broker.client().with_long_timeout(), ("user", None), "producer_byte_rate", Some(1.0));
+    broker.kill_and_restart();
+    let (mut admin, mut producer) = (broker.client().with_long_timeout(), broker.client());
     (0..6).for_each(|_| send(&mut producer, "test", 0, 0));
     producer.stream.shutdown(Shutdown::Write).unwrap();
     let until_stored = |admin: &mut Client, batches| {
@@ -131,7 +131,7 @@ impl Consumer {
             partition_max_bytes,
             read_committed: false,
         };
-        let ask = FetchAsk { partition: 0, offset: self.offset };
+        let ask = FetchPosition { partition: 0, offset: self.offset };
         let partition = FetchPartition::of_consumer(TopicRef::Name("t"), ask, partition_max_bytes);
         let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
             fetch::put_partitions_request(out, 12, limits, Some(session), [partition].into_iter());
@@ -157,11 +157,12 @@ impl Consumer {
 #[test]
 fn a_fetch_over_the_quota_is_empty_and_its_session_continues() {
     let broker = Broker::start(&SLOW_WINDOWS);
-    let mut admin = broker.client().patient();
+    let mut admin = broker.client().with_long_timeout();
     admin.create("t", 1);
     (0..8).for_each(|_| assert!(!is_throttled(&mut admin, "test", 0)));
     set(&mut admin, ("client-id", Some("test")), "consumer_byte_rate", Some(1.0));
-    let new = || Consumer { client: broker.client().patient(), session: (0, 0), offset: 0 };
+    let new =
+        || Consumer { client: broker.client().with_long_timeout(), session: (0, 0), offset: 0 };
     let mut consumer = new();
     assert_eq!(consumer.fetch(1 << 20), (0, 1));
     assert_eq!(consumer.offset, 3, "a response is limited to what the quota can admit");
@@ -182,15 +183,16 @@ fn a_fetch_over_the_quota_is_empty_and_its_session_continues() {
 #[test]
 fn a_batch_above_the_whole_burst_reaches_consumers_and_share_groups() {
     let broker = Broker::start(&SLOW_WINDOWS);
-    let mut admin = broker.client().patient();
+    let mut admin = broker.client().with_long_timeout();
     admin.create("t", 1);
-    assert_eq!(set_on_group(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
+    assert_eq!(set_group_config(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
     assert_eq!(admin.produce("t", -1, &batch(1, 50_000)), Some((0, 0)));
-    let mut member = Sharer::join(broker.client().patient(), "g", "m", "t");
+    let mut member = ShareConsumer::join(broker.client().with_long_timeout(), "g", "m", "t");
     set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
-    let mut consumer = Consumer { client: broker.client().patient(), session: (0, 0), offset: 0 };
+    let mut consumer =
+        Consumer { client: broker.client().with_long_timeout(), session: (0, 0), offset: 0 };
     assert!(matches!(consumer.fetch(1 << 20), (1.., 1)) && consumer.offset == 1);
-    let response = member.ask(Vec::new());
+    let response = member.share_fetch(Vec::new());
     assert!(response.throttle_time_ms > 0, "{}", response.error_code);
     assert_eq!(response.responses[0].partitions[0].acquired_records.len(), 1);
 }
@@ -198,11 +200,11 @@ fn a_batch_above_the_whole_burst_reaches_consumers_and_share_groups() {
 #[test]
 fn request_time_throttles_any_api_for_at_most_one_window() {
     let broker = Broker::start(&["--weir.shards", "2", "--quota.window.size.seconds", "2"]);
-    let mut admin = broker.client().patient();
+    let mut admin = broker.client().with_long_timeout();
     admin.create("t", 1);
     set(&mut admin, ("user", None), "request_percentage", Some(1e-9));
     let ask = |key, version, encode: &dyn Fn(&mut Vec<u8>)| {
-        let mut client = broker.client().patient();
+        let mut client = broker.client().with_long_timeout();
         let frame = client.frame(key, version, encode);
         client.send(&frame);
         throttle::time_ms(&client.receive().unwrap(), key, version)
@@ -211,7 +213,7 @@ fn request_time_throttles_any_api_for_at_most_one_window() {
     assert_eq!(ask(ApiKey::Metadata, 1, &|out| MetadataRequest::default().encode(out, 1)), 0);
     let versions = ApiVersionsRequest::default();
     assert_eq!(ask(ApiKey::ApiVersions, 2, &|out| versions.encode(out, 2)), 2000);
-    let mut producer = broker.client().patient();
+    let mut producer = broker.client().with_long_timeout();
     let started = std::time::Instant::now();
     for _ in 0..2 {
         send(&mut producer, "test", 0, 1);
@@ -223,9 +225,9 @@ fn request_time_throttles_any_api_for_at_most_one_window() {
 #[test]
 fn an_address_over_its_connection_rate_is_closed() {
     let broker = Broker::start(&["--quota.window.num", "3", "--quota.window.size.seconds", "3"]);
-    let mut admin = broker.client().patient();
+    let mut admin = broker.client().with_long_timeout();
     let is_served = || {
-        let mut client = broker.client().patient();
+        let mut client = broker.client().with_long_timeout();
         let request = ApiVersionsRequest::default();
         let frame = client.frame(ApiKey::ApiVersions, 0, |out| request.encode(out, 0));
         let _ = std::io::Write::write_all(&mut client.stream, &frame);
@@ -249,17 +251,17 @@ fn a_cluster_enforces_quotas_on_clients_but_not_on_followers() {
     let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
     let first = start(&["--process.roles=broker,controller", "--listeners", &listeners]);
     let second = start(&["--process.roles=broker", "--node.id=2", "--listeners", "127.0.0.1:0"]);
-    let mut admin = first.client().patient();
+    let mut admin = first.client().with_long_timeout();
     set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
     set(&mut admin, ("user", None), "producer_byte_rate", Some(3.0));
     let assignments =
         vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2, 1] }];
     let topic = CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let mut producer = second.client().patient();
+    let mut producer = second.client().with_long_timeout();
     let is_created = |_| {
         std::thread::sleep(Duration::from_millis(100));
-        producer.ask::<_, CreateTopicsResponse>(&request, 7).topics[0].error_code == 0
+        producer.call::<_, CreateTopicsResponse>(&request, 7).topics[0].error_code == 0
     };
     assert!((0..600).any(is_created));
     // With acks=all, each response proves that the follower has fetched the batch.
@@ -278,14 +280,16 @@ fn a_cluster_enforces_quotas_on_clients_but_not_on_followers() {
 #[test]
 fn the_members_of_a_share_group_acquire_only_what_their_common_quota_has_left() {
     let broker = Broker::start(&SLOW_WINDOWS);
-    let mut admin = broker.client().patient();
+    let mut admin = broker.client().with_long_timeout();
     admin.create("t", 1);
-    assert_eq!(set_on_group(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
+    assert_eq!(set_group_config(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
     assert!((0..40).all(|_| admin.produce("t", -1, &batch(1, 10_000)).unwrap().0 == 0));
-    let join = |id: usize| Sharer::join(broker.client().patient(), "g", &format!("m{id}"), "t");
+    let join = |id: usize| {
+        ShareConsumer::join(broker.client().with_long_timeout(), "g", &format!("m{id}"), "t")
+    };
     let mut members: Vec<_> = (0..8).map(join).collect();
     set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
-    let responses = members.iter_mut().map(|member| member.ask(Vec::new()));
+    let responses = members.iter_mut().map(|member| member.share_fetch(Vec::new()));
     let partitions = responses.flat_map(|one| one.responses).flat_map(|topic| topic.partitions);
     let acquired = partitions.flat_map(|partition| partition.acquired_records);
     let records: i64 = acquired.map(|range| range.last_offset - range.first_offset + 1).sum();
@@ -300,7 +304,7 @@ fn a_muted_connection_is_closed_once_it_is_idle_and_similar_ids_keep_their_own_s
     broker.client().create("t", 1);
     set(&mut broker.client(), ("client-id", None), "producer_byte_rate", Some(1.0));
     for (id, requests) in [("\x1b", 2), ("\\u{1b}", 2), ("silent", 1)] {
-        let mut client = broker.client().patient();
+        let mut client = broker.client().with_long_timeout();
         let frame = client.produce_frame("t", 0, &[(0, &batch(1, 50_000))]);
         let payload =
             [&frame[4..12], &(id.len() as i16).to_be_bytes(), id.as_bytes(), &frame[18..]].concat();

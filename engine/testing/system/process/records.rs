@@ -1,4 +1,6 @@
-//! Batches whose records are not what their header says: refused where they enter, or harmless where they are stored.
+//! Tests of batches whose records contradict their header. The broker must reject such a batch on
+//! produce, or store it without harm. Also tests `weir repair` and recovery from the shared-memory
+//! tail cache.
 
 use crate::common::{Broker, Client, fetch_all};
 use model::varint::put_signed;
@@ -15,7 +17,7 @@ fn now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
-/// A record with every field as given.
+/// Encodes a record with these fields, without validation.
 fn rec(delta: i64, time: i64, key: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
     let mut body = vec![0];
     put_signed(&mut body, time);
@@ -40,8 +42,8 @@ fn framed(body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A batch with every field as given, and a right checksum.
-fn made(body: &[u8], count: i32, base_time: i64, max_time: i64, attributes: u16) -> Vec<u8> {
+/// Encodes a batch with these header fields and a valid CRC, without other validation.
+fn raw_batch(body: &[u8], count: i32, base_time: i64, max_time: i64, attributes: u16) -> Vec<u8> {
     let mut out = vec![0; 61];
     out[8..12].copy_from_slice(&(49 + body.len() as i32).to_be_bytes());
     out[16] = 2;
@@ -57,7 +59,7 @@ fn made(body: &[u8], count: i32, base_time: i64, max_time: i64, attributes: u16)
     out
 }
 
-fn packed(codec: Compression, body: &[u8]) -> Vec<u8> {
+fn compressed(codec: Compression, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     codec.compress(body, &mut out);
     out
@@ -75,22 +77,23 @@ fn create(client: &mut Client, topic: &str, configs: &[(&str, &str)]) {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![new], ..Default::default() };
-    let response: CreateTopicsResponse = client.ask(&request, 7);
+    let response: CreateTopicsResponse = client.call(&request, 7);
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// (error, offset, timestamp) of the first record of a topic at or after a time; -1: none, -3: the largest time.
+/// Returns the (error code, offset, timestamp) of the first record at or after `timestamp`, with -1
+/// if there is none. A `timestamp` of -3 selects the record with the largest timestamp.
 fn by_time(client: &mut Client, topic: &str, timestamp: i64) -> (i16, i64, i64) {
     let partition = ListOffsetsPartition { partition_index: 0, timestamp, ..Default::default() };
     let topic = ListOffsetsTopic { name: topic.to_owned(), partitions: vec![partition] };
     let request = ListOffsetsRequest { topics: vec![topic], replica_id: -1, ..Default::default() };
-    let response: ListOffsetsResponse = client.ask(&request, 7);
+    let response: ListOffsetsResponse = client.call(&request, 7);
     let found = &response.topics[0].partitions[0];
     (found.error_code, found.offset, found.timestamp.unwrap_or(-1))
 }
 
 #[test]
-fn records_that_no_reader_gets_past_are_refused() {
+fn malformed_records_are_rejected() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     create(&mut client, "plain", &[]);
@@ -115,15 +118,15 @@ fn records_that_no_reader_gets_past_are_refused() {
         ("deltas 0, 5", deltas(0, 5), 2),
     ];
     for (what, body, count) in &bodies {
-        let bytes = made(body, *count, now, now, 0);
+        let bytes = raw_batch(body, *count, now, now, 0);
         for topic in ["plain", "all", "gzip", "compacted"] {
             assert_eq!(client.produce(topic, -1, &bytes), Some((87, -1)), "{topic}: {what}");
         }
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
-            let bytes = made(&packed(codec, body), *count, now, now, codec as u16);
+            let bytes = raw_batch(&compressed(codec, body), *count, now, now, codec as u16);
             for topic in ["all", "compacted", "gzip"] {
                 if topic == "gzip" && codec == Compression::Gzip {
-                    // Nothing is unpacked there.
+                    // A batch that already has the topic's codec is not decompressed.
                     continue;
                 }
                 let result = client.produce(topic, -1, &bytes);
@@ -131,50 +134,50 @@ fn records_that_no_reader_gets_past_are_refused() {
             }
         }
     }
-    let truncated = packed(Compression::Zstd, &two);
+    let truncated = compressed(Compression::Zstd, &two);
     let not_packed: [(&[u8], u16); 2] = [(b"not gzip", 1), (&truncated[..truncated.len() - 3], 4)];
     for (body, attributes) in not_packed {
-        let bytes = made(body, 1, now, now, attributes);
+        let bytes = raw_batch(body, 1, now, now, attributes);
         for topic in ["all", "compacted"] {
             assert_eq!(client.produce(topic, -1, &bytes), Some((87, -1)), "{topic}");
         }
     }
-    // No topic takes more records than a batch can hold unpacked, nor a batch of none.
-    let many = made(&packed(Compression::Gzip, &good), i32::MAX, now, now, 1);
+    // Every topic rejects a record count that no decompressed batch could hold.
+    let many = raw_batch(&compressed(Compression::Gzip, &good), i32::MAX, now, now, 1);
     assert_eq!(client.produce("plain", -1, &many), Some((87, -1)));
     for topic in ["plain", "all", "gzip", "compacted"] {
-        let bytes = made(&two, 2, now, now, 0);
+        let bytes = raw_batch(&two, 2, now, now, 0);
         assert_eq!(client.produce(topic, -1, &bytes), Some((0, 0)), "{topic}: nothing was stored");
     }
 }
 
 #[test]
-fn times_are_those_of_the_records() {
+fn batch_timestamps_are_derived_from_records() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     create(&mut client, "t", &[("message.timestamp.before.max.ms", "3600000")]);
     let now = now();
     let one = rec(0, 0, None, b"a");
-    // The header says less than the record: put right.
-    assert_eq!(client.produce("t", -1, &made(&one, 1, now, -1, 0)), Some((0, 0)));
+    // The header's max timestamp is lower than the record's, and the broker corrects it.
+    assert_eq!(client.produce("t", -1, &raw_batch(&one, 1, now, -1, 0)), Some((0, 0)));
     assert_eq!(by_time(&mut client, "t", now), (0, 0, now));
     assert_eq!(by_time(&mut client, "t", -3).2, now);
-    // And more.
-    assert_eq!(client.produce("t", -1, &made(&one, 1, now, now + 60_000, 0)), Some((0, 1)));
+    // A max timestamp that is too high is corrected too.
+    assert_eq!(client.produce("t", -1, &raw_batch(&one, 1, now, now + 60_000, 0)), Some((0, 1)));
     assert_eq!(by_time(&mut client, "t", now + 1), (0, -1, -1));
     let (found, error) = fetch_all(&mut client, 0, 0);
-    assert_eq!((found.len(), error), (2, ErrorCode::None), "checksums are right");
-    // Records that are too far away, behind a header that says otherwise; and records that are not.
+    assert_eq!((found.len(), error), (2, ErrorCode::None), "the CRCs are valid");
+    // The timestamp limits apply to the records, whatever the header claims.
     for delta in [10 * DAY_MS, -10 * DAY_MS] {
-        let bytes = made(&rec(0, delta, None, b"a"), 1, now, now, 0);
+        let bytes = raw_batch(&rec(0, delta, None, b"a"), 1, now, now, 0);
         assert_eq!(client.produce("t", -1, &bytes), Some((32, -1)), "{delta}");
     }
-    let honest = made(&rec(0, now, None, b"a"), 1, 0, now, 0);
-    assert_eq!(client.produce("t", -1, &honest), Some((0, 2)), "a base is no record's time");
+    let honest = raw_batch(&rec(0, now, None, b"a"), 1, 0, now, 0);
+    assert_eq!(client.produce("t", -1, &honest), Some((0, 2)), "base timestamp is not checked");
 }
 
 #[test]
-fn sizes_are_looked_at_again_where_they_change() {
+fn size_limits_are_checked_again_after_recompression() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     let limits = [("compression.type", "uncompressed"), ("max.message.bytes", "100000")];
@@ -182,36 +185,38 @@ fn sizes_are_looked_at_again_where_they_change() {
     create(&mut client, "u", &[("segment.bytes", "1024"), ("max.message.bytes", "5000000")]);
     let now = now();
     let body = rec(0, 0, None, &vec![0; 5_000_000]);
-    let bytes = made(&packed(Compression::Zstd, &body), 1, now, now, 4);
-    assert_eq!(client.produce("t", -1, &bytes), Some((10, -1)), "larger once unpacked");
+    let bytes = raw_batch(&compressed(Compression::Zstd, &body), 1, now, now, 4);
+    assert_eq!(client.produce("t", -1, &bytes), Some((10, -1)), "too large when decompressed");
     let body = rec(0, 0, None, &vec![0; 80_000_000]);
-    let bytes = made(&packed(Compression::Zstd, &body), 1, now, now, 4);
-    assert_eq!(client.produce("t", -1, &bytes), Some((10, -1)), "larger than is ever unpacked");
-    let bytes = made(&rec(0, 0, None, &vec![0; 2_000_000]), 1, now, now, 0);
-    assert_eq!(client.produce("u", -1, &bytes), Some((18, -1)), "larger than a file");
-    let small = made(&rec(0, 0, None, b"v"), 1, now, now, 0);
+    let bytes = raw_batch(&compressed(Compression::Zstd, &body), 1, now, now, 4);
+    assert_eq!(client.produce("t", -1, &bytes), Some((10, -1)), "over the decompression limit");
+    let bytes = raw_batch(&rec(0, 0, None, &vec![0; 2_000_000]), 1, now, now, 0);
+    assert_eq!(client.produce("u", -1, &bytes), Some((18, -1)), "larger than a segment");
+    let small = raw_batch(&rec(0, 0, None, b"v"), 1, now, now, 0);
     assert_eq!(client.produce("t", -1, &small), Some((0, 0)));
     assert_eq!(client.produce("u", -1, &small), Some((0, 0)));
 }
 
-/// A compressed batch that nobody unpacked where it came in: what reads it later goes on behind it.
+/// A malformed compressed batch is stored if the broker does not decompress it on produce. Later
+/// readers must get past it.
 #[test]
-fn what_cannot_be_read_hides_nothing_behind_it_and_can_be_taken_out() {
+fn unreadable_batch_does_not_hide_later_batches_and_repair_empties_it() {
     let mut broker = Broker::start(&["--log.retention.check.interval.ms", "200"]);
     let mut client = broker.client();
     let settings = [("segment.bytes", "1024"), ("segment.ms", "500")];
     create(&mut client, "t", &settings);
     let now = now();
-    let nonsense = made(b"not gzip", 1, now - 5_000, now - 5_000, 1);
-    assert_eq!(client.produce("t", -1, &nonsense), Some((0, 0)), "as it was sent");
-    let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now, now, 0);
+    let nonsense = raw_batch(b"not gzip", 1, now - 5_000, now - 5_000, 1);
+    assert_eq!(client.produce("t", -1, &nonsense), Some((0, 0)), "stored unchanged");
+    let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now, now, 0);
     for offset in 1..6 {
         assert_eq!(client.produce("t", -1, &good), Some((0, offset)));
     }
-    assert_eq!(by_time(&mut client, "t", now), (0, 1, now), "a time lookup goes on behind it");
-    assert_eq!(by_time(&mut client, "t", now - 6_000), (0, 0, now - 5_000), "its header says it");
+    assert_eq!(by_time(&mut client, "t", now), (0, 1, now), "the lookup skips the bad batch");
+    assert_eq!(by_time(&mut client, "t", now - 6_000), (0, 0, now - 5_000), "from the header");
     assert_eq!(fetch_all(&mut client, 0, 0).0.len(), 6);
-    // It is told for what it is, and can be taken out: of closed segments, and of those that grow.
+    // `weir repair` reports the unreadable batch and can empty it, in both closed and active
+    // segments.
     create(&mut client, "u", &[]);
     assert_eq!(client.produce("u", -1, &nonsense), Some((0, 0)));
     assert_eq!(client.produce("u", -1, &good), Some((0, 1)));
@@ -239,39 +244,39 @@ fn what_cannot_be_read_hides_nothing_behind_it_and_can_be_taken_out() {
     assert!(!told.contains("\nt-0: "), "{told}");
     let told = repair(&[]);
     assert!(!told.contains("cannot be read"), "{told}");
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
-    // The others are all there, where they were.
+    // All other batches keep their offsets.
     assert_eq!(fetch_all(&mut client, 0, 0).0.len(), 6);
     assert_eq!(client.produce("t", -1, &good), Some((0, 6)));
     assert_eq!(client.produce("u", -1, &good), Some((0, 2)));
 }
 
 #[test]
-fn repair_shortens_no_segment_that_memory_has_more_of() {
+fn repair_does_not_shorten_segment_that_continues_in_tail_cache() {
     let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     create(&mut client, "t", &[]);
     let now = now();
-    // Too large for the journal: it is in the segment.
-    let nonsense = made(&[7; 70_000], 1, now, now, 1);
+    // The batch is too large for the journal, so it is written to the segment.
+    let nonsense = raw_batch(&[7; 70_000], 1, now, now, 1);
     assert_eq!(client.produce("t", -1, &nonsense), Some((0, 0)));
-    let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now, now, 0);
+    let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now, now, 0);
     assert_eq!(client.produce("t", 1, &good), Some((0, 1)));
     let _ = broker.child.kill();
     let _ = broker.child.wait();
     let mut repair = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
     repair.args(["repair", "--empty-unreadable"]).arg(broker.dir.path()).output().unwrap();
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     assert_eq!(broker.client().produce("t", -1, &good), Some((0, 2)));
 }
 
 #[test]
-fn a_cut_tells_of_what_memory_has_and_keeps_a_copy() {
+fn repair_truncation_reports_and_quarantines_tail_cache_data() {
     let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     create(&mut client, "t", &[]);
-    let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
+    let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
     for offset in 0..20 {
         assert_eq!(client.produce("t", -1, &good), Some((0, offset)));
     }
@@ -283,9 +288,10 @@ fn a_cut_tells_of_what_memory_has_and_keeps_a_copy() {
         String::from_utf8(repair.arg("repair").args(flags).arg(&dir).output().unwrap().stdout)
             .unwrap()
     };
-    // Memory has it for half a second.
+    // The batch stays only in the tail cache for half a second, so retry if the kill comes too
+    // late.
     let is_in_memory = (0..10).any(|_| {
-        broker.kill_and_start_again();
+        broker.kill_and_restart();
         assert_eq!(broker.client().produce("t", 1, &good).unwrap().0, 0);
         let _ = broker.child.kill();
         let _ = broker.child.wait();
@@ -302,15 +308,15 @@ fn a_cut_tells_of_what_memory_has_and_keeps_a_copy() {
     let mut kept = inside(dir.join("quarantine")).flat_map(inside);
     let copy = kept.find(|path| path.extension().is_some_and(|end| end == "memory")).unwrap();
     assert!(std::fs::read(copy).unwrap().ends_with(&good[16..]));
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     assert_eq!(broker.client().produce("t", -1, &good), Some((0, 2)));
 }
 
 #[test]
-fn a_copy_of_a_directory_neither_takes_nor_destroys_what_the_original_has_in_memory() {
+fn copied_log_dir_neither_uses_nor_destroys_tail_cache_of_original() {
     let args = ["--weir.tail.shared", "/dev/shm"];
     let (mut original, mut copy) = (Broker::start(&args), Broker::start(&args));
-    let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
+    let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
     create(&mut original.client(), "t", &[]);
     assert_eq!(original.client().produce("t", -1, &good), Some((0, 0)));
     for broker in [&mut original, &mut copy] {
@@ -320,51 +326,52 @@ fn a_copy_of_a_directory_neither_takes_nor_destroys_what_the_original_has_in_mem
     std::fs::remove_dir_all(copy.dir.path()).unwrap();
     let mut cp = testkit::Command::new("cp");
     assert!(cp.arg("-a").args([original.dir.path(), copy.dir.path()]).status().unwrap().success());
-    original.kill_and_start_again();
+    original.kill_and_restart();
     let mut client = original.client();
     (1..4).for_each(|offset| assert_eq!(client.produce("t", 1, &good), Some((0, offset))));
     let _ = (original.child.kill(), original.child.wait());
     for (broker, end) in [(&mut copy, 1), (&mut original, 4)] {
-        broker.kill_and_start_again();
+        broker.kill_and_restart();
         assert_eq!(broker.client().produce("t", -1, &good), Some((0, end)));
     }
 }
 
 #[test]
-fn what_memory_has_is_taken_over_though_the_list_of_runs_cannot_be_read() {
+fn tail_cache_is_recovered_when_memory_runs_file_is_unreadable() {
     let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
     let (mut client, good) =
-        (broker.client(), made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0));
+        (broker.client(), raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0));
     create(&mut client, "t", &[]);
     let runs = broker.dir.path().join("memory-runs");
     std::fs::remove_file(&runs).unwrap();
     std::fs::create_dir(&runs).unwrap();
     (0..3).for_each(|offset| assert_eq!(client.produce("t", 1, &good), Some((0, offset))));
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     assert_eq!(broker.client().produce("t", -1, &good), Some((0, 3)));
 }
 
 #[test]
-fn without_memory_that_lasts_it_starts_and_loses_nothing() {
-    // None, missing, no tmpfs, not to be written.
+fn broker_without_usable_shared_memory_starts_and_loses_nothing() {
+    // The directory is unset, missing, not a tmpfs, or not writable.
     for dir in ["", "/dev/shm/weir-has-no-such-directory", ".", "/proc"] {
         let mut broker = Broker::start(&["--weir.tail.shared", dir]);
         create(&mut broker.client(), "t", &[]);
-        let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
+        let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
         assert_eq!(broker.client().produce("t", 1, &good), Some((0, 0)));
-        broker.kill_and_start_again();
+        broker.kill_and_restart();
         assert_eq!(broker.client().produce("t", 1, &good), Some((0, 1)), "{dir:?}");
     }
 }
 
-/// What `repair --cut` takes away of the last file is kept, and a directory of an older version is mended to its end.
+/// `repair --cut` keeps the truncated part of the active segment in quarantine. The repair also
+/// completes on a directory with an older format version.
 #[test]
-fn what_repair_cuts_is_kept_in_quarantine() {
+fn repair_keeps_truncated_data_in_quarantine() {
     let mut broker = Broker::start(&[]);
     let mut client = broker.client();
     create(&mut client, "t", &[]);
     let now = now();
-    let good = made(&rec(0, 0, Some(b"k"), &[7; 5_000]), 1, now, now, 0);
+    let good = raw_batch(&rec(0, 0, Some(b"k"), &[7; 5_000]), 1, now, now, 0);
     for offset in 0..20 {
         assert_eq!(client.produce("t", -1, &good), Some((0, offset)));
     }
@@ -395,8 +402,8 @@ fn what_repair_cuts_is_kept_in_quarantine() {
     assert!(told.contains("t-0: truncated at offset 10") && told.contains("quarantine"), "{told}");
     let quarantined = std::fs::read_dir(dir.join("quarantine")).unwrap().next().unwrap().unwrap();
     let kept = std::fs::read(quarantined.path().join("00000000000000000000.log")).unwrap();
-    assert_eq!(kept, bytes, "all that was there");
-    broker.kill_and_start_again();
+    assert_eq!(kept, bytes, "the whole segment is kept");
+    broker.kill_and_restart();
     let mut client = broker.client();
     assert_eq!(fetch_all(&mut client, 0, 0).0.len(), 10);
     assert_eq!(client.produce("t", -1, &good), Some((0, 10)));

@@ -135,7 +135,7 @@ fn commit(broker: &mut TieredBroker, group: &str, topic: &str, offset: i64) {
     let group_id = group.to_owned();
     let request = OffsetCommitRequest { group_id, generation_id: -1, topics, ..Default::default() };
     until("the commit", || {
-        let response: OffsetCommitResponse = broker.client.ask(&request, 7);
+        let response: OffsetCommitResponse = broker.client.call(&request, 7);
         response.topics[0].partitions[0].error_code == 0
     });
 }
@@ -144,7 +144,7 @@ fn committed(broker: &mut TieredBroker, group: &str) -> Option<i64> {
     let request = OffsetFetchRequest { group_id: group.to_owned(), ..Default::default() };
     let mut response = OffsetFetchResponse::default();
     until("the coordinator", || {
-        response = broker.client.ask(&request, 7);
+        response = broker.client.call(&request, 7);
         response.error_code == 0
     });
     response.topics.first()?.partitions[0].committed_offset
@@ -159,7 +159,7 @@ pub(crate) fn open_transaction(broker: &mut TieredBroker) -> Producer {
     };
     let mut response = InitProducerIdResponse::default();
     until("a producer id", || {
-        response = broker.client.ask(&request, 5);
+        response = broker.client.call(&request, 5);
         response.error_code == 0
     });
     let producer =
@@ -177,7 +177,7 @@ pub(crate) fn open_transaction(broker: &mut TieredBroker) -> Producer {
 /// The cluster id, and the leader epoch of `t`.
 fn identity(broker: &mut TieredBroker) -> (String, i32) {
     let request = MetadataRequest { topics: None, ..Default::default() };
-    let response: MetadataResponse = broker.client.ask(&request, 12);
+    let response: MetadataResponse = broker.client.call(&request, 12);
     let topic = response.topics.iter().find(|topic| topic.name.as_deref() == Some("t")).unwrap();
     let epoch = topic.partitions[0].leader_epoch;
     (response.cluster_id.unwrap(), epoch.map_or(-1, |epoch| epoch.0))

@@ -95,7 +95,7 @@ impl Pki {
 
 fn connect(address: &str, config: &Arc<ClientConfig>) -> Connection {
     let session = ClientConnection::new(Arc::clone(config), "localhost".try_into().unwrap());
-    StreamOwned::new(session.unwrap(), Client::connect(address).patient().stream)
+    StreamOwned::new(session.unwrap(), Client::connect(address).with_long_timeout().stream)
 }
 
 fn is_served(connection: &mut Connection) -> bool {
@@ -154,7 +154,8 @@ fn an_open_connection_to_a_server_fails_once_the_crl_of_the_client_revokes_it() 
         for (serial, is_open) in [(99, true), (100, false)] {
             pki.publish(&[serial], 3000);
             assert_eq!(settings.security.reload_tls(), Some(Ok(true)));
-            let response = connection.ask::<_, MetadataResponse>(&MetadataRequest::default()).await;
+            let response =
+                connection.request::<_, MetadataResponse>(&MetadataRequest::default()).await;
             assert_eq!(response.is_ok(), is_open, "{response:?}");
         }
     });

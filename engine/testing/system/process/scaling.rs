@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use wire::ApiKey;
-use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
+use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -23,7 +23,7 @@ fn metric(address: &str, name: &str) -> f64 {
     value.unwrap().parse().unwrap()
 }
 
-fn fetch_frame(client: &mut Client, asks: &[FetchAsk], max_wait_ms: i32) -> Vec<u8> {
+fn fetch_frame(client: &mut Client, asks: &[FetchPosition], max_wait_ms: i32) -> Vec<u8> {
     let limits = FetchLimits {
         max_wait_ms,
         min_bytes: 1,
@@ -50,7 +50,10 @@ fn produce_until(mut client: Client, first: i32, is_done: &AtomicBool) -> i64 {
             windows += 1;
         }
         for records in sizes().filter(|_| windows > 0) {
-            assert_eq!(client.produced().unwrap(), [(first, 0, end), (first + 1, 0, end)]);
+            assert_eq!(
+                client.read_produce_response().unwrap(),
+                [(first, 0, end), (first + 1, 0, end)]
+            );
             end += i64::from(records);
         }
         windows -= windows.min(1);
@@ -60,7 +63,7 @@ fn produce_until(mut client: Client, first: i32, is_done: &AtomicBool) -> i64 {
 
 fn consume_until(mut client: Client, is_done: &AtomicBool) {
     let mut asks: Vec<_> =
-        (0..PARTITIONS).map(|partition| FetchAsk { partition, offset: 0 }).collect();
+        (0..PARTITIONS).map(|partition| FetchPosition { partition, offset: 0 }).collect();
     while !is_done.load(Relaxed) {
         let frame = fetch_frame(&mut client, &asks, 500);
         client.send(&frame);
@@ -83,7 +86,7 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
     let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
     let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("t", PARTITIONS);
-    let (is_done, client) = (&AtomicBool::new(false), || broker.client().patient());
+    let (is_done, client) = (&AtomicBool::new(false), || broker.client().with_long_timeout());
     // Half of the partitions move with each of the two doublings.
     let is_spread = || {
         metric(&metrics, "weir_shards_active") == 4.0
@@ -102,13 +105,14 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
         producers.into_iter().map(|producer| producer.join().unwrap()).collect()
     });
     assert!(is_spread());
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     for partition in 0..PARTITIONS {
-        let (mut end, ask) = (0, FetchAsk { partition, offset: 0 });
-        let error = visit_all(&mut broker.client().patient(), "t", ask, |batch, offset| {
-            assert_eq!(batch.base_offset().0, offset);
-            end = batch.last_offset().0 + 1;
-        });
+        let (mut end, ask) = (0, FetchPosition { partition, offset: 0 });
+        let error =
+            visit_all(&mut broker.client().with_long_timeout(), "t", ask, |batch, offset| {
+                assert_eq!(batch.base_offset().0, offset);
+                end = batch.last_offset().0 + 1;
+            });
         assert_eq!((error, end), (ErrorCode::None, ends[partition as usize / 2]));
     }
 }
@@ -120,7 +124,7 @@ fn a_backlog_of_slow_requests_and_an_offline_partition_do_not_keep_others_from_m
     let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("broken", 4);
     std::fs::remove_dir_all(broker.dir.path().join("partitions")).unwrap();
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let config =
         CreatableTopicConfig { name: "compression.type".into(), value: Some("gzip".into()) };
     let topic = CreatableTopic {
@@ -130,7 +134,7 @@ fn a_backlog_of_slow_requests_and_an_offline_partition_do_not_keep_others_from_m
         ..Default::default()
     };
     let _: CreateTopicsResponse =
-        broker.client().ask(&CreateTopicsRequest { topics: vec![topic], ..Default::default() }, 7);
+        broker.client().call(&CreateTopicsRequest { topics: vec![topic], ..Default::default() }, 7);
     let mut value = vec![0; 900_000];
     runtime::random::Random::new(1).fill(&mut value);
     let mut builder = model::BatchBuilder::default();
@@ -144,13 +148,13 @@ fn a_backlog_of_slow_requests_and_an_offline_partition_do_not_keep_others_from_m
     };
     std::thread::scope(|scope| {
         for partition in 0..PRODUCERS {
-            let mut client = broker.client().patient();
+            let mut client = broker.client().with_long_timeout();
             scope.spawn(move || {
                 let frame = client.produce_frame("t", 1, &[(partition, records)]);
                 (0..4).for_each(|_| client.send(&frame));
                 for offset in (0..).take_while(|_| !is_done.load(Relaxed)) {
                     client.send(&frame);
-                    assert_eq!(client.produced().unwrap(), [(partition, 0, offset)]);
+                    assert_eq!(client.read_produce_response().unwrap(), [(partition, 0, offset)]);
                 }
             });
         }
@@ -171,7 +175,7 @@ fn large_waiting_fetches_stay_within_the_request_budgets() {
     let broker = Broker::start(&[&budget[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("t", 1);
     let resident_mib = || metric(&metrics, "process_resident_memory_bytes") as usize >> 20;
-    let (idle, asks) = (resident_mib(), vec![FetchAsk { partition: 0, offset: 0 }; 18_000]);
+    let (idle, asks) = (resident_mib(), vec![FetchPosition { partition: 0, offset: 0 }; 18_000]);
     let wait = |_| {
         let mut client = broker.client();
         let frame = fetch_frame(&mut client, &asks, 300_000);

@@ -1,6 +1,7 @@
-//! The real program with logins, rights and TLS: who gets how far, also after a kill, and with nodes that know each other.
+//! Tests of SASL, ACLs and TLS in broker processes, including after SIGKILL and between the nodes
+//! of a cluster.
 
-use crate::common::sharer::Sharer;
+use crate::common::sharer::ShareConsumer;
 use crate::common::{Broker, Client, batch, fetch_all, free_port, weir};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -17,7 +18,7 @@ const TOPIC: i8 = 2;
 const READ: i8 = 3;
 const WRITE: i8 = 4;
 
-/// Ends with its test.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -43,10 +44,10 @@ fn admin(args: &[&str], config: &Path) -> (bool, String) {
     (output.status.success(), said.into_owned())
 }
 
-/// Until it is so, a minute at most.
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+/// Polls a condition for up to a minute, and panics if it never holds.
+fn until(what: &str, mut condition: impl FnMut() -> bool) {
     for _ in 0..600 {
-        if is_so() {
+        if condition() {
             return;
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -54,7 +55,7 @@ fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     panic!("not within a minute: {what}");
 }
 
-/// A file of client properties.
+/// Writes a client properties file and returns its path.
 fn client_file(dir: &Path, name: &str, protocol: &str, mechanism: &str, user: &str) -> PathBuf {
     let module = if mechanism == "PLAIN" { "PlainLoginModule" } else { "ScramLoginModule" };
     let text = format!(
@@ -78,12 +79,12 @@ fn allow(client: &mut Client, topic: &str, operation: i8) {
         ..Default::default()
     };
     let answer: CreateAclsResponse =
-        client.ask(&CreateAclsRequest { creations: vec![creation] }, 3);
+        client.call(&CreateAclsRequest { creations: vec![creation] }, 3);
     assert_eq!(answer.results[0].error_code, 0);
 }
 
 #[test]
-fn nobody_gets_further_than_the_rules_say_also_after_a_kill() {
+fn authentication_and_acls_are_enforced_before_and_after_sigkill() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let (open, login) = (free_port(), free_port());
     let file = dir.path().join("weir.properties");
@@ -100,27 +101,27 @@ fn nobody_gets_further_than_the_rules_say_also_after_a_kill() {
     let plain = dir.path().join("plain");
     std::fs::write(&plain, "").unwrap();
     let serves = || admin(&["topic", "list", "-b", &at(open)], &plain).0;
-    until("it serves", serves);
+    until("the broker starts", serves);
     let mut boss = Client::connect(&at(open));
-    // Of several partitions: some are asked for on the other shard.
+    // Use several partitions, so that some are owned by the other shard.
     for topic in ["t", "u"] {
         boss.create(topic, 4);
     }
     allow(&mut boss, "t", WRITE);
     let log_in = || {
         let mut client = Client::connect(&at(login));
-        assert_eq!(client.log_in("some", "some-secret"), ErrorCode::None);
+        assert_eq!(client.authenticate("some", "some-secret"), ErrorCode::None);
         client
     };
     let mut stranger = Client::connect(&at(login));
-    assert_eq!(stranger.log_in("some", "wrong"), ErrorCode::SaslAuthenticationFailed);
-    assert!(stranger.receive().is_none(), "the connection ends");
+    assert_eq!(stranger.authenticate("some", "wrong"), ErrorCode::SaslAuthenticationFailed);
+    assert!(stranger.receive().is_none(), "the connection is closed");
     let batch = batch(1, 10);
     let write_all = |client: &mut Client, topic: &str| {
         let all: Vec<(i32, &[u8])> = (0..4).map(|index| (index, &batch[..])).collect();
         let frame = client.produce_frame(topic, -1, &all);
         client.send(&frame);
-        let results = client.produced().unwrap().into_iter();
+        let results = client.read_produce_response().unwrap().into_iter();
         results.map(|(_, error, _)| ErrorCode::from_code(error)).collect::<Vec<_>>()
     };
     let mut some = log_in();
@@ -136,31 +137,31 @@ fn nobody_gets_further_than_the_rules_say_also_after_a_kill() {
     }
     let asked =
         InitProducerIdRequest { transactional_id: Some("x".to_owned()), ..Default::default() };
-    let answer: InitProducerIdResponse = some.ask(&asked, 4);
+    let answer: InitProducerIdResponse = some.call(&asked, 4);
     assert_eq!(answer.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
-    let answer: AddRaftVoterResponse = some.ask(&AddRaftVoterRequest::default(), 0);
+    let answer: AddRaftVoterResponse = some.call(&AddRaftVoterRequest::default(), 0);
     assert_eq!(answer.error_code, ErrorCode::ClusterAuthorizationFailed.code());
     allow(&mut boss, "t", READ);
     for partition in 0..4 {
-        assert_eq!(read(&mut some, partition), (1, ErrorCode::None), "a rule counts at once");
+        assert_eq!(read(&mut some, partition), (1, ErrorCode::None), "ACLs apply immediately");
     }
-    // A user of SCRAM, who is known by the disk alone.
+    // Add a SCRAM user, whose credentials exist only on disk and not in the config file.
     let word = dir.path().join("word");
     std::fs::write(&word, "other-secret\n").unwrap();
     let set = ["user", "set", "other", "-b", &at(open), "--password-file", word.to_str().unwrap()];
     assert!(admin(&set, &plain).0);
     drop(running);
     let _running = start(&file);
-    until("it serves again", serves);
+    until("the broker restarts", serves);
     let mut some = log_in();
     assert_eq!(write_all(&mut some, "t"), [ErrorCode::None; 4]);
     assert_eq!(write_all(&mut some, "u"), [ErrorCode::TopicAuthorizationFailed; 4]);
     let scram = client_file(dir.path(), "scram", "SASL_PLAINTEXT", "SCRAM-SHA-256", "other");
     let listed = admin(&["topic", "list", "-b", &at(login)], &scram);
-    assert!(listed.0 && !listed.1.contains('t'), "who may see nothing is told nothing: {listed:?}");
+    assert!(listed.0 && !listed.1.contains('t'), "no topic is listed without ACLs: {listed:?}");
 }
 
-/// An authority's certificate, and a certificate with its key that it signed for this machine.
+/// Writes a CA certificate, and a key with a certificate for localhost that the CA signed.
 fn certificates(dir: &Path) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -174,7 +175,7 @@ fn certificates(dir: &Path) {
 }
 
 #[test]
-fn nodes_of_a_cluster_know_each_other_by_tls_and_password() {
+fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     certificates(dir.path());
     let ports: Vec<[u16; 2]> = (0..3).map(|_| [free_port(), free_port()]).collect();
@@ -204,7 +205,7 @@ fn nodes_of_a_cluster_know_each_other_by_tls_and_password() {
     let at =
         ports.iter().map(|[port, _]| format!("localhost:{port}")).collect::<Vec<_>>().join(",");
     let create = ["topic", "create", "t", "--if-not-exists", "--partitions", "3", "-b", &at];
-    until("the cluster makes a topic", || admin(&create, &boss).0);
+    until("the topic is created", || admin(&create, &boss).0);
     let all_in_sync = || {
         let (done, lacking) = admin(
             &["cluster", "partitions", "--under-replicated", "--format", "json", "-b", &at],
@@ -212,8 +213,8 @@ fn nodes_of_a_cluster_know_each_other_by_tls_and_password() {
         );
         done && lacking.trim() == "[]"
     };
-    until("each has a copy", all_in_sync);
-    // Rules and users are the cluster's: what one node is told all of them obey.
+    until("all replicas are in sync", all_in_sync);
+    // ACLs and users are cluster metadata, so a change through one node applies on all nodes.
     let word = dir.path().join("word");
     std::fs::write(&word, "other-secret\n").unwrap();
     let set = ["user", "set", "other", "--password-file", word.to_str().unwrap(), "-b", &at];
@@ -222,7 +223,7 @@ fn nodes_of_a_cluster_know_each_other_by_tls_and_password() {
     let other = client_file(dir.path(), "other", "SASL_SSL", "SCRAM-SHA-512", "other");
     for [port, _] in &ports {
         let at = format!("localhost:{port}");
-        until("the rule is known here, too", || {
+        until("this node has the ACL", || {
             let (done, said) = admin(&["topic", "list", "-b", &at], &other);
             done && said.contains('t')
         });
@@ -231,15 +232,15 @@ fn nodes_of_a_cluster_know_each_other_by_tls_and_password() {
         let (done, said) = admin(&["topic", "delete", "t", "-b", &at], &other);
         assert!(!done && said.contains("TOPIC_AUTHORIZATION_FAILED"), "{said}");
     }
-    // Whoever is no node gets nothing of the controllers' log.
+    // A client that does not authenticate cannot read the metadata log.
     let mut stranger = Client::connect(&controllers[0]);
     stranger.send(&[0; 20]);
-    // An alert of TLS, which is no answer, or nothing.
-    assert!(stranger.receive().is_none(), "without TLS nothing is said");
+    // The controller sends a TLS alert or nothing, but never a Kafka response.
+    assert!(stranger.receive().is_none(), "no response without TLS");
 }
 
 #[test]
-fn a_slow_handshake_ends_well_and_bytes_behind_the_end_of_tls_hold_up_nobody() {
+fn slow_tls_handshake_succeeds_and_bytes_after_close_notify_block_nothing() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     certificates(dir.path());
     let tls = format!("127.0.0.1:{}", free_port());
@@ -256,7 +257,7 @@ fn a_slow_handshake_ends_well_and_bytes_behind_the_end_of_tls_hold_up_nobody() {
     let mut session = rustls::ClientConnection::new(config.into(), name).unwrap();
     let mut stranger = Client::connect(&tls);
     std::thread::sleep(Duration::from_millis(2500));
-    session.complete_io(&mut stranger.stream).expect("it is waited for");
+    session.complete_io(&mut stranger.stream).expect("the broker waits for the handshake");
     session.send_close_notify();
     let mut last = Vec::new();
     session.write_tls(&mut last).unwrap();
@@ -266,14 +267,14 @@ fn a_slow_handshake_ends_well_and_bytes_behind_the_end_of_tls_hold_up_nobody() {
     broker.client().create("t", 1);
 }
 
-/// `weir acl`, by somebody who has not logged in.
+/// Runs `weir acl` as the anonymous user.
 fn acl(broker: &Broker, words: &str) -> (bool, String) {
     let words = format!("acl {words} -b {}", broker.address);
     admin(&words.split(' ').collect::<Vec<_>>(), Path::new("/dev/null"))
 }
 
 #[test]
-fn a_cluster_without_an_authorizer_takes_no_rule() {
+fn cluster_without_authorizer_rejects_acls() {
     let broker = Broker::start(&["--process.roles", "broker,controller"]);
     let (done, said) = acl(&broker, "allow User:a read --topic t");
     assert!(!done && said.contains("SECURITY_DISABLED"), "{said}");
@@ -281,17 +282,17 @@ fn a_cluster_without_an_authorizer_takes_no_rule() {
 }
 
 #[test]
-fn no_side_way_leads_to_a_topic_that_is_denied() {
+fn denied_topic_is_not_reachable_through_other_apis() {
     let mut broker = Broker::start(&[
         "--authorizer.class.name=StandardAuthorizer",
         "--allow.everyone.if.no.acl.found=true",
     ]);
     let mut client = broker.client();
     client.create("t", 1);
-    let mut sharer = Sharer::join(broker.client(), "g", "m", "t");
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "m", "t");
     sharer.fetch(Vec::new());
     assert_eq!(client.produce("t", -1, &batch(1, 10)), Some((0, 0)));
-    // Without its id nobody can tell whose transaction it is.
+    // A transactional batch cannot be authorized if the request has no transactional ID.
     let mut builder = BatchBuilder::default();
     builder.begin(0);
     builder.set_producer(Producer { id: ProducerId(1), epoch: 0 }, 0, true);
@@ -309,21 +310,21 @@ fn no_side_way_leads_to_a_topic_that_is_denied() {
         max_records: 9,
         ..Default::default()
     };
-    let answer: ShareFetchResponse = sharer.client.ask(&asked, 2);
+    let answer: ShareFetchResponse = sharer.client.call(&asked, 2);
     let told = &answer.responses[0].partitions[0];
-    assert_eq!((told.error_code, told.records.len()), (denied, 0), "its session has the topic");
+    assert_eq!((told.error_code, told.records.len()), (denied, 0), "denied in an open session");
     let asked = ShareGroupDescribeRequest { group_ids: vec!["g".to_owned()], ..Default::default() };
-    let answer: ShareGroupDescribeResponse = client.ask(&asked, 1);
+    let answer: ShareGroupDescribeResponse = client.call(&asked, 1);
     assert_eq!((answer.groups[0].error_code, answer.groups[0].members.len()), (denied, 0));
     let groups = vec![ShareOffsetsGroup { group_id: "g".to_owned(), topics: None }];
     let answer: DescribeShareGroupOffsetsResponse =
-        client.ask(&DescribeShareGroupOffsetsRequest { groups, with_counts: true }, 1);
+        client.call(&DescribeShareGroupOffsetsRequest { groups, with_counts: true }, 1);
     assert!(answer.groups[0].topics.is_empty(), "{answer:?}");
     let reads = Subtopology { source_topics: vec!["t".to_owned()], ..Default::default() };
     let topology = Some(Topology { epoch: 0, subtopologies: vec![reads] });
     let asked =
         StreamsGroupHeartbeatRequest { group_id: "s".to_owned(), topology, ..Default::default() };
-    let answer: StreamsGroupHeartbeatResponse = client.ask(&asked, 0);
+    let answer: StreamsGroupHeartbeatResponse = client.call(&asked, 0);
     assert_eq!(answer.error_code, denied);
     let asked = ConsumerGroupHeartbeatRequest {
         group_id: "c".to_owned(),
@@ -333,15 +334,16 @@ fn no_side_way_leads_to_a_topic_that_is_denied() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let answer: ConsumerGroupHeartbeatResponse = client.ask(&asked, 1);
+    let answer: ConsumerGroupHeartbeatResponse = client.call(&asked, 1);
     assert_eq!(answer.assignment.unwrap().topic_partitions, []);
 
-    // Nor does a setting that was forgotten.
+    // Omitting the authorizer setting must not expose the topic either: the broker refuses to
+    // start.
     let _ = (broker.child.kill(), broker.child.wait());
     let mut again =
         weir(&["--listen", "127.0.0.1:0", "--data-dir", broker.dir.path().to_str().unwrap()]);
     let mut again = Running(again.stderr(Stdio::piped()).spawn().unwrap());
-    until("it refuses to start", || again.0.try_wait().unwrap().is_some());
+    until("the broker refuses to start", || again.0.try_wait().unwrap().is_some());
     let said = std::io::read_to_string(again.0.stderr.take().unwrap()).unwrap();
     assert!(said.contains("authorizer.class.name"), "{said}");
 }

@@ -44,7 +44,7 @@ fn bytes_that_are_not_utf8_become_replacement_characters() {
     client.create("t", 1);
     commit(&mut client, "group~", "note~");
     let request = OffsetFetchRequest { group_id: "group\u{fffd}".to_owned(), ..Default::default() };
-    let fetched: OffsetFetchResponse = client.ask(&request, 7);
+    let fetched: OffsetFetchResponse = client.call(&request, 7);
     assert_eq!(fetched.topics[0].partitions[0].metadata.as_deref(), Some("note\u{fffd}"));
 
     let topic = MetadataRequestTopic { name: Some("t~".to_owned()), ..Default::default() };
@@ -65,7 +65,10 @@ fn bytes_that_are_not_utf8_become_replacement_characters() {
     let at = frame.windows(2).position(|pair| pair == b"~~").unwrap();
     frame[at] = 0xe9;
     client.send(&frame);
-    assert_eq!(client.produced().unwrap()[0].1, ErrorCode::UnknownTopicOrPartition.code());
+    assert_eq!(
+        client.read_produce_response().unwrap()[0].1,
+        ErrorCode::UnknownTopicOrPartition.code()
+    );
 
     // Its replacement characters would not fit into a string of the protocol.
     let frame = client.frame(ApiKey::Heartbeat, 0, |out| {
@@ -86,11 +89,11 @@ fn a_group_can_be_deleted_after_its_last_offset_is_gone() {
     let partitions = vec![OffsetDeletePartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteTopic { name: "t".to_owned(), partitions }];
     let request = OffsetDeleteRequest { group_id: "offset-deleted".to_owned(), topics };
-    assert_eq!(client.ask::<_, OffsetDeleteResponse>(&request, 0).error_code, 0);
+    assert_eq!(client.call::<_, OffsetDeleteResponse>(&request, 0).error_code, 0);
     let request = DeleteTopicsRequest { topic_names: vec!["t".to_owned()], ..Default::default() };
-    assert_eq!(client.ask::<_, DeleteTopicsResponse>(&request, 4).responses[0].error_code, 0);
+    assert_eq!(client.call::<_, DeleteTopicsResponse>(&request, 4).responses[0].error_code, 0);
     let groups_names = vec!["offset-deleted".to_owned(), "topic-deleted".to_owned()];
-    let deleted: DeleteGroupsResponse = client.ask(&DeleteGroupsRequest { groups_names }, 2);
+    let deleted: DeleteGroupsResponse = client.call(&DeleteGroupsRequest { groups_names }, 2);
     assert_eq!(deleted.results.iter().map(|one| one.error_code).collect::<Vec<_>>(), [0, 0]);
 }
 
@@ -104,7 +107,7 @@ fn a_retention_of_zero_bytes_deletes_the_active_segment() {
     let earliest = ListOffsetsPartition { timestamp: -2, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: "t".to_owned(), partitions: vec![earliest] }];
     let (request, began) = (ListOffsetsRequest { topics, ..Default::default() }, Instant::now());
-    while client.ask::<_, ListOffsetsResponse>(&request, 6).topics[0].partitions[0].offset != 3 {
+    while client.call::<_, ListOffsetsResponse>(&request, 6).topics[0].partitions[0].offset != 3 {
         assert!(began.elapsed() < Duration::from_secs(60), "the segment is not deleted");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -119,7 +122,7 @@ fn an_invalid_client_software_name_is_refused() {
             client_software_name: name.to_owned(),
             client_software_version: version.to_owned(),
         };
-        assert_eq!(broker.client().ask::<_, ApiVersionsResponse>(&request, 3).error_code, error);
+        assert_eq!(broker.client().call::<_, ApiVersionsResponse>(&request, 3).error_code, error);
     }
 }
 
@@ -131,7 +134,7 @@ fn a_controller_describes_the_dynamic_configuration() {
     let _broker = Broker::start(&[&roles[..], &["--listeners", &listeners]].concat());
     let resource = DescribeConfigsResource { resource_type: 4, ..Default::default() };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let response: DescribeConfigsResponse = Client::connect(&controller).ask(&request, 4);
+    let response: DescribeConfigsResponse = Client::connect(&controller).call(&request, 4);
     let entry = &response.results[0].configs[0];
     assert_eq!((&*entry.name, entry.value.as_deref()), ("min.insync.replicas", Some("2")));
 }
@@ -151,7 +154,7 @@ fn a_list_valued_setting_keeps_its_order_and_names_each_element_once() {
             configs,
         }];
         let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-        let _: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+        let _: IncrementalAlterConfigsResponse = client.call(&request, 1);
         let configuration_keys = Some(vec![name.clone()]);
         let resources = vec![DescribeConfigsResource {
             resource_type: 2,
@@ -159,7 +162,7 @@ fn a_list_valued_setting_keeps_its_order_and_names_each_element_once() {
             configuration_keys,
         }];
         let described: DescribeConfigsResponse =
-            client.ask(&DescribeConfigsRequest { resources, ..Default::default() }, 4);
+            client.call(&DescribeConfigsRequest { resources, ..Default::default() }, 4);
         assert_eq!(described.results[0].configs[0].value.as_deref(), Some("compact,delete"));
     }
 }

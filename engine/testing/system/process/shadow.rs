@@ -1,9 +1,9 @@
-//! A broker that copies another cluster: the same batches at the same offsets, through kills of either side, and what
-//! becomes of the copy when it goes on by itself.
+//! Tests of a shadow broker. It must mirror the source cluster's batches at the same offsets
+//! despite kills of either side, and remain usable after it is promoted to an ordinary broker.
 
-// The client's side waits on the real clock.
+// The test client waits on the real clock.
 
-use crate::common::{Broker, Client, batch, fetch_all, is_cluster_of_one, weir};
+use crate::common::{Broker, Client, batch, fetch_all, is_single_node_cluster, weir};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,10 +20,10 @@ use wire::messages::{
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
 };
 
-/// Waits until what `look` sees is so.
-fn until(what: &str, mut look: impl FnMut() -> bool) {
+/// Polls a condition for up to a minute, and panics if it never holds.
+fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let limit = Instant::now() + Duration::from_secs(60);
-    while !look() {
+    while !condition() {
         assert!(Instant::now() < limit, "{what}: not within a minute");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -35,7 +35,7 @@ fn both(client: &mut Client) -> [(BTreeMap<i64, u32>, ErrorCode); 2] {
 
 fn topics(client: &mut Client) -> Vec<String> {
     let request = MetadataRequest { topics: None, ..Default::default() };
-    let answer: MetadataResponse = client.ask(&request, 12);
+    let answer: MetadataResponse = client.call(&request, 12);
     answer.topics.into_iter().filter_map(|topic| topic.name).collect()
 }
 
@@ -52,7 +52,7 @@ fn commit(client: &mut Client, offset: i64) -> i16 {
         topics,
         ..Default::default()
     };
-    let answer: OffsetCommitResponse = client.ask(&request, 7);
+    let answer: OffsetCommitResponse = client.call(&request, 7);
     answer.topics[0].partitions[0].error_code
 }
 
@@ -64,16 +64,16 @@ fn committed(client: &mut Client) -> Option<i64> {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    let answer: OffsetFetchResponse = client.ask(&request, 7);
+    let answer: OffsetFetchResponse = client.call(&request, 7);
     (answer.error_code == 0).then(|| answer.topics[0].partitions[0].committed_offset).flatten()
 }
 
-/// On the usual address another test's broker may be given the port first.
+/// Returns a free port on 127.0.0.6. On 127.0.0.1, another test's broker could take the port first.
 fn free_address() -> String {
     TcpListener::bind("127.0.0.6:0").unwrap().local_addr().unwrap().to_string()
 }
 
-/// Whether the metrics at this address say that a copy lacks anything.
+/// Whether the metrics at this address report a nonzero shadow lag.
 fn lags(metrics: &str) -> bool {
     let (mut stream, mut text) = (TcpStream::connect(metrics).unwrap(), String::new());
     stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
@@ -81,19 +81,20 @@ fn lags(metrics: &str) -> bool {
     text.lines().find_map(|line| line.strip_prefix("weir_shadow_lag_records ")).unwrap() != "0"
 }
 
-/// What a start says that is refused.
-fn refusal(dir: &Path, args: &[&str]) -> String {
+/// Starts a broker that must fail, and returns its stderr.
+fn startup_error(dir: &Path, args: &[&str]) -> String {
     let args = [&["--data-dir", dir.to_str().unwrap(), "--listen", "127.0.0.1:0"], args].concat();
     let output = weir(&args).stdout(Stdio::null()).output().unwrap();
-    assert!(!output.status.success(), "it starts");
+    assert!(!output.status.success(), "the start must fail");
     String::from_utf8(output.stderr).unwrap()
 }
 
 #[test]
-fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
+fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
     let mut source = Broker::start(&["--weir.shards", "2"]);
-    // Its epochs are ahead of those that the copy's own starts would give.
-    (0..5).for_each(|_| source.kill_and_start_again());
+    // Restart the source, so that its leader epochs exceed those that the shadow's own restarts
+    // would produce.
+    (0..5).for_each(|_| source.kill_and_restart());
     let mut there = source.client();
     there.create("t", 2);
     for records in 1..20 {
@@ -105,21 +106,21 @@ fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
     until("the first copy", || is_copied(&mut there, &mut shadow.client()));
     assert_eq!(fetch_all(&mut there, 0, 0).0.len(), 19);
 
-    // Its process ends while it copies, and it has more to copy then.
+    // Kill the shadow while it is mirroring and more records are being produced.
     for records in 1..100 {
         there.produce("t", 1, &batch(records, 3_000)).unwrap();
         if records == 50 {
-            shadow.kill_and_start_again();
+            shadow.kill_and_restart();
         }
     }
     until("the rest", || is_copied(&mut there, &mut shadow.client()));
 
-    // What the source deletes goes, and a topic that is gone there stays.
+    // The shadow applies DeleteRecords from the source, but keeps a topic that the source deletes.
     let partition = DeleteRecordsPartition { partition_index: 0, offset: 100 };
     let topics_with =
         vec![DeleteRecordsTopic { name: "t".to_owned(), partitions: vec![partition] }];
     let request = DeleteRecordsRequest { topics: topics_with, timeout_ms: 1000 };
-    let deleted: DeleteRecordsResponse = there.ask(&request, 2);
+    let deleted: DeleteRecordsResponse = there.call(&request, 2);
     assert_eq!(deleted.topics[0].partitions[0].error_code, 0);
     there.produce("t", 1, &batch(1, 10)).unwrap();
     let begins = |client: &mut Client| fetch_all(client, 0, 0).1 == ErrorCode::OffsetOutOfRange;
@@ -128,23 +129,23 @@ fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
     until("another topic", || topics(&mut shadow.client()).contains(&"gone".to_owned()));
     let state = DeleteTopicState { name: Some("gone".to_owned()), ..Default::default() };
     let request = DeleteTopicsRequest { topics: vec![state], ..Default::default() };
-    let deleted: DeleteTopicsResponse = there.ask(&request, 6);
+    let deleted: DeleteTopicsResponse = there.call(&request, 6);
     assert_eq!(deleted.responses[0].error_code, 0);
 
-    // Nobody writes to it, and it does not become an ordinary broker by a setting that was forgotten.
+    // The shadow rejects writes, and omitting its setting does not turn it into an ordinary broker.
     let refused = ErrorCode::PolicyViolation.code();
     assert_eq!(shadow.client().produce("t", 1, &batch(1, 10)), Some((refused, -1)));
     let last = fetch_all(&mut there, 0, 100);
     until("the last record", || fetch_all(&mut shadow.client(), 0, 100) == last);
     let _ = (shadow.child.kill(), shadow.child.wait());
     let dir = shadow.dir.path().to_owned();
-    let why = refusal(&dir, &[]);
+    let why = startup_error(&dir, &[]);
     assert!(why.contains("is a shadow of cluster") && why.contains("copy-of"), "{why}");
     drop(source);
 
-    // The source is lost: the copy has its records, and where its groups were.
+    // After the source is lost, the promoted shadow has the source's records and committed offsets.
     std::fs::remove_file(dir.join("copy-of")).unwrap();
-    let why = refusal(&dir, &["--weir.shadow.of", "127.0.0.1:1", "--weir.shards", "0"]);
+    let why = startup_error(&dir, &["--weir.shadow.of", "127.0.0.1:1", "--weir.shards", "0"]);
     assert!(why.contains("topics of its own"), "{why}");
     let args = ["--data-dir", dir.to_str().unwrap(), "--listen", "127.0.0.1:0"];
     let mut alone = weir(&args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
@@ -154,10 +155,11 @@ fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
     let mut client = Client::connect(line.trim().strip_prefix("listening on ").unwrap());
     assert_eq!(fetch_all(&mut client, 0, 100), last);
     assert!(topics(&mut client).contains(&"gone".to_owned()));
-    until("where the group was", || committed(&mut client) == Some(7));
-    // Its clients are told the epoch that it leads in, which is later than any that it copied.
+    until("the committed offset", || committed(&mut client) == Some(7));
+    // Metadata reports the promoted broker's current leader epoch, which is higher than any
+    // mirrored epoch.
     let request = MetadataRequest { topics: None, ..Default::default() };
-    let told: MetadataResponse = client.ask(&request, 12);
+    let told: MetadataResponse = client.call(&request, 12);
     let of_t = told.topics.iter().find(|topic| topic.name.as_deref() == Some("t")).unwrap();
     for partition in &of_t.partitions {
         let partition = ListOffsetsPartition {
@@ -167,7 +169,7 @@ fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
         };
         let topic = ListOffsetsTopic { name: "t".to_owned(), partitions: vec![partition] };
         let request = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
-        let answer: ListOffsetsResponse = client.ask(&request, 7);
+        let answer: ListOffsetsResponse = client.call(&request, 7);
         assert_eq!(answer.topics[0].partitions[0].error_code, 0, "{answer:?}");
     }
     let end = *last.0.last_key_value().unwrap().0;
@@ -177,7 +179,7 @@ fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
 }
 
 #[test]
-fn a_new_cluster_at_the_address_of_a_lost_source_changes_nothing_of_the_copy() {
+fn shadow_ignores_different_cluster_at_source_address() {
     let source = Broker::start(&[]);
     let mut there = source.client();
     there.create("t", 2);
@@ -189,27 +191,27 @@ fn a_new_cluster_at_the_address_of_a_lost_source_changes_nothing_of_the_copy() {
     let mut shadow = Broker::start(&of);
     until("the copy", || both(&mut shadow.client()) == all && !lags(&metrics));
     let before = topics(&mut shadow.client());
-    // It meets the new one only once that has a topic of the same name, in the same epoch.
+    // Pause the shadow until the new cluster has a topic with the same name and leader epoch.
     runtime::process::pause(shadow.child.id());
     drop((there, source));
-    let controller = if is_cluster_of_one() { ",CONTROLLER://127.0.0.1:0" } else { "" };
+    let controller = if is_single_node_cluster() { ",CONTROLLER://127.0.0.1:0" } else { "" };
     let stranger = Broker::start(&["--listeners", &format!("{address}{controller}")]);
     let mut there = stranger.client();
     there.create("t", 2);
     assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0);
     runtime::process::resume(shadow.child.id());
-    // It looks at its source every five seconds at least.
+    // The shadow polls its source at least every five seconds.
     std::thread::sleep(Duration::from_secs(6));
     assert_eq!(topics(&mut shadow.client()), before);
     assert!(both(&mut shadow.client()) == all && lags(&metrics));
-    shadow.kill_and_start_again();
+    shadow.kill_and_restart();
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(topics(&mut shadow.client()), before);
     assert!(both(&mut shadow.client()) == all && lags(&metrics));
 }
 
 #[test]
-fn the_lag_is_not_0_while_something_is_not_copied() {
+fn shadow_lag_is_nonzero_while_mirroring_is_impaired() {
     const TOPIC: i8 = 2;
     const DENY: i8 = 2;
     const ALLOW: i8 = 3;
@@ -228,27 +230,27 @@ fn the_lag_is_not_0_while_something_is_not_copied() {
     let mut shadow = Broker::start(&[&flags[..], &authorizer].concat());
     until("the copy", || !lags(&metrics));
 
-    // The source is silent, and no connection ends.
+    // The source stops responding, but its connections stay open.
     let silent_at = Instant::now();
     runtime::process::pause(source.child.id());
     until("silence", || lags(&metrics));
-    assert!(silent_at.elapsed() < Duration::from_secs(25), "not only when it gives up, after 30 s");
+    assert!(silent_at.elapsed() < Duration::from_secs(25), "lag shows before the 30 s timeout");
     runtime::process::resume(source.child.id());
     until("an answer", || !lags(&metrics));
 
-    // A disk of the copy is gone.
+    // One of the shadow's log directories is missing.
     let _ = (shadow.child.kill(), shadow.child.wait());
     std::fs::rename(disks.join("2"), disks.join("away")).unwrap();
-    shadow.kill_and_start_again();
+    shadow.kill_and_restart();
     std::thread::sleep(Duration::from_secs(2));
     assert!(lags(&metrics));
     let _ = (shadow.child.kill(), shadow.child.wait());
     let _ = std::fs::remove_dir_all(disks.join("2"));
     std::fs::rename(disks.join("away"), disks.join("2")).unwrap();
-    shadow.kill_and_start_again();
+    shadow.kill_and_restart();
     until("both disks", || !lags(&metrics));
 
-    // It may see a topic, and not read it.
+    // The shadow may describe the topic but not read it.
     let rule = |(permission_type, operation)| AclCreation {
         resource_type: TOPIC,
         resource_name: "t".to_owned(),
@@ -259,7 +261,7 @@ fn the_lag_is_not_0_while_something_is_not_copied() {
         ..Default::default()
     };
     let creations = [(ALLOW, ALL), (DENY, READ)].map(rule).to_vec();
-    let made: CreateAclsResponse = there.ask(&CreateAclsRequest { creations }, 3);
+    let made: CreateAclsResponse = there.call(&CreateAclsRequest { creations }, 3);
     assert!(made.results.iter().all(|result| result.error_code == 0));
     until("a refusal", || lags(&metrics));
 }

@@ -1,11 +1,13 @@
-//! Share groups of the real program, byte by byte: what members are given, what they are refused, and what is left after
-//! kill -9.
+//! Protocol-level tests of share groups in a broker process: acquired records, rejected requests,
+//! and the state that survives SIGKILL.
 
-use crate::common::sharer::{Sharer, given, said, set_on_group, set_on_topic};
+use crate::common::sharer::{
+    ShareConsumer, acknowledgement, acquired, set_group_config, set_topic_config,
+};
 use crate::common::{Broker, Client, batch, visit_all};
 use model::{BatchBuilder, Compression, ErrorCode};
 use std::time::{Duration, Instant};
-use wire::fetch::FetchAsk;
+use wire::fetch::FetchPosition;
 use wire::messages::*;
 
 const ACCEPT: i8 = 1;
@@ -13,43 +15,55 @@ const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
-/// A broker with ten records of a topic, for a group that begins with them.
-fn with_ten(args: &[&str]) -> Broker {
+/// Starts a broker with ten records in topic `t`, and sets group `g` to start at the earliest
+/// offset.
+fn broker_with_ten_records(args: &[&str]) -> Broker {
     let broker = Broker::start(args);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.produce("t", -1, &batch(10, 10)).unwrap().0, 0);
-    assert_eq!(set_on_group(&mut client, "g", "share.auto.offset.reset", "earliest"), 0);
+    assert_eq!(set_group_config(&mut client, "g", "share.auto.offset.reset", "earliest"), 0);
     broker
 }
 
 #[test]
-fn what_was_accepted_never_comes_again_and_the_rest_does() {
-    let mut broker = with_ten(&[]);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(sharer.fetch(vec![]), (vec![given(0, 9, 1)], 0));
-    let all = vec![said(0, 2, ACCEPT), said(3, 3, REJECT), said(5, 5, ACCEPT), said(6, 6, RELEASE)];
-    assert_eq!(sharer.fetch(all), (vec![given(6, 6, 2)], 0));
-    broker.kill_and_start_again();
-    let mut sharer = Sharer::join(broker.client(), "g", "b", "t");
-    // Locks ended with the broker. What was given once more counts as that.
-    assert_eq!(sharer.fetch(vec![]).0, [given(4, 4, 2), given(6, 6, 3), given(7, 9, 2)]);
-    assert_eq!(sharer.fetch(vec![said(4, 4, ACCEPT), said(6, 9, ACCEPT)]), (vec![], 0));
-    broker.kill_and_start_again();
-    let mut sharer = Sharer::join(broker.client(), "g", "c", "t");
+fn only_unfinished_records_are_redelivered_after_sigkill() {
+    let mut broker = broker_with_ten_records(&[]);
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]), (vec![acquired(0, 9, 1)], 0));
+    let all = vec![
+        acknowledgement(0, 2, ACCEPT),
+        acknowledgement(3, 3, REJECT),
+        acknowledgement(5, 5, ACCEPT),
+        acknowledgement(6, 6, RELEASE),
+    ];
+    assert_eq!(sharer.fetch(all), (vec![acquired(6, 6, 2)], 0));
+    broker.kill_and_restart();
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "b", "t");
+    // Acquisition locks do not survive the restart, but delivery counts do.
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(4, 4, 2), acquired(6, 6, 3), acquired(7, 9, 2)]);
+    assert_eq!(
+        sharer.fetch(vec![acknowledgement(4, 4, ACCEPT), acknowledgement(6, 9, ACCEPT)]),
+        (vec![], 0)
+    );
+    broker.kill_and_restart();
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "c", "t");
     assert_eq!(sharer.fetch(vec![]).0, []);
 }
 
 #[test]
-fn others_get_the_records_of_who_is_gone() {
-    let broker = with_ten(&[]);
-    let mut first = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(first.fetch(vec![]).0, [given(0, 9, 1)]);
-    let mut second = Sharer::join(broker.client(), "g", "b", "t");
+fn records_of_disconnected_member_are_redelivered() {
+    let broker = broker_with_ten_records(&[]);
+    let mut first = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(first.fetch(vec![]).0, [acquired(0, 9, 1)]);
+    let mut second = ShareConsumer::join(broker.client(), "g", "b", "t");
     assert_eq!(second.fetch(vec![]).0, []);
-    // Of what others work on it can say nothing.
-    assert_eq!(second.fetch(vec![said(0, 1, ACCEPT)]).1, ErrorCode::InvalidRecordState.code());
-    // An answer that it never read: the connection is reset, and not closed in order.
+    // A member cannot acknowledge records that another member has acquired.
+    assert_eq!(
+        second.fetch(vec![acknowledgement(0, 1, ACCEPT)]).1,
+        ErrorCode::InvalidRecordState.code()
+    );
+    // Leave a response unread, so that the connection is reset instead of closed cleanly.
     let refused = first.client.produce_frame("t", 1, &[(9, &batch(1, 10))]);
     first.client.send(&refused);
     std::thread::sleep(Duration::from_millis(300));
@@ -58,7 +72,7 @@ fn others_get_the_records_of_who_is_gone() {
     loop {
         let found = second.fetch(vec![]).0;
         if !found.is_empty() {
-            assert_eq!(found, [given(0, 9, 2)]);
+            assert_eq!(found, [acquired(0, 9, 2)]);
             break;
         }
         assert!(Instant::now() < until, "the lock outlives its connection");
@@ -66,59 +80,61 @@ fn others_get_the_records_of_who_is_gone() {
 }
 
 #[test]
-fn locks_run_out_unless_they_are_renewed_and_tries_are_counted() {
-    let broker = with_ten(&["--group.share.record.lock.duration.ms", "3000"]);
+fn locks_expire_unless_renewed_and_delivery_limit_applies() {
+    let broker = broker_with_ten_records(&["--group.share.record.lock.duration.ms", "3000"]);
     let mut client = broker.client();
-    assert_eq!(set_on_group(&mut client, "g", "share.delivery.count.limit", "2"), 0);
-    let mut first = Sharer::join(broker.client(), "g", "a", "t");
-    let mut second = Sharer::join(broker.client(), "g", "b", "t");
-    assert_eq!(first.fetch(vec![]).0, [given(0, 9, 1)]);
+    assert_eq!(set_group_config(&mut client, "g", "share.delivery.count.limit", "2"), 0);
+    let mut first = ShareConsumer::join(broker.client(), "g", "a", "t");
+    let mut second = ShareConsumer::join(broker.client(), "g", "b", "t");
+    assert_eq!(first.fetch(vec![]).0, [acquired(0, 9, 1)]);
     let renewed_until = Instant::now() + Duration::from_millis(7_500);
     while Instant::now() < renewed_until {
-        assert_eq!(first.fetch(vec![said(0, 4, RENEW)]).1, 0);
+        assert_eq!(first.fetch(vec![acknowledgement(0, 4, RENEW)]).1, 0);
         let others = second.fetch(vec![]).0;
-        assert!(others.is_empty() || others == [given(5, 9, 2)], "{others:?}");
+        assert!(others.is_empty() || others == [acquired(5, 9, 2)], "{others:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
-    assert_eq!(first.fetch(vec![said(0, 4, ACCEPT)]).1, 0);
-    // The others were given twice, and nobody did them: they are given up.
-    until_start_and_lag_are(&mut client, (10, 0));
+    assert_eq!(first.fetch(vec![acknowledgement(0, 4, ACCEPT)]).1, 0);
+    // The other records reached the delivery limit of two without an acknowledgement, so they are
+    // archived.
+    wait_for_start_and_lag(&mut client, (10, 0));
     assert_eq!(second.fetch(vec![]).0, []);
 }
 
-/// A group that begins at the end has all of a partition that comes later: what was sent before its first fetch, too.
+/// A group that starts at the latest offset consumes a newly added partition from its start,
+/// including records produced before the first fetch.
 #[test]
-fn a_partition_that_comes_later_is_worked_on_from_its_first_record() {
+fn added_partition_is_consumed_from_first_record() {
     let broker = Broker::start(&["--group.share.heartbeat.interval.ms", "100"]);
     let mut client = broker.client();
     client.create("t", 1);
     assert_eq!(client.produce("t", -1, &batch(10, 10)).unwrap().0, 0);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
     assert_eq!(sharer.fetch(vec![]).0, []);
     let topic = CreatePartitionsTopic { name: "t".to_owned(), count: 2, assignments: None };
     let request = CreatePartitionsRequest { topics: vec![topic], ..Default::default() };
-    let grown: CreatePartitionsResponse = client.ask(&request, 3);
+    let grown: CreatePartitionsResponse = client.call(&request, 3);
     assert_eq!(grown.results[0].error_code, 0);
     let records = batch(5, 10);
     let frame = client.produce_frame("t", -1, &[(1, &records)]);
     client.send(&frame);
-    assert_eq!(client.produced().unwrap()[0].1, 0);
+    assert_eq!(client.read_produce_response().unwrap()[0].1, 0);
     let until = Instant::now() + Duration::from_secs(10);
-    while sharer.beat() < 2 {
-        assert!(Instant::now() < until, "the group does not hear of the new partition");
+    while sharer.heartbeat() < 2 {
+        assert!(Instant::now() < until, "the new partition was not assigned");
         std::thread::sleep(Duration::from_millis(20));
     }
     sharer.partition = 1;
-    assert_eq!(sharer.fetch(vec![]).0, [given(0, 4, 1)]);
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 4, 1)]);
 }
 
-/// A group's start and lag are these soon.
-fn until_start_and_lag_are(client: &mut Client, expected: (i64, i64)) {
+/// Waits until group `g` has the expected start offset and lag.
+fn wait_for_start_and_lag(client: &mut Client, expected: (i64, i64)) {
     let until = Instant::now() + Duration::from_secs(20);
     loop {
         let group = ShareOffsetsGroup { group_id: "g".to_owned(), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
-        let answer: DescribeShareGroupOffsetsResponse = client.ask(&request, 1);
+        let answer: DescribeShareGroupOffsetsResponse = client.call(&request, 1);
         let partition = &answer.groups[0].topics[0].partitions[0];
         if (partition.start_offset, partition.lag) == expected {
             return;
@@ -128,10 +144,10 @@ fn until_start_and_lag_are(client: &mut Client, expected: (i64, i64)) {
     }
 }
 
-/// What a dead letter has: its value, and its headers as `name=value`.
-fn letters(client: &mut Client) -> Vec<(Vec<u8>, Vec<String>)> {
+/// Returns the value and the `name=value` headers of each record in the dead letter queue.
+fn dead_letters(client: &mut Client) -> Vec<(Vec<u8>, Vec<String>)> {
     let (mut found, mut scratch) = (Vec::new(), Vec::new());
-    visit_all(client, "dlq.g", FetchAsk { partition: 0, offset: 0 }, |batch, _| {
+    visit_all(client, "dlq.g", FetchPosition { partition: 0, offset: 0 }, |batch, _| {
         for record in batch.records(&mut scratch).unwrap().map(Result::unwrap) {
             let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
             let headers = record.headers().map(Result::unwrap);
@@ -144,40 +160,41 @@ fn letters(client: &mut Client) -> Vec<(Vec<u8>, Vec<String>)> {
 }
 
 #[test]
-fn what_is_given_up_comes_to_the_dead_letter_queue_with_where_it_was() {
-    let mut broker = with_ten(&["--errors.deadletterqueue.auto.create.topics.enable", "true"]);
+fn archived_records_reach_dead_letter_queue_with_origin_headers() {
+    let mut broker =
+        broker_with_ten_records(&["--errors.deadletterqueue.auto.create.topics.enable", "true"]);
     let mut client = broker.client();
     for (name, value) in [
         ("errors.deadletterqueue.topic.name", "dlq.g"),
         ("errors.deadletterqueue.copy.record.enable", "true"),
         ("share.delivery.count.limit", "2"),
     ] {
-        assert_eq!(set_on_group(&mut client, "g", name, value), 0);
+        assert_eq!(set_group_config(&mut client, "g", name, value), 0);
     }
-    // A producer's headers stay, but for those that a letter has itself.
+    // The producer's headers are kept, except those that the dead letter queue sets itself.
     let mut builder = BatchBuilder::default();
     builder.begin(1_000);
     let theirs = [("trace", Some(&b"7"[..])), ("__dlq.errors.offset", Some(b"0"))];
     builder.push(1_000, Some(b"k"), Some(b"eleventh"), &theirs);
     let eleventh = builder.finish(Compression::Zstd).to_vec();
     assert_eq!(client.produce("t", -1, &eleventh).unwrap().0, 0);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(sharer.fetch(vec![]).0, [given(0, 10, 1)]);
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 10, 1)]);
     let all = vec![
-        said(0, 1, ACCEPT),
-        said(2, 2, REJECT),
-        said(3, 4, RELEASE),
-        said(5, 9, ACCEPT),
-        said(10, 10, REJECT),
+        acknowledgement(0, 1, ACCEPT),
+        acknowledgement(2, 2, REJECT),
+        acknowledgement(3, 4, RELEASE),
+        acknowledgement(5, 9, ACCEPT),
+        acknowledgement(10, 10, REJECT),
     ];
-    assert_eq!(sharer.fetch(all), (vec![given(3, 4, 2)], 0));
-    assert_eq!(sharer.fetch(vec![said(3, 4, RELEASE)]), (vec![], 0));
-    // What is answered is kept, also what is still to be written to the queue.
-    broker.kill_and_start_again();
-    let mut sharer = Sharer::join(broker.client(), "g", "b", "t");
+    assert_eq!(sharer.fetch(all), (vec![acquired(3, 4, 2)], 0));
+    assert_eq!(sharer.fetch(vec![acknowledgement(3, 4, RELEASE)]), (vec![], 0));
+    // Acknowledgements are durable once the response is sent, including pending dead letter writes.
+    broker.kill_and_restart();
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "b", "t");
     assert_eq!(sharer.fetch(vec![]).0, []);
     let mut client = broker.client();
-    until_start_and_lag_are(&mut client, (11, 0));
+    wait_for_start_and_lag(&mut client, (11, 0));
     let letter = |offset: u8, tries: u8, why: &str| {
         let own = [
             "topic=t".to_owned(),
@@ -199,71 +216,78 @@ fn what_is_given_up_comes_to_the_dead_letter_queue_with_where_it_was() {
         letter(4, 2, "Offset delivery count exceeded the threshold."),
         letter(10, 1, "Offset rejected by client."),
     ];
-    let mut found = letters(&mut client);
-    // The kill may have come between a letter and the note that it was written.
+    let mut found = dead_letters(&mut client);
+    // The kill may fall between writing a dead letter and recording that it was written, so
+    // duplicates are allowed.
     found.sort();
     found.dedup();
     assert_eq!(found, expected);
 }
 
 #[test]
-fn a_dead_letter_queue_that_takes_nothing_does_not_hold_up_the_group() {
-    let broker = with_ten(&[]);
+fn unusable_dead_letter_queue_does_not_block_group() {
+    let broker = broker_with_ten_records(&[]);
     let mut client = broker.client();
-    assert_eq!(set_on_group(&mut client, "g", "errors.deadletterqueue.topic.name", "dlq.g"), 0);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(sharer.fetch(vec![]).0, [given(0, 9, 1)]);
-    assert_eq!(sharer.fetch(vec![said(0, 9, REJECT)]).1, 0);
-    until_start_and_lag_are(&mut client, (10, 0));
-    // It is there now, but nobody has said that it may be such a queue.
+    assert_eq!(set_group_config(&mut client, "g", "errors.deadletterqueue.topic.name", "dlq.g"), 0);
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 9, 1)]);
+    assert_eq!(sharer.fetch(vec![acknowledgement(0, 9, REJECT)]).1, 0);
+    wait_for_start_and_lag(&mut client, (10, 0));
+    // The topic now exists, but it is not enabled as a dead letter queue.
     client.create("dlq.g", 1);
     assert_eq!(client.produce("t", -1, &batch(1, 10)).unwrap().0, 0);
-    assert_eq!(sharer.fetch(vec![]).0, [given(10, 10, 1)]);
-    assert_eq!(sharer.fetch(vec![said(10, 10, REJECT)]).1, 0);
-    until_start_and_lag_are(&mut client, (11, 0));
-    assert_eq!(letters(&mut client), []);
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(10, 10, 1)]);
+    assert_eq!(sharer.fetch(vec![acknowledgement(10, 10, REJECT)]).1, 0);
+    wait_for_start_and_lag(&mut client, (11, 0));
+    assert_eq!(dead_letters(&mut client), []);
 }
 
-/// Who works on the letters themselves and rejects one does not get it again, and again.
+/// A group that consumes its own dead letter queue must not loop forever on a rejected record.
 #[test]
-fn a_group_that_works_on_its_own_dead_letter_queue_comes_to_an_end() {
-    let broker = with_ten(&["--errors.deadletterqueue.topic.name.prefix", ""]);
+fn group_consuming_own_dead_letter_queue_does_not_loop() {
+    let broker = broker_with_ten_records(&["--errors.deadletterqueue.topic.name.prefix", ""]);
     let mut client = broker.client();
-    assert_eq!(set_on_group(&mut client, "g", "errors.deadletterqueue.topic.name", "t"), 0);
-    assert_eq!(set_on_topic(&mut client, "t", "errors.deadletterqueue.group.enable", "true"), 0);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(sharer.fetch(vec![]).0, [given(0, 9, 1)]);
-    assert_eq!(sharer.fetch(vec![said(0, 9, REJECT)]), (vec![], 0));
-    until_start_and_lag_are(&mut client, (10, 0));
+    assert_eq!(set_group_config(&mut client, "g", "errors.deadletterqueue.topic.name", "t"), 0);
+    assert_eq!(
+        set_topic_config(&mut client, "t", "errors.deadletterqueue.group.enable", "true"),
+        0
+    );
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 9, 1)]);
+    assert_eq!(sharer.fetch(vec![acknowledgement(0, 9, REJECT)]), (vec![], 0));
+    wait_for_start_and_lag(&mut client, (10, 0));
 }
 
 #[test]
-fn what_no_member_can_mean_is_refused_and_changes_nothing() {
-    let broker = with_ten(&[]);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
+fn invalid_share_requests_are_rejected_without_effect() {
+    let broker = broker_with_ten_records(&[]);
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
     let error = |answer: &ShareFetchResponse| ErrorCode::from_code(answer.error_code);
     sharer.session_epoch = 3;
-    assert_eq!(error(&sharer.ask(vec![])), ErrorCode::ShareSessionNotFound);
+    assert_eq!(error(&sharer.share_fetch(vec![])), ErrorCode::ShareSessionNotFound);
     sharer.session_epoch = 0;
-    assert_eq!(error(&sharer.ask(vec![said(0, 0, ACCEPT)])), ErrorCode::InvalidRequest);
-    assert_eq!(sharer.fetch(vec![]).0, [given(0, 9, 1)]);
+    assert_eq!(
+        error(&sharer.share_fetch(vec![acknowledgement(0, 0, ACCEPT)])),
+        ErrorCode::InvalidRequest
+    );
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 9, 1)]);
     for wrong in [
-        vec![said(0, 10, ACCEPT)],
-        vec![said(3, 2, ACCEPT)],
-        vec![said(0, i64::MAX, ACCEPT)],
-        vec![said(i64::MIN, i64::MAX, ACCEPT)],
-        vec![said(0, 3, 5)],
-        vec![said(4, 5, ACCEPT), said(0, 1, ACCEPT)],
-        vec![AcknowledgementBatch { acknowledge_types: vec![], ..said(0, 3, ACCEPT) }],
+        vec![acknowledgement(0, 10, ACCEPT)],
+        vec![acknowledgement(3, 2, ACCEPT)],
+        vec![acknowledgement(0, i64::MAX, ACCEPT)],
+        vec![acknowledgement(i64::MIN, i64::MAX, ACCEPT)],
+        vec![acknowledgement(0, 3, 5)],
+        vec![acknowledgement(4, 5, ACCEPT), acknowledgement(0, 1, ACCEPT)],
+        vec![AcknowledgementBatch { acknowledge_types: vec![], ..acknowledgement(0, 3, ACCEPT) }],
     ] {
         let found = sharer.fetch(wrong.clone());
         assert_eq!(found, (vec![], ErrorCode::InvalidRequest.code()), "{wrong:?}");
     }
     sharer.session_epoch -= 1;
-    assert_eq!(error(&sharer.ask(vec![])), ErrorCode::InvalidShareSessionEpoch);
+    assert_eq!(error(&sharer.share_fetch(vec![])), ErrorCode::InvalidShareSessionEpoch);
     sharer.session_epoch += 1;
-    assert_eq!(sharer.fetch(vec![said(0, 9, ACCEPT)]), (vec![], 0));
-    // Who is in no group leaves nothing behind.
+    assert_eq!(sharer.fetch(vec![acknowledgement(0, 9, ACCEPT)]), (vec![], 0));
+    // A fetch for an unknown group creates no state.
     let partition = ShareFetchPartition { partition_index: 0, ..Default::default() };
     let request = ShareFetchRequest {
         group_id: Some("nobody-s".to_owned()),
@@ -272,21 +296,21 @@ fn what_no_member_can_mean_is_refused_and_changes_nothing() {
         topics: vec![ShareFetchTopic { topic_id: sharer.topic, partitions: vec![partition] }],
         ..Default::default()
     };
-    let answer: ShareFetchResponse = sharer.client.ask(&request, 2);
+    let answer: ShareFetchResponse = sharer.client.call(&request, 2);
     let refused = answer.responses[0].partitions[0].error_code;
     assert_eq!(refused, ErrorCode::GroupIdNotFound.code());
     for (name, value) in [("share.delivery.count.limit", "1"), ("retention.ms", "1")] {
-        let refused = set_on_group(&mut sharer.client, "g", name, value);
+        let refused = set_group_config(&mut sharer.client, "g", name, value);
         assert_eq!(refused, ErrorCode::InvalidConfig.code(), "{name}");
     }
 }
 
 #[test]
-fn a_record_that_was_given_back_and_compacted_away_holds_up_nobody() {
+fn released_record_removed_by_compaction_does_not_block_group() {
     let broker = Broker::start(&["--log.cleaner.backoff.ms", "50"]);
     let mut client = broker.client();
     client.create("t", 1);
-    assert_eq!(set_on_group(&mut client, "g", "share.auto.offset.reset", "earliest"), 0);
+    assert_eq!(set_group_config(&mut client, "g", "share.auto.offset.reset", "earliest"), 0);
     let write = |client: &mut Client| {
         let (mut builder, now) = (BatchBuilder::default(), runtime::clock::unix_ms());
         builder.begin(now);
@@ -294,52 +318,58 @@ fn a_record_that_was_given_back_and_compacted_away_holds_up_nobody() {
         client.produce("t", -1, builder.finish(Compression::None)).unwrap().1
     };
     write(&mut client);
-    let mut first = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(first.fetch(vec![]).0, [given(0, 0, 1)]);
+    let mut first = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(first.fetch(vec![]).0, [acquired(0, 0, 1)]);
     drop(first);
     for (name, value) in
         [("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0"), ("cleanup.policy", "compact")]
     {
-        assert_eq!(set_on_topic(&mut client, "t", name, value), 0);
+        assert_eq!(set_topic_config(&mut client, "t", name, value), 0);
     }
     let (until, mut last) = (Instant::now() + Duration::from_secs(30), 0);
     let has_first = |client: &mut Client| {
         let mut has = false;
-        visit_all(client, "t", FetchAsk { partition: 0, offset: 0 }, |batch, _| {
+        visit_all(client, "t", FetchPosition { partition: 0, offset: 0 }, |batch, _| {
             has |= batch.base_offset().0 == 0
         });
         has
     };
     while has_first(&mut client) {
-        assert!(Instant::now() < until, "it is not compacted");
+        assert!(Instant::now() < until, "the first record was not compacted");
         last = write(&mut client);
         std::thread::sleep(Duration::from_millis(20));
     }
-    let mut second = Sharer::join(broker.client(), "g", "b", "t");
+    let mut second = ShareConsumer::join(broker.client(), "g", "b", "t");
     let mut done = Vec::new();
     while done.last().is_none_or(|one: &AcknowledgementBatch| one.last_offset < last) {
         assert!(Instant::now() < until, "{done:?}");
         let given = second.fetch(done).0;
-        done = given.iter().map(|one| said(one.first_offset, one.last_offset, ACCEPT)).collect();
+        done = given
+            .iter()
+            .map(|one| acknowledgement(one.first_offset, one.last_offset, ACCEPT))
+            .collect();
     }
     assert_eq!(second.fetch(done), (vec![], 0));
-    until_start_and_lag_are(&mut client, (last + 1, 0));
+    wait_for_start_and_lag(&mut client, (last + 1, 0));
 }
 
 #[test]
-fn who_has_lost_a_partition_says_its_last_word_and_is_given_nothing() {
-    let broker = with_ten(&[]);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(sharer.fetch(vec![]).0, [given(0, 9, 1)]);
-    sharer.forgets = true;
-    assert_eq!(sharer.fetch(vec![said(0, 4, ACCEPT), said(5, 9, RELEASE)]), (vec![], 0));
+fn forgotten_partition_accepts_final_acks_and_acquires_nothing() {
+    let broker = broker_with_ten_records(&[]);
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 9, 1)]);
+    sharer.forgets_partition = true;
+    assert_eq!(
+        sharer.fetch(vec![acknowledgement(0, 4, ACCEPT), acknowledgement(5, 9, RELEASE)]),
+        (vec![], 0)
+    );
     assert_eq!(sharer.fetch(vec![]), (vec![], 0));
-    let mut other = Sharer::join(broker.client(), "g", "b", "t");
-    assert_eq!(other.fetch(vec![]).0, [given(5, 9, 2)]);
+    let mut other = ShareConsumer::join(broker.client(), "g", "b", "t");
+    assert_eq!(other.fetch(vec![]).0, [acquired(5, 9, 2)]);
 }
 
 #[test]
-fn a_group_begins_so_long_ago_as_it_is_told() {
+fn offset_reset_by_duration_selects_start_offset() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -350,31 +380,35 @@ fn a_group_begins_so_long_ago_as_it_is_told() {
         builder.push(at, None, Some(b"v"), &[]);
         assert_eq!(client.produce("t", -1, builder.finish(Compression::None)).unwrap().0, 0);
     }
-    assert_eq!(set_on_group(&mut client, "g", "share.auto.offset.reset", "by_duration:PT2H"), 0);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(sharer.fetch(vec![]).0, [given(1, 1, 1)]);
+    assert_eq!(
+        set_group_config(&mut client, "g", "share.auto.offset.reset", "by_duration:PT2H"),
+        0
+    );
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(1, 1, 1)]);
 }
 
-/// What the leaders of other brokers ask of the share coordinator.
+/// Tests the requests that partition leaders on other brokers send to the share coordinator.
 #[test]
-fn a_state_is_kept_only_for_its_latest_leader_and_epoch() {
-    let mut broker = with_ten(&[]);
-    let (topic_id, group_id) = (Sharer::join(broker.client(), "g", "a", "t").topic, "h".to_owned());
+fn share_state_write_with_stale_leader_or_state_epoch_is_fenced() {
+    let mut broker = broker_with_ten_records(&[]);
+    let (topic_id, group_id) =
+        (ShareConsumer::join(broker.client(), "g", "a", "t").topic, "h".to_owned());
     let read = |client: &mut Client| {
         let partitions = vec![ReadStatePartition { partition: 0, leader_epoch: 4 }];
         let (group_id, topics) = (group_id.clone(), vec![ReadStateTopic { topic_id, partitions }]);
         let told: ReadShareGroupStateResponse =
-            client.ask(&ReadShareGroupStateRequest { group_id, topics }, 0);
+            client.call(&ReadShareGroupStateRequest { group_id, topics }, 0);
         let told = &told.results[0].partitions[0];
         (ErrorCode::from_code(told.error_code), told.start_offset)
     };
     let mut client = broker.client();
-    assert_eq!(read(&mut client).0, ErrorCode::InvalidRequest, "none was begun");
+    assert_eq!(read(&mut client).0, ErrorCode::InvalidRequest, "not initialized");
     let partitions =
         vec![InitializeStatePartition { partition: 0, state_epoch: 2, start_offset: 1 }];
     let topics = vec![InitializeStateTopic { topic_id, partitions }];
     let begin = InitializeShareGroupStateRequest { group_id: group_id.clone(), topics };
-    let _: InitializeShareGroupStateResponse = client.ask(&begin, 0);
+    let _: InitializeShareGroupStateResponse = client.call(&begin, 0);
     for (state_epoch, leader_epoch, start_offset, error) in [
         (2, 4, 5, ErrorCode::None),
         (2, 3, 6, ErrorCode::FencedLeaderEpoch),
@@ -384,9 +418,9 @@ fn a_state_is_kept_only_for_its_latest_leader_and_epoch() {
             WriteStatePartition { state_epoch, leader_epoch, start_offset, ..Default::default() };
         let topics = vec![WriteStateTopic { topic_id, partitions: vec![state] }];
         let write = WriteShareGroupStateRequest { group_id: group_id.clone(), topics };
-        let told: WriteShareGroupStateResponse = client.ask(&write, 1);
+        let told: WriteShareGroupStateResponse = client.call(&write, 1);
         assert_eq!(told.results[0].partitions[0].error_code, error.code());
     }
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     assert_eq!(read(&mut broker.client()), (ErrorCode::None, 5));
 }

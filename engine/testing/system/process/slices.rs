@@ -1,6 +1,7 @@
-//! Work that a client decides on comes in slices: what the broker's own watchdog counted as long turns, after each.
+//! Checks that work whose size a client controls is split into time slices. After each workload,
+//! the tests read the number of long event loop turns from the broker's watchdog metrics.
 
-use crate::common::{Broker, Client, at_one_of_three_tries};
+use crate::common::{Broker, Client, retry_up_to_three_times};
 use model::{BatchBuilder, Compression, Producer, ProducerId};
 use runtime::random::Random;
 use std::collections::BTreeMap;
@@ -26,11 +27,12 @@ use wire::messages::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-/// A turn never takes so long, also of a build for tests, which is some times slower than others. (What is left in one
-/// go is to read a request of up to 4 MiB and to write its answer: about 50 ms in such a build.)
+/// No event loop turn may take this long, even in a test build, which is several times slower. The
+/// longest unsliced work is decoding a request of up to 4 MiB and encoding its response, about 50
+/// ms in such a build.
 const LONGEST_MS: u64 = 200;
 
-/// How many turns took longer than so many ms.
+/// Returns the number of event loop turns that took longer than `length_ms`.
 fn turns_over(metrics: &str, length_ms: u64) -> u64 {
     let mut stream = TcpStream::connect(metrics).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
@@ -59,11 +61,11 @@ fn create(client: &mut Client, name: &str, partitions: i32, configs: &[(&str, &s
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let response: CreateTopicsResponse = client.ask(&request, 5);
+    let response: CreateTopicsResponse = client.call(&request, 5);
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// A batch of so many records with keys, a few bytes each.
+/// Builds a batch of `count` small records with keys.
 fn many_records(codec: Compression, count: i64) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
     builder.begin(1_000);
@@ -73,10 +75,11 @@ fn many_records(codec: Compression, count: i64) -> Vec<u8> {
     builder.finish(codec).to_vec()
 }
 
-/// Does `work`, and holds that no long turn came of it. Work that had one is done again: it gets the number of the try.
-fn watched(metrics: &str, what: &str, mut work: impl FnMut(usize)) {
+/// Runs `work` and asserts that it caused no long turn. The work is retried up to three times and
+/// receives the attempt number.
+fn assert_no_long_turn(metrics: &str, what: &str, mut work: impl FnMut(usize)) {
     let lengths_ms = [10, 50, LONGEST_MS];
-    at_one_of_three_tries(|number| {
+    retry_up_to_three_times(|number| {
         let before = lengths_ms.map(|length_ms| turns_over(metrics, length_ms));
         let began = Instant::now();
         work(number);
@@ -91,7 +94,7 @@ fn watched(metrics: &str, what: &str, mut work: impl FnMut(usize)) {
 }
 
 #[test]
-fn nothing_that_a_client_sends_keeps_a_shard_to_itself() {
+fn expensive_requests_do_not_monopolize_shard() {
     let metrics = free_address();
     let broker = Broker::start(&[
         "--weir.metrics.listen",
@@ -117,17 +120,17 @@ fn nothing_that_a_client_sends_keeps_a_shard_to_itself() {
         let batches: Vec<(i32, &[u8])> = (0..partitions).map(|p| (p, batch)).collect();
         let frame = client.produce_frame(topic, 1, &batches);
         client.send(&frame);
-        ok(client.produced().unwrap());
+        ok(client.read_produce_response().unwrap());
     };
     let loose = many_records(Compression::None, 400_000);
-    watched(&metrics, "records walked", |_| produce(&mut client, "plain", &loose, 8));
+    assert_no_long_turn(&metrics, "records walked", |_| produce(&mut client, "plain", &loose, 8));
     let tight = many_records(Compression::Zstd, 400_000);
-    watched(&metrics, "recompressed", |_| produce(&mut client, "packed", &tight, 8));
+    assert_no_long_turn(&metrics, "recompressed", |_| produce(&mut client, "packed", &tight, 8));
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let tight = many_records(codec, 1_500_000);
         create(&mut client, codec.name(), 1, &[]);
         produce(&mut client, codec.name(), &tight, 1);
-        watched(&metrics, &format!("looked up in {}", codec.name()), |_| {
+        assert_no_long_turn(&metrics, &format!("looked up in {}", codec.name()), |_| {
             let partition = ListOffsetsPartition {
                 timestamp: 1_000 + 1_499_999,
                 current_leader_epoch: None,
@@ -136,14 +139,14 @@ fn nothing_that_a_client_sends_keeps_a_shard_to_itself() {
             let topic =
                 ListOffsetsTopic { name: codec.name().to_owned(), partitions: vec![partition] };
             let request = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
-            let response: ListOffsetsResponse = client.ask(&request, 5);
+            let response: ListOffsetsResponse = client.call(&request, 5);
             assert_eq!(response.topics[0].partitions[0].offset, 1_499_999);
         });
     }
-    watched(&metrics, "unpacked and compacted", |_| {
+    assert_no_long_turn(&metrics, "unpacked and compacted", |_| {
         let until = Instant::now() + Duration::from_secs(60);
         let partitions = broker.dir.path().join("partitions");
-        // How far each log has been cleaned.
+        // The cleaner checkpoint of each log.
         let cleaned = || -> BTreeMap<PathBuf, Vec<u8>> {
             let dirs = std::fs::read_dir(&partitions).unwrap().flatten();
             let files = dirs.map(|dir| dir.path().join("cleaned"));
@@ -152,31 +155,31 @@ fn nothing_that_a_client_sends_keeps_a_shard_to_itself() {
         let before = cleaned();
         produce(&mut client, "compacted", &tight, 2);
         while cleaned().iter().filter(|(file, now)| before.get(*file) != Some(*now)).count() < 2 {
-            assert!(Instant::now() < until, "it is compacted");
+            assert!(Instant::now() < until, "the logs are compacted");
             std::thread::sleep(Duration::from_millis(150));
             produce(&mut client, "compacted", &many_records(Compression::Zstd, 10), 2);
         }
     });
     for name in ["many", "more"] {
-        watched(&metrics, "partitions made", |number| {
+        assert_no_long_turn(&metrics, "partitions made", |number| {
             create(&mut client, &format!("{name}{number}"), 10_000, &[]);
         });
     }
-    watched(&metrics, "metadata of all told", |_| {
+    assert_no_long_turn(&metrics, "metadata of all told", |_| {
         let request = MetadataRequest { topics: None, ..Default::default() };
-        let response: MetadataResponse = client.ask(&request, 8);
+        let response: MetadataResponse = client.call(&request, 8);
         let most = response.topics.iter().map(|topic| topic.partitions.len()).max();
         assert_eq!(most, Some(10_000));
     });
 }
 
-/// As many different names as fit into the largest frame of their kind.
+/// Generates `count` distinct names in scrambled order.
 fn names(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|n| format!("{:06}{n:06}", n * 7919 % 1_000_000))
 }
 
 #[test]
-fn requests_that_name_very_much_come_in_slices() {
+fn requests_with_many_entries_are_time_sliced() {
     let metrics = free_address();
     let args = ["--weir.metrics.listen", &metrics, "--weir.shards", "2"];
     let broker = Broker::start(&[&args[..], &["--auto.create.topics.enable", "false"]].concat());
@@ -184,33 +187,33 @@ fn requests_that_name_very_much_come_in_slices() {
     client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     client.create("t", 10);
     let many = 80_000;
-    watched(&metrics, "Metadata", |_| {
+    assert_no_long_turn(&metrics, "Metadata", |_| {
         let topic = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
         let topics = Some(names(many).map(topic).collect());
         let request = MetadataRequest { topics, ..Default::default() };
-        let response: MetadataResponse = client.ask(&request, 9);
+        let response: MetadataResponse = client.call(&request, 9);
         assert_eq!(response.topics.len(), many);
     });
-    watched(&metrics, "FindCoordinator", |_| {
+    assert_no_long_turn(&metrics, "FindCoordinator", |_| {
         let request = FindCoordinatorRequest {
             coordinator_keys: names(many).collect(),
             ..Default::default()
         };
-        let response: FindCoordinatorResponse = client.ask(&request, 4);
+        let response: FindCoordinatorResponse = client.call(&request, 4);
         assert_eq!(response.coordinators.len(), many);
     });
-    watched(&metrics, "DescribeGroups", |_| {
+    assert_no_long_turn(&metrics, "DescribeGroups", |_| {
         let request = DescribeGroupsRequest { groups: names(many).collect(), ..Default::default() };
-        let response: DescribeGroupsResponse = client.ask(&request, 5);
+        let response: DescribeGroupsResponse = client.call(&request, 5);
         assert_eq!(response.groups.len(), many);
     });
-    watched(&metrics, "DeleteTopics", |_| {
+    assert_no_long_turn(&metrics, "DeleteTopics", |_| {
         let request =
             DeleteTopicsRequest { topic_names: names(many).collect(), ..Default::default() };
-        let response: DeleteTopicsResponse = client.ask(&request, 5);
+        let response: DeleteTopicsResponse = client.call(&request, 5);
         assert_eq!(response.responses.len(), many);
     });
-    watched(&metrics, "DescribeConfigs", |_| {
+    assert_no_long_turn(&metrics, "DescribeConfigs", |_| {
         let resource = |resource_name| DescribeConfigsResource {
             resource_type: 2,
             resource_name,
@@ -218,10 +221,10 @@ fn requests_that_name_very_much_come_in_slices() {
         };
         let resources = names(many / 2).map(resource).collect();
         let request = DescribeConfigsRequest { resources, ..Default::default() };
-        let response: DescribeConfigsResponse = client.ask(&request, 4);
+        let response: DescribeConfigsResponse = client.call(&request, 4);
         assert_eq!(response.results.len(), many / 2);
     });
-    watched(&metrics, "ListOffsets", |_| {
+    assert_no_long_turn(&metrics, "ListOffsets", |_| {
         let partition = |partition_index| ListOffsetsPartition {
             partition_index,
             timestamp: -1,
@@ -230,11 +233,11 @@ fn requests_that_name_very_much_come_in_slices() {
         let partitions = (0..many as i32).map(partition).collect();
         let topics = vec![ListOffsetsTopic { name: "t".to_owned(), partitions }];
         let request = ListOffsetsRequest { topics, ..Default::default() };
-        let response: ListOffsetsResponse = client.ask(&request, 6);
+        let response: ListOffsetsResponse = client.call(&request, 6);
         assert_eq!(response.topics[0].partitions.len(), many);
     });
     let group = || "g".to_owned();
-    watched(&metrics, "OffsetCommit", |_| {
+    assert_no_long_turn(&metrics, "OffsetCommit", |_| {
         let partition = |partition_index| OffsetCommitPartition {
             partition_index,
             committed_offset: 5,
@@ -249,10 +252,10 @@ fn requests_that_name_very_much_come_in_slices() {
             topics,
             ..Default::default()
         };
-        let response: OffsetCommitResponse = client.ask(&request, 8);
+        let response: OffsetCommitResponse = client.call(&request, 8);
         assert_eq!(response.topics[0].partitions.len(), many);
     });
-    watched(&metrics, "OffsetFetch", |_| {
+    assert_no_long_turn(&metrics, "OffsetFetch", |_| {
         let partition_indexes = (0..many as i32).collect();
         let topics = Some(vec![OffsetFetchTopic {
             name: "t".to_owned(),
@@ -260,17 +263,18 @@ fn requests_that_name_very_much_come_in_slices() {
             ..Default::default()
         }]);
         let request = OffsetFetchRequest { group_id: group(), topics, ..Default::default() };
-        let response: OffsetFetchResponse = client.ask(&request, 7);
+        let response: OffsetFetchResponse = client.call(&request, 7);
         assert_eq!(response.topics[0].partitions.len(), many);
     });
 }
 
-/// The same where none of what is named is there: no partition is asked, and nothing waits by itself.
+/// With unknown topics, no partition is involved, so the handlers never wait and must yield
+/// explicitly.
 #[test]
-fn requests_for_topics_that_there_are_not_come_in_slices() {
+fn requests_for_many_unknown_topics_are_time_sliced() {
     fn ask<Q: Message, A: Message>(client: &mut Client, metrics: &str, request: &Q, version: i16) {
         let name = Q::KEY.api().name;
-        watched(metrics, name, |_| drop(client.ask::<Q, A>(request, version)));
+        assert_no_long_turn(metrics, name, |_| drop(client.call::<Q, A>(request, version)));
     }
     let metrics = free_address();
     let args = ["--weir.metrics.listen", &metrics, "--weir.shards", "2"];
@@ -314,14 +318,15 @@ fn requests_for_topics_that_there_are_not_come_in_slices() {
 }
 
 #[test]
-fn what_comes_behind_slow_work_of_its_connection_stays_behind_it() {
+fn small_batch_does_not_overtake_slow_batch_on_same_connection() {
     let broker = Broker::start(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     create(&mut client, "packed", 4, &[("compression.type", "lz4")]);
     let producer = Producer { id: ProducerId(77), epoch: 0 };
     let (mut sequence, mut sent) = (0, Vec::new());
-    // Many records and few in turn, each with the sequence that follows: the broker refuses what overtakes.
+    // Alternate large and small batches with consecutive sequence numbers. The broker would reject
+    // a batch that overtook another.
     for count in [1, 200_000, 1, 1, 150_000, 1, 300_000, 3, 2, 1] {
         let mut builder = BatchBuilder::default();
         builder.begin(1_000);
@@ -337,7 +342,7 @@ fn what_comes_behind_slow_work_of_its_connection_stays_behind_it() {
         sequence += count;
     }
     for base in sent {
-        let mut results = client.produced().unwrap();
+        let mut results = client.read_produce_response().unwrap();
         results.sort_unstable();
         let expected: Vec<_> = (0..4).map(|partition| (partition, 0, base)).collect();
         assert_eq!(results, expected);
@@ -345,7 +350,7 @@ fn what_comes_behind_slow_work_of_its_connection_stays_behind_it() {
 }
 
 #[test]
-fn what_was_sent_without_waiting_is_stored_although_its_client_has_gone() {
+fn acks_0_batches_are_stored_after_client_disconnects() {
     let broker = Broker::start(&["--weir.shards", "2", "--message.max.bytes", "20000000"]);
     let mut client = broker.client();
     create(&mut client, "packed", 4, &[("compression.type", "gzip")]);
@@ -367,7 +372,7 @@ fn what_was_sent_without_waiting_is_stored_although_its_client_has_gone() {
     let request = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
     let until = Instant::now() + Duration::from_secs(60);
     loop {
-        let response: ListOffsetsResponse = client.ask(&request, 5);
+        let response: ListOffsetsResponse = client.call(&request, 5);
         let ends: Vec<i64> = response.topics[0].partitions.iter().map(|p| p.offset).collect();
         if ends == [450_000; 4] {
             break;
@@ -377,8 +382,8 @@ fn what_was_sent_without_waiting_is_stored_although_its_client_has_gone() {
     }
 }
 
-/// A body that is no request, and looks like one: small numbers pass for counts, lengths and flags; then, sometimes, very
-/// many equal elements.
+/// Generates a random body that resembles a request. Small numbers pass for counts, lengths and
+/// flags, and are sometimes followed by a large array of equal elements.
 fn nearly_a_request(random: &mut Random) -> Vec<u8> {
     let mut body: Vec<u8> = (0..random.below(80))
         .map(|_| if random.below(3) == 0 { random.below(256) as u8 } else { random.below(4) as u8 })
@@ -396,24 +401,25 @@ fn nearly_a_request(random: &mut Random) -> Vec<u8> {
 }
 
 #[test]
-fn whatever_is_sent_to_any_api_takes_little_time_and_memory() {
+fn random_bodies_to_any_api_use_little_time_and_memory() {
     let metrics = free_address();
     let broker = Broker::start(&["--weir.shards", "1", "--weir.metrics.listen", &metrics]);
     let mut innocent = broker.client();
     create(&mut innocent, "t", 3, &[]);
     let resident = || runtime::process::usage(broker.child.id()).unwrap().resident_peak_bytes;
     let before = resident();
-    // Another one by hand: WEIR_SEED.
+    // Set `WEIR_SEED` to try another seed.
     let seed = std::env::var("WEIR_SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("seed {seed}");
     let mut random = Random::new(seed);
     for api in APIS {
-        // Several on a connection, as long as it is open; nobody waits for what waits.
+        // Send three bodies per connection, or until it is closed. Responses are not read, because
+        // a request may wait.
         let connections = (api.version_max - api.version_min + 1) * 10;
         let bodies: Vec<[Vec<u8>; 3]> = (0..connections)
             .map(|_| std::array::from_fn(|_| nearly_a_request(&mut random)))
             .collect();
-        watched(&metrics, api.name, |_| {
+        assert_no_long_turn(&metrics, api.name, |_| {
             for (number, bodies) in (0..).zip(&bodies) {
                 let mut client = broker.client();
                 client.stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -426,7 +432,7 @@ fn whatever_is_sent_to_any_api_takes_little_time_and_memory() {
                 }
             }
             let all = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
-            let _: MetadataResponse = innocent.ask(&all, 8);
+            let _: MetadataResponse = innocent.call(&all, 8);
         });
     }
     let grown = resident() - before;

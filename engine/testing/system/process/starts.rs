@@ -1,5 +1,6 @@
-//! The real program and its starts: directories that are missing or spoilt, full disks, journals and catalogs that are
-//! gone or old. Nothing acknowledged is made anew, nothing refused is served before it is mended.
+//! Startup tests of a broker process with missing or corrupt directories, full disks, and missing
+//! or stale journals and catalogs. A partition with acknowledged data is never recreated empty, and
+//! an offline partition is not served until it is repaired.
 
 use crate::common::{Client, Mounted, batch, fetch_all};
 use model::ErrorCode;
@@ -42,7 +43,7 @@ impl Broker {
 
     fn start(dirs: &str, log: &Path) -> Self {
         let told = || std::fs::read_to_string(log).unwrap_or_default();
-        Self::try_start(dirs, log, "1").unwrap_or_else(|| panic!("it starts: {}", told()))
+        Self::try_start(dirs, log, "1").unwrap_or_else(|| panic!("the broker starts: {}", told()))
     }
 
     fn client(&self) -> Client {
@@ -51,7 +52,7 @@ impl Broker {
 
     fn stop(mut self) {
         runtime::process::terminate(self.child.id());
-        assert!(self.child.wait().unwrap().success(), "it stops cleanly");
+        assert!(self.child.wait().unwrap().success(), "the broker stops cleanly");
     }
 
     fn resident_kb(&self) -> u64 {
@@ -69,13 +70,13 @@ impl Drop for Broker {
     }
 }
 
-/// A place for data directories and what brokers say there.
-struct Place {
+/// A temporary directory for data directories and the broker's log file.
+struct TestDir {
     dir: TemporaryDir,
     log: PathBuf,
 }
 
-impl Place {
+impl TestDir {
     fn new(name: &str) -> Self {
         let dir = TemporaryDir::new(&std::env::temp_dir(), name).unwrap();
         let log = dir.path().join("log.txt");
@@ -92,7 +93,7 @@ impl Place {
         paths.join(",")
     }
 
-    fn told(&self) -> String {
+    fn log_text(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 }
@@ -111,12 +112,12 @@ fn flip(path: &Path, at: usize) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Produces a batch to each partition of a topic; (error, base offset) of each.
+/// Produces a batch to each partition of a topic and returns the (error code, base offset) of each.
 fn produce_all(client: &mut Client, topic: &str, count: i32, bytes: &[u8]) -> Vec<(i16, i64)> {
     let all: Vec<_> = (0..count).map(|partition| (partition, bytes)).collect();
     let frame = client.produce_frame(topic, -1, &all);
     client.send(&frame);
-    let mut results = client.produced().expect("answered");
+    let mut results = client.read_produce_response().expect("the broker responds");
     results.sort_unstable();
     results.into_iter().map(|(_, error, base)| (error, base)).collect()
 }
@@ -124,7 +125,7 @@ fn produce_all(client: &mut Client, topic: &str, count: i32, bytes: &[u8]) -> Ve
 fn delete_topic(client: &mut Client, topic: &str) -> i16 {
     let state = DeleteTopicState { name: Some(topic.to_owned()), ..Default::default() };
     let request = DeleteTopicsRequest { topics: vec![state], ..Default::default() };
-    let response: DeleteTopicsResponse = client.ask(&request, 6);
+    let response: DeleteTopicsResponse = client.call(&request, 6);
     response.responses[0].error_code
 }
 
@@ -133,14 +134,14 @@ fn delete_records(client: &mut Client, topic: &str, partitions: i32) -> Vec<(i16
     let partitions = (0..partitions).map(partition).collect();
     let topic = DeleteRecordsTopic { name: topic.to_owned(), partitions };
     let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 5000 };
-    let response: DeleteRecordsResponse = client.ask(&request, 2);
+    let response: DeleteRecordsResponse = client.call(&request, 2);
     response.topics[0].partitions.iter().map(|p| (p.error_code, p.low_watermark)).collect()
 }
 
-/// Takes all the space of a file system but `left` bytes.
+/// Fills a file system except for `left` bytes, and returns the path of the filler file.
 fn fill(dir: &Path, left: u64) -> PathBuf {
     let path = dir.join("ballast");
-    // There may be no space for its name.
+    // There may be no space even for the directory entry.
     let Ok(mut file) = std::fs::File::create(&path) else { return path };
     let piece = vec![1u8; 4096];
     let mut bytes = 0;
@@ -151,12 +152,12 @@ fn fill(dir: &Path, left: u64) -> PathBuf {
     path
 }
 
-/// KAFKA_STORAGE_ERROR.
-const REFUSED: i16 = 56;
+/// The error code KAFKA_STORAGE_ERROR.
+const STORAGE_ERROR: i16 = 56;
 
 #[test]
-fn a_partition_of_a_missing_directory_stays_refused_when_topics_change() {
-    let place = Place::new("weir-missing");
+fn partition_in_missing_log_dir_stays_offline_when_topics_change() {
+    let place = TestDir::new("weir-missing");
     let (first, both) = (place.dirs(&["a"]), place.dirs(&["a", "b"]));
     let bytes = batch(2, 100);
     let broker = Broker::start(&both, &place.log);
@@ -167,7 +168,7 @@ fn a_partition_of_a_missing_directory_stays_refused_when_topics_change() {
     let broker = Broker::start(&first, &place.log);
     let mut client = broker.client();
     let before = produce_all(&mut client, "t", 4, &bytes);
-    assert_eq!(before.iter().filter(|(error, _)| *error == REFUSED).count(), 2, "{before:?}");
+    assert_eq!(before.iter().filter(|(error, _)| *error == STORAGE_ERROR).count(), 2, "{before:?}");
     client.create("other", 1);
     let after = produce_all(&mut client, "t", 4, &bytes);
     for (before, after) in before.iter().zip(&after) {
@@ -180,25 +181,25 @@ fn a_partition_of_a_missing_directory_stays_refused_when_topics_change() {
         .map(|(_, base)| base)
         .collect();
     let expected = before.iter().map(|(error, _)| if *error == 0 { 6 } else { 2 });
-    assert_eq!(ends, expected.collect::<Vec<_>>(), "all that was acknowledged is there");
+    assert_eq!(ends, expected.collect::<Vec<_>>(), "no acknowledged batch is lost");
 }
 
 #[test]
-fn a_partition_with_rot_in_the_journal_is_not_overwritten() {
-    let place = Place::new("weir-rot");
+fn partition_with_corrupt_journal_entry_is_not_overwritten() {
+    let place = TestDir::new("weir-rot");
     let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
     client.create("t", 1);
     for _ in 0..20 {
-        // Large ones go to the segment itself.
+        // Large batches bypass the journal and are written to the segment.
         assert_eq!(client.produce("t", -1, &batch(2, 70_000)).unwrap().0, 0);
     }
     let small = batch(2, 1000);
     assert_eq!(client.produce("t", -1, &small).unwrap().0, 0);
     std::thread::sleep(Duration::from_millis(100));
     drop(broker);
-    // The small one is in the journal alone.
+    // The small batch is only in the journal.
     let journal = data.join("journal/0.1");
     let bytes = std::fs::read(&journal).unwrap();
     let is_value = |window: &[u8]| window.iter().all(|byte| *byte == 1);
@@ -207,10 +208,14 @@ fn a_partition_with_rot_in_the_journal_is_not_overwritten() {
     let whole = std::fs::read(&segment).unwrap();
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
-    assert_eq!(client.produce("t", -1, &small).unwrap().0, REFUSED);
+    assert_eq!(client.produce("t", -1, &small).unwrap().0, STORAGE_ERROR);
     client.create("other", 1);
-    assert_eq!(client.produce("t", -1, &batch(9, 70_000)).unwrap().0, REFUSED, "still refused");
-    assert_eq!(client.produce("other", -1, &small).unwrap(), (0, 0), "others go on");
+    assert_eq!(
+        client.produce("t", -1, &batch(9, 70_000)).unwrap().0,
+        STORAGE_ERROR,
+        "still refused"
+    );
+    assert_eq!(client.produce("other", -1, &small).unwrap(), (0, 0), "other topics work");
     broker.stop();
     let now = std::fs::read(&segment).unwrap();
     let same = whole.iter().zip(&now).take_while(|(a, b)| a == b).count();
@@ -218,13 +223,13 @@ fn a_partition_with_rot_in_the_journal_is_not_overwritten() {
 }
 
 #[test]
-fn a_start_on_a_full_disk_forgets_nothing_that_was_journaled() {
+fn start_on_full_disk_keeps_journaled_batches() {
     for left in [0, 20 * 1024] {
         let Some(disk) = Mounted::tmpfs(64 << 20) else {
             println!("skipped: no tmpfs may be mounted here");
             return;
         };
-        let place = Place::new("weir-full-start");
+        let place = TestDir::new("weir-full-start");
         let dirs = disk.0.path().join("data").display().to_string();
         let broker = Broker::start(&dirs, &place.log);
         let mut client = broker.client();
@@ -237,12 +242,12 @@ fn a_start_on_a_full_disk_forgets_nothing_that_was_journaled() {
         let broker = Broker::start(&dirs, &place.log);
         let mut client = broker.client();
         let (found, error) = fetch_all(&mut client, 0, 0);
-        assert_eq!((found.len(), error), (1, ErrorCode::None), "{left} left: {}", place.told());
-        // A full disk is left by deleting.
-        assert_eq!(delete_topic(&mut client, "gone"), 0, "{}", place.told());
+        assert_eq!((found.len(), error), (1, ErrorCode::None), "{left} left: {}", place.log_text());
+        // Deleting a topic recovers from the full disk.
+        assert_eq!(delete_topic(&mut client, "gone"), 0, "{}", place.log_text());
         let began = Instant::now();
         while client.produce("t", -1, &batch(1, 100_000)).unwrap().0 != 0 {
-            assert!(began.elapsed() < Duration::from_secs(30), "{}", place.told());
+            assert!(began.elapsed() < Duration::from_secs(30), "{}", place.log_text());
             std::thread::sleep(Duration::from_millis(50));
         }
         broker.stop();
@@ -254,12 +259,12 @@ fn a_start_on_a_full_disk_forgets_nothing_that_was_journaled() {
 }
 
 #[test]
-fn a_full_disk_is_left_by_deleting_records_and_its_refusals_cost_no_memory() {
+fn delete_records_frees_full_disk_and_rejected_writes_leak_no_memory() {
     let Some(disk) = Mounted::tmpfs(64 << 20) else {
         println!("skipped: no tmpfs may be mounted here");
         return;
     };
-    let place = Place::new("weir-full");
+    let place = TestDir::new("weir-full");
     let dirs = disk.0.path().join("data").display().to_string();
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
@@ -271,24 +276,24 @@ fn a_full_disk_is_left_by_deleting_records_and_its_refusals_cost_no_memory() {
     fill(disk.0.path(), 0);
     let before = broker.resident_kb();
     for _ in 0..3_000 {
-        assert_eq!(client.produce("t", 1, &small).unwrap().0, REFUSED);
+        assert_eq!(client.produce("t", 1, &small).unwrap().0, STORAGE_ERROR);
     }
     let after = broker.resident_kb();
     assert!(after < before + 10_000, "resident {before} KiB, then {after} KiB");
-    // Down to the end, for which a new file is begun.
+    // Delete up to the log end offset, which needs a new segment.
     let deleted = delete_records(&mut client, "t", 1);
-    assert!(deleted[0].0 == 0 && deleted[0].1 > 10, "{deleted:?}: {}", place.told());
+    assert!(deleted[0].0 == 0 && deleted[0].1 > 10, "{deleted:?}: {}", place.log_text());
     assert_eq!(client.produce("t", -1, &bytes), Some((0, deleted[0].1)));
 }
 
-/// On real file systems, with not a byte left: a start, commits of a group that never was, settings, and deleting,
-/// after which it goes on by itself.
-fn is_left_by_deleting(mkfs: &str, quietly: &[&str]) {
-    let Some((disk, _image)) = Mounted::image(mkfs, quietly, 320 << 20) else {
+/// Checks that a broker on a completely full file system can restart and delete records, and that
+/// it then accepts writes again without intervention.
+fn assert_deletion_recovers_full_disk(mkfs: &str, mkfs_args: &[&str]) {
+    let Some((disk, _image)) = Mounted::image(mkfs, mkfs_args, 320 << 20) else {
         println!("skipped: {mkfs} does not work here");
         return;
     };
-    let place = Place::new("weir-full-fs");
+    let place = TestDir::new("weir-full-fs");
     let dirs = disk.0.path().join("data").display().to_string();
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
@@ -303,7 +308,7 @@ fn is_left_by_deleting(mkfs: &str, quietly: &[&str]) {
     while client.produce("t", -1, &batch(1, 60_000)).unwrap().0 == 0 {}
     fill(disk.0.path(), 0);
     let (kept, _) = fetch_all(&mut client, 0, 0);
-    let told = || place.told();
+    let told = || place.log_text();
     broker.stop();
     drop(Broker::start(&dirs, &place.log));
     let broker = Broker::start(&dirs, &place.log);
@@ -316,11 +321,11 @@ fn is_left_by_deleting(mkfs: &str, quietly: &[&str]) {
         if answer == (0, acknowledged) {
             break;
         }
-        assert_eq!(answer.0, REFUSED, "{answer:?}");
+        assert_eq!(answer.0, STORAGE_ERROR, "{answer:?}");
         assert!(began.elapsed() < Duration::from_secs(30), "{mkfs}: {}", told());
         std::thread::sleep(Duration::from_millis(100));
     }
-    // What could not be put in place for want of space is served again.
+    // Batches that could not be written to their segments for lack of space become readable again.
     loop {
         let (found, error) = fetch_all(&mut client, 0, 0);
         if kept.iter().all(|(base, crc)| found.get(base) == Some(crc)) {
@@ -335,23 +340,23 @@ fn is_left_by_deleting(mkfs: &str, quietly: &[&str]) {
 }
 
 #[test]
-fn a_full_disk_is_left_by_deleting_on_ext4() {
-    is_left_by_deleting("mkfs.ext4", &["-q", "-F"]);
+fn deletion_recovers_full_disk_on_ext4() {
+    assert_deletion_recovers_full_disk("mkfs.ext4", &["-q", "-F"]);
 }
 
 #[test]
-fn a_full_disk_is_left_by_deleting_on_xfs() {
-    is_left_by_deleting("mkfs.xfs", &["-q", "-f"]);
+fn deletion_recovers_full_disk_on_xfs() {
+    assert_deletion_recovers_full_disk("mkfs.xfs", &["-q", "-f"]);
 }
 
 #[test]
-fn a_full_disk_is_left_by_deleting_on_btrfs() {
-    is_left_by_deleting("mkfs.btrfs", &["-q", "-f"]);
+fn deletion_recovers_full_disk_on_btrfs() {
+    assert_deletion_recovers_full_disk("mkfs.btrfs", &["-q", "-f"]);
 }
 
 #[test]
-fn one_path_that_cannot_be_opened_refuses_its_partition_alone() {
-    let place = Place::new("weir-path");
+fn unopenable_segment_takes_only_its_partition_offline() {
+    let place = TestDir::new("weir-path");
     let both = place.dirs(&["a", "b"]);
     let broker = Broker::start(&both, &place.log);
     let mut client = broker.client();
@@ -359,7 +364,8 @@ fn one_path_that_cannot_be_opened_refuses_its_partition_alone() {
     let bytes = batch(1, 1_000);
     assert_eq!(produce_all(&mut client, "t", 4, &bytes), [(0, 0); 4]);
     drop(broker);
-    // Journaled, and in no segment yet. Something else has the name of one.
+    // The batches are in the journal but not yet in a segment. Put a directory at one segment's
+    // path.
     let partition = std::fs::read_dir(place.data("b").join("partitions")).unwrap().next().unwrap();
     let obstacle = partition.unwrap().path().join("00000000000000000000.log");
     std::fs::create_dir(&obstacle).unwrap();
@@ -367,8 +373,8 @@ fn one_path_that_cannot_be_opened_refuses_its_partition_alone() {
     let mut client = broker.client();
     client.create("other", 1);
     let results = produce_all(&mut client, "t", 4, &bytes);
-    let refused = results.iter().filter(|(error, _)| *error == REFUSED).count();
-    assert_eq!(refused, 1, "the others of that directory go on: {results:?}");
+    let refused = results.iter().filter(|(error, _)| *error == STORAGE_ERROR).count();
+    assert_eq!(refused, 1, "the directory's other partitions work: {results:?}");
     broker.stop();
     std::fs::remove_dir(&obstacle).unwrap();
     let broker = Broker::start(&both, &place.log);
@@ -380,11 +386,11 @@ fn one_path_that_cannot_be_opened_refuses_its_partition_alone() {
     }
 }
 
-/// The number of shards grows, and the start cannot begin one of their journals: what went from one shard to another
-/// is still known.
+/// The shard count grows, and startup fails to create one shard's journal. The state of partitions
+/// that move between shards must survive.
 #[test]
-fn a_start_that_stops_between_two_shards_forgets_nothing() {
-    let place = Place::new("weir-shards");
+fn failed_start_after_adding_shard_loses_no_state() {
+    let place = TestDir::new("weir-shards");
     let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
@@ -393,18 +399,18 @@ fn a_start_that_stops_between_two_shards_forgets_nothing() {
     assert_eq!(produce_all(&mut client, "t", 2, &bytes), [(0, 0); 2]);
     assert_eq!(delete_records(&mut client, "t", 2), [(0, 7); 2]);
     broker.stop();
-    // A directory in the place of a file: it cannot be opened.
+    // A directory at the journal's path makes opening the journal fail.
     let obstacle = data.join("journal/1.1");
     std::fs::create_dir(&obstacle).unwrap();
-    assert!(Broker::try_start(&dirs, &place.log, "2").is_none(), "it cannot start");
+    assert!(Broker::try_start(&dirs, &place.log, "2").is_none(), "the start must fail");
     std::fs::remove_dir(&obstacle).unwrap();
-    let broker = Broker::try_start(&dirs, &place.log, "2").expect("it starts");
+    let broker = Broker::try_start(&dirs, &place.log, "2").expect("the broker starts");
     assert_eq!(produce_all(&mut broker.client(), "t", 2, &bytes), [(0, 7); 2]);
 }
 
 #[test]
-fn rot_that_only_deduplication_reads_costs_that_alone() {
-    let place = Place::new("weir-producers");
+fn corruption_found_while_rebuilding_producer_state_keeps_log_online() {
+    let place = TestDir::new("weir-producers");
     let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
@@ -420,15 +426,19 @@ fn rot_that_only_deduplication_reads_costs_that_alone() {
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
     assert_eq!(client.produce("u", -1, &batch(3, 1)).unwrap(), (0, 3));
-    assert_eq!(client.produce("t", -1, &batch(3, 1)).unwrap(), (0, 15), "it goes on");
+    assert_eq!(client.produce("t", -1, &batch(3, 1)).unwrap(), (0, 15), "appends still work");
     let (_, error) = fetch_all(&mut client, 0, 0);
-    assert_ne!(error, ErrorCode::None, "the rotten batch itself is told");
-    assert!(place.told().contains("producer state before this offset is lost"), "{}", place.told());
+    assert_ne!(error, ErrorCode::None, "fetching the corrupt batch fails");
+    assert!(
+        place.log_text().contains("producer state before this offset is lost"),
+        "{}",
+        place.log_text()
+    );
 }
 
 #[test]
-fn a_journal_that_is_gone_after_a_kill_is_told_of_every_partition() {
-    let place = Place::new("weir-journal");
+fn missing_or_truncated_journal_after_sigkill_takes_partitions_offline() {
+    let place = TestDir::new("weir-journal");
     let (data, dirs) = (place.data("d"), place.dirs(&["d"]));
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
@@ -452,20 +462,25 @@ fn a_journal_that_is_gone_after_a_kill_is_told_of_every_partition() {
         assert!(Command::new("cp").arg("-a").arg(&data).arg(&copy).status().unwrap().success());
         let broker = Broker::start(&copy.display().to_string(), &place.log);
         let mut client = broker.client();
-        assert_eq!(client.produce("t", -1, &batch(1, 100)).unwrap().0, REFUSED, "{cut_short}");
+        assert_eq!(
+            client.produce("t", -1, &batch(1, 100)).unwrap().0,
+            STORAGE_ERROR,
+            "{cut_short}"
+        );
         client.create("other", 1);
-        assert_eq!(client.produce("t", -1, &batch(1, 100)).unwrap().0, REFUSED, "still");
+        assert_eq!(client.produce("t", -1, &batch(1, 100)).unwrap().0, STORAGE_ERROR, "still");
         drop(broker);
         std::fs::write(&file, &whole).unwrap();
     }
     let broker = Broker::start(&dirs, &place.log);
-    assert_eq!(fetch_all(&mut broker.client(), 0, 0).0.len(), 20, "with its journal all is there");
+    assert_eq!(fetch_all(&mut broker.client(), 0, 0).0.len(), 20, "the journal has all batches");
 }
 
-/// Each of two directories is alone for a while, and topics are made; then both are there again.
+/// The broker runs with each of two log directories in turn and creates topics, then runs with
+/// both.
 #[test]
-fn directories_that_were_alone_in_turn_lose_no_topic() {
-    let place = Place::new("weir-turns");
+fn alternating_log_dirs_lose_no_topic() {
+    let place = TestDir::new("weir-turns");
     let (a, b, both) = (place.dirs(&["a"]), place.dirs(&["b"]), place.dirs(&["a", "b"]));
     let bytes = batch(1, 100);
     let broker = Broker::start(&both, &place.log);
@@ -487,11 +502,11 @@ fn directories_that_were_alone_in_turn_lose_no_topic() {
     broker.stop();
     let broker = Broker::start(&both, &place.log);
     let mut client = broker.client();
-    assert_eq!(client.produce("x", -1, &bytes), Some((0, 50)), "{}", place.told());
+    assert_eq!(client.produce("x", -1, &bytes), Some((0, 50)), "{}", place.log_text());
     for topic in ["y1", "y2", "y3"] {
         assert_eq!(client.produce(topic, -1, &bytes), Some((0, 1)));
     }
-    // Deleted while b is away, it stays deleted once b is back.
+    // A topic that is deleted while directory b is missing stays deleted when b returns.
     broker.stop();
     let broker = Broker::start(&a, &place.log);
     assert_eq!(delete_topic(&mut broker.client(), "t"), 0);
@@ -504,8 +519,8 @@ fn directories_that_were_alone_in_turn_lose_no_topic() {
 }
 
 #[test]
-fn a_value_that_is_too_long_is_refused_and_the_catalog_stays_readable() {
-    let place = Place::new("weir-long");
+fn oversized_config_value_is_rejected_and_catalog_stays_readable() {
+    let place = TestDir::new("weir-long");
     let dirs = place.dirs(&["d"]);
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
@@ -525,7 +540,7 @@ fn a_value_that_is_too_long_is_refused_and_the_catalog_stays_readable() {
             wire::messages::Message::encode(&request, out, 7);
         });
         client.send(&frame);
-        // Refused in an answer, or as what no client may send.
+        // The broker either returns an error or closes the connection.
         if let Some(payload) = client.receive() {
             let mut body = crate::common::body(&payload, wire::ApiKey::CreateTopics, 7);
             let response: CreateTopicsResponse =
@@ -539,10 +554,11 @@ fn a_value_that_is_too_long_is_refused_and_the_catalog_stays_readable() {
     assert_eq!(fetch_all(&mut broker.client(), 0, 0).0.len(), 1);
 }
 
-/// A start that cannot listen has touched nothing: the next one finds a clean stop.
+/// A start that fails to bind changes nothing on disk, so the next start still finds a clean
+/// shutdown.
 #[test]
-fn a_port_in_use_leaves_the_directory_as_it_was() {
-    let place = Place::new("weir-port");
+fn bind_failure_leaves_log_dir_unchanged() {
+    let place = TestDir::new("weir-port");
     let dirs = place.dirs(&["d"]);
     let broker = Broker::start(&dirs, &place.log);
     broker.client().create("t", 1);
@@ -556,6 +572,6 @@ fn a_port_in_use_leaves_the_directory_as_it_was() {
     assert!(!refused.status.success());
     assert!(String::from_utf8_lossy(&refused.stderr).contains("cannot listen"));
     let broker = Broker::start(&dirs, &place.log);
-    assert!(!place.told().contains("after an unclean shutdown"), "{}", place.told());
+    assert!(!place.log_text().contains("after an unclean shutdown"), "{}", place.log_text());
     broker.stop();
 }

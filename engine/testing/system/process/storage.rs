@@ -1,4 +1,5 @@
-//! The real program and its disk: kill -9 under load, deletion, a disk that fills up and empties.
+//! Storage tests of a broker process: SIGKILL under load, retention and deletion, and recovery from
+//! a full disk.
 
 use crate::common::{Client, Mounted, batch};
 use model::record_batch::BatchBuilder;
@@ -35,7 +36,8 @@ impl Broker {
             .unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let address = line.trim().strip_prefix("listening on ").expect("it starts").to_owned();
+        let address =
+            line.trim().strip_prefix("listening on ").expect("the broker starts").to_owned();
         Self { child, address }
     }
 
@@ -73,11 +75,11 @@ fn create(client: &mut Client, topic: &str, partitions: i32, configs: &[(&str, &
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![new], ..Default::default() };
-    let response: CreateTopicsResponse = client.ask(&request, 7);
+    let response: CreateTopicsResponse = client.call(&request, 7);
     assert_eq!(response.topics[0].error_code, 0, "{response:?}");
 }
 
-/// Every batch of a partition from `offset` on; nothing may stand in the way.
+/// Fetches all batches of a partition from `offset`, and asserts that there is no error.
 fn fetch_all(client: &mut Client, partition: i32, offset: i64) -> BTreeMap<i64, u32> {
     let (found, error) = crate::common::fetch_all(client, partition, offset);
     assert_eq!(error, model::ErrorCode::None, "partition {partition}");
@@ -89,17 +91,17 @@ fn earliest(client: &mut Client, partition: i32) -> i64 {
         ListOffsetsPartition { partition_index: partition, timestamp: -2, ..Default::default() };
     let topic = ListOffsetsTopic { name: "t".to_owned(), partitions: vec![asked] };
     let request = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
-    let response: ListOffsetsResponse = client.ask(&request, 5);
+    let response: ListOffsetsResponse = client.call(&request, 5);
     response.topics[0].partitions[0].offset
 }
 
 const PARTITIONS: i32 = 12;
 const WRITERS: i32 = 3;
 
-/// What was acknowledged: partition, base offset, checksum.
+/// The partition, base offset and checksum of an acknowledged batch.
 type Acked = (i32, i64, u32);
 
-/// Writes to the partitions of `writer` until the broker is gone.
+/// Produces to the partitions of `writer` until the connection to the broker fails.
 fn write(mut client: Client, writer: i32, seed: u64, acked: &std::sync::mpsc::Sender<Acked>) {
     let mut random = Random::new(seed);
     let mut builder = BatchBuilder::default();
@@ -125,19 +127,19 @@ fn write(mut client: Client, writer: i32, seed: u64, acked: &std::sync::mpsc::Se
         if std::io::Write::write_all(&mut client.stream, &frame).is_err() {
             return;
         }
-        let Some(results) = client.produced() else { return };
+        let Some(results) = client.read_produce_response() else { return };
         for (partition, error, base) in results {
             assert_eq!(error, 0, "partition {partition}");
-            let (_, bytes) = batches.iter().find(|(p, _)| *p == partition).expect("asked for");
+            let (_, bytes) = batches.iter().find(|(p, _)| *p == partition).expect("in the request");
             acked.send((partition, base, crc32c::checksum(&bytes[16..]))).unwrap();
         }
     }
 }
 
-/// kill -9 in the middle of the load, again and again: what was acknowledged, with acks=1 or all, is
-/// there after the restart, at its offset, as it was sent.
+/// Repeatedly kills the broker under load. Every batch acknowledged with acks=1 or acks=all must be
+/// at its offset, unchanged, after the restart.
 #[test]
-fn nothing_acknowledged_is_lost_by_kill_9() {
+fn kill_9_loses_no_acknowledged_batch() {
     let cycles: u64 = std::env::var("WEIR_KILLS").ok().and_then(|n| n.parse().ok()).unwrap_or(8);
     let seed = std::env::var("WEIR_SEED").ok().and_then(|n| n.parse().ok()).unwrap_or(1u64);
     let dir = temporary("weir-kill");
@@ -155,7 +157,8 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
             create(&mut client, "t", PARTITIONS, &[]);
         }
         for (partition, acked) in expected.iter_mut().enumerate() {
-            // All of it now and then, else what came last: each cycle adds to it.
+            // The log grows with each cycle, so verify all of it only every tenth cycle and at the
+            // end, and otherwise only its tail.
             let newest = acked.keys().next_back().copied().unwrap_or(0);
             let from = if cycle % 10 == 0 || cycle == cycles { 0 } else { (newest - 500).max(0) };
             let found = fetch_all(&mut client, partition as i32, from);
@@ -189,15 +192,16 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
         drop(sender);
         for (partition, base, crc) in receiver {
             let before = expected[partition as usize].insert(base, crc);
-            assert!(before.is_none(), "an offset is given out once");
+            assert!(before.is_none(), "each offset is assigned once");
         }
         writers.into_iter().for_each(|writer| writer.join().expect("no writer fails"));
     }
 }
 
-/// A partition whose directory is not there is refused, never made anew elsewhere; the others go on.
+/// A partition in a missing log directory is offline and is never recreated elsewhere. Other
+/// partitions keep working.
 #[test]
-fn a_missing_directory_is_waited_for() {
+fn partitions_of_missing_log_dir_stay_offline_until_it_returns() {
     let dir = temporary("weir-missing");
     let (first, both) =
         (format!("{}/a", dir.path().display()), format!("{0}/a,{0}/b", dir.path().display()));
@@ -210,7 +214,7 @@ fn a_missing_directory_is_waited_for() {
         let all: Vec<_> = (0..4).map(|partition| (partition, &bytes[..])).collect();
         let frame = client.produce_frame("t", -1, &all);
         client.send(&frame);
-        let mut results = client.produced().expect("answered");
+        let mut results = client.read_produce_response().expect("the broker responds");
         results.sort_unstable();
         results.into_iter().map(|(_, error, _)| error).collect()
     };
@@ -222,7 +226,7 @@ fn a_missing_directory_is_waited_for() {
     let errors = produce(&mut client);
     assert_eq!(errors.iter().filter(|error| **error == refused).count(), 2, "{errors:?}");
     assert_eq!(errors.iter().filter(|error| **error == 0).count(), 2, "{errors:?}");
-    // Also after kill -9, when journals are read.
+    // Use SIGKILL, so that the next start replays the journals.
     drop(broker);
     let broker = Broker::start(&both, &more);
     let mut client = broker.client();
@@ -244,7 +248,7 @@ fn bytes_under(dir: &Path) -> u64 {
 }
 
 #[test]
-fn retention_and_delete_records_delete_and_what_is_deleted_stays_so() {
+fn retention_and_delete_records_persist_across_restarts() {
     let dir = temporary("weir-retention");
     let path = dir.path().display().to_string();
     let more = ["--log.retention.check.interval.ms", "100", "--weir.journal.bytes", "25165824"];
@@ -269,7 +273,7 @@ fn retention_and_delete_records_delete_and_what_is_deleted_stays_so() {
         let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
         let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
-        let response: DeleteRecordsResponse = client.ask(&request, 2);
+        let response: DeleteRecordsResponse = client.call(&request, 2);
         let result = &response.topics[0].partitions[0];
         (result.error_code, result.low_watermark)
     };
@@ -282,7 +286,7 @@ fn retention_and_delete_records_delete_and_what_is_deleted_stays_so() {
     assert_eq!(earliest(&mut client, 0), 905, "also after kill -9");
     let found = fetch_all(&mut client, 0, 905);
     assert_eq!(found.keys().next(), Some(&900), "the batch that holds the first record");
-    assert_eq!(delete(&mut client, -1), (0, 1000), "all that consumers may see");
+    assert_eq!(delete(&mut client, -1), (0, 1000), "up to the high watermark");
     assert!(fetch_all(&mut client, 0, 1000).is_empty());
     assert_eq!(client.produce("t", -1, &bytes), Some((0, 1000)));
     broker.stop();
@@ -292,8 +296,9 @@ fn retention_and_delete_records_delete_and_what_is_deleted_stays_so() {
 }
 
 #[test]
-fn what_nobody_waits_for_is_synced_too_where_the_topic_asks_for_it() {
-    // With acks=0 no answer waits for the sync; consumers, who see only what is synced, do.
+fn acks_0_batch_is_fsynced_with_disk_durability() {
+    // With acks=0, no response waits for the fsync. Consumers do, because they see only fsynced
+    // records on this topic.
     let dir = temporary("weir-acks-0");
     let broker = Broker::start(&dir.path().display().to_string(), &[]);
     let mut client = broker.client();
@@ -310,7 +315,7 @@ fn what_nobody_waits_for_is_synced_too_where_the_topic_asks_for_it() {
 }
 
 #[test]
-fn a_full_disk_refuses_produce_serves_reads_and_recovers_by_itself() {
+fn full_disk_rejects_produce_serves_fetch_and_recovers_automatically() {
     let Some(disk) = Mounted::tmpfs(64 << 20) else {
         println!("skipped: no tmpfs may be mounted here");
         return;
@@ -326,7 +331,7 @@ fn a_full_disk_refuses_produce_serves_reads_and_recovers_by_itself() {
     let mut accepted = 0;
     let refused = model::ErrorCode::KafkaStorageError.code();
     loop {
-        let (error, _) = client.produce("t", -1, &bytes).expect("answered, not closed");
+        let (error, _) = client.produce("t", -1, &bytes).expect("the broker responds");
         if error == refused {
             break;
         }
@@ -334,11 +339,11 @@ fn a_full_disk_refuses_produce_serves_reads_and_recovers_by_itself() {
         accepted += 1;
         assert!(accepted < 200, "the disk fills up");
     }
-    assert_eq!(fetch_all(&mut client, 0, 0).len(), accepted, "reads go on");
+    assert_eq!(fetch_all(&mut client, 0, 0).len(), accepted, "fetches still work");
     std::fs::remove_file(ballast).unwrap();
     let deadline = Instant::now() + Duration::from_secs(10);
-    while client.produce("t", -1, &bytes).expect("answered").0 != 0 {
-        assert!(Instant::now() < deadline, "it recovers by itself");
+    while client.produce("t", -1, &bytes).expect("a response").0 != 0 {
+        assert!(Instant::now() < deadline, "the broker recovers without a restart");
         std::thread::sleep(Duration::from_millis(50));
     }
     assert_eq!(fetch_all(&mut client, 0, 0).len(), accepted + 1);
@@ -348,7 +353,7 @@ fn a_full_disk_refuses_produce_serves_reads_and_recovers_by_itself() {
     broker.stop();
 }
 
-/// A file system that stands still, until this is dropped.
+/// A file system that can be frozen with `fsfreeze`, and that is thawed on drop.
 struct Frozen<'a>(&'a Path);
 
 impl Frozen<'_> {
@@ -365,7 +370,7 @@ impl Drop for Frozen<'_> {
 }
 
 #[test]
-fn a_file_that_cannot_be_made_yet_holds_up_nobody_else() {
+fn blocked_file_creation_does_not_block_other_partitions() {
     let Some((disk, _image)) = Mounted::image("mkfs.ext4", &["-q"], 256 << 20) else {
         return println!("skipped: no file system can be mounted");
     };
@@ -383,17 +388,17 @@ fn a_file_that_cannot_be_made_yet_holds_up_nobody_else() {
         let _frozen = frozen;
         std::thread::sleep(Duration::from_millis(200));
         assert_eq!(crate::common::fetch_all(&mut reader, 0, 0).0.len(), 1);
-        assert!(!first.is_finished(), "the disk stands still");
+        assert!(!first.is_finished(), "the file system is frozen");
     });
 }
 
 #[test]
-fn a_lone_record_that_memory_holds_gets_to_its_segment() {
+fn single_record_in_tail_cache_is_eventually_written_to_segment() {
     let dir = temporary("weir-lone");
     let broker = Broker::start(dir.path().to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
     let mut client = broker.client();
     client.create("t", 1);
-    // The first makes the file, and is written at once.
+    // The first record creates the segment and is written immediately.
     for value in [b"record 1", b"record 2", b"record 3"] {
         let mut builder = BatchBuilder::default();
         builder.begin(0);
@@ -405,7 +410,7 @@ fn a_lone_record_that_memory_holds_gets_to_its_segment() {
         };
         let began = Instant::now();
         while !inside(dir.path().join("partitions")).flat_map(inside).any(has_it) {
-            assert!(began.elapsed() < Duration::from_secs(30), "{value:?} is in memory alone");
+            assert!(began.elapsed() < Duration::from_secs(30), "{value:?} is only in memory");
             std::thread::sleep(Duration::from_millis(50));
         }
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use testkit::Command;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits, Fetched};
+use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 use wire::messages::*;
 
 pub(crate) const LATEST: i64 = -1;
@@ -116,7 +116,7 @@ impl TieredBroker {
             ..Default::default()
         }];
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        let response: CreateTopicsResponse = self.client.ask(&request, 7);
+        let response: CreateTopicsResponse = self.client.call(&request, 7);
         verdict(response.topics[0].error_code, &response.topics[0].error_message)
     }
 
@@ -133,7 +133,7 @@ impl TieredBroker {
             configs: pairs(changes).map(change).collect(),
         }];
         let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-        let response: IncrementalAlterConfigsResponse = self.client.ask(&request, 1);
+        let response: IncrementalAlterConfigsResponse = self.client.call(&request, 1);
         verdict(response.responses[0].error_code, &response.responses[0].error_message)
     }
 
@@ -147,7 +147,7 @@ impl TieredBroker {
         let (resource_name, configs) = ("t".to_owned(), configs.collect());
         let resources = vec![AlterConfigsResource { resource_type: 2, resource_name, configs }];
         let request = AlterConfigsRequest { resources, validate_only: false };
-        let response: AlterConfigsResponse = self.client.ask(&request, 2);
+        let response: AlterConfigsResponse = self.client.call(&request, 2);
         verdict(response.responses[0].error_code, &response.responses[0].error_message)
     }
 
@@ -179,7 +179,7 @@ impl TieredBroker {
         let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
         let topics = vec![ListOffsetsTopic { name: "t".to_owned(), partitions }];
         let request = ListOffsetsRequest { topics, timeout_ms: 50_000, ..Default::default() };
-        let mut response: ListOffsetsResponse = self.client.ask(&request, 11);
+        let mut response: ListOffsetsResponse = self.client.call(&request, 11);
         response.topics.remove(0).partitions.remove(0)
     }
 
@@ -208,7 +208,7 @@ impl TieredBroker {
             read_committed: true,
         };
         let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
-            let asked = [FetchAsk { partition: 0, offset }];
+            let asked = [FetchPosition { partition: 0, offset }];
             fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &asked);
         });
         self.client.send(&frame);

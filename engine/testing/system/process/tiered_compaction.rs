@@ -9,7 +9,7 @@ use model::{BatchBuilder, Compression, ErrorCode, Producer, RecordBatch, TopicId
 use std::collections::BTreeMap;
 use std::path::Path;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits, Fetched};
+use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 
 /// Local retention keeps everything, so only compaction evicts.
 const COMPACTED: &str = "remote.storage.enable=true cleanup.policy=compact segment.bytes=8192 \
@@ -149,7 +149,7 @@ impl TieredBroker {
             loop {
                 let offset = scan.next;
                 let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
-                    let asked = [FetchAsk { partition: 0, offset }];
+                    let asked = [FetchPosition { partition: 0, offset }];
                     fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &asked);
                 });
                 self.client.send(&frame);

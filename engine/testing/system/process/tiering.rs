@@ -2,7 +2,7 @@
 
 use crate::common::batch;
 use crate::common::logged::{Logged, temporary};
-use crate::common::sharer::{Sharer, said, set_on_group};
+use crate::common::sharer::{ShareConsumer, acknowledgement, set_group_config};
 use crate::tiered_broker::*;
 use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
@@ -29,7 +29,7 @@ impl Transaction {
         };
         let mut response = InitProducerIdResponse::default();
         until("a producer id", || {
-            response = broker.client.ask(&request, 5);
+            response = broker.client.call(&request, 5);
             response.error_code == 0
         });
         let (id, epoch) = (ProducerId(response.producer_id), response.producer_epoch);
@@ -60,7 +60,7 @@ fn local_segments(broker: &TieredBroker) -> usize {
 fn delete_topic(broker: &mut TieredBroker) {
     let topics = vec![DeleteTopicState { name: Some("t".to_owned()), ..Default::default() }];
     let request = DeleteTopicsRequest { topics, ..Default::default() };
-    let response: DeleteTopicsResponse = broker.client.ask(&request, 6);
+    let response: DeleteTopicsResponse = broker.client.call(&request, 6);
     assert_eq!(response.responses[0].error_code, 0);
 }
 
@@ -75,7 +75,7 @@ fn await_another_topic(broker: &mut TieredBroker) {
     let topics = vec![ListOffsetsTopic { name: "other".to_owned(), partitions }];
     let request = ListOffsetsRequest { topics, ..Default::default() };
     until("the eviction of another topic", || {
-        let response: ListOffsetsResponse = broker.client.ask(&request, 11);
+        let response: ListOffsetsResponse = broker.client.call(&request, 11);
         response.topics[0].partitions[0].offset >= 160
     });
 }
@@ -170,15 +170,15 @@ fn a_share_group_starts_in_the_store() {
     let mut broker = TieredBroker::with_topic();
     broker.write(30);
     broker.await_eviction();
-    assert_eq!(set_on_group(&mut broker.client, "g", "share.auto.offset.reset", "earliest"), 0);
-    let mut sharer = Sharer::join(broker.process.client(), "g", "a", "t");
+    assert_eq!(set_group_config(&mut broker.client, "g", "share.auto.offset.reset", "earliest"), 0);
+    let mut sharer = ShareConsumer::join(broker.process.client(), "g", "a", "t");
     let (mut delivered, mut accepted) = (Vec::new(), Vec::new());
     until("all records", || {
         let (acquired, error) = sharer.fetch(std::mem::take(&mut accepted));
         assert_eq!(error, 0);
         for range in acquired {
             delivered.extend(range.first_offset..=range.last_offset);
-            accepted.push(said(range.first_offset, range.last_offset, 1));
+            accepted.push(acknowledgement(range.first_offset, range.last_offset, 1));
         }
         delivered.len() >= 300
     });
@@ -214,7 +214,7 @@ fn lookups_by_time_and_by_epoch_reach_into_the_store() {
             vec![OffsetForLeaderPartition { leader_epoch: Some(epoch), ..Default::default() }];
         let topics = vec![OffsetForLeaderTopic { topic: "t".to_owned(), partitions }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let response: OffsetForLeaderEpochResponse = broker.client.ask(&request, 4);
+        let response: OffsetForLeaderEpochResponse = broker.client.call(&request, 4);
         let found = &response.topics[0].partitions[0];
         assert_eq!((found.error_code, found.leader_epoch, found.end_offset), (0, Some(epoch), end));
     }
@@ -256,7 +256,7 @@ fn records_that_were_deleted_inside_an_object_never_return() {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: base + 3 }];
     let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 50_000 };
-    let response: DeleteRecordsResponse = broker.client.ask(&request, 2);
+    let response: DeleteRecordsResponse = broker.client.call(&request, 2);
     let result = &response.topics[0].partitions[0];
     assert_eq!((result.error_code, result.low_watermark), (0, base + 3));
     for _ in 0..2 {

@@ -1,15 +1,15 @@
-//! Idempotent producers, transactions and compaction of the real program, over raw frames: what clients
-//! of KIP-890 send, what only a faulty or hostile one sends, and kill -9 in between.
+//! Protocol-level tests of idempotent producers, transactions and compaction in a broker process.
+//! They cover KIP-890 clients, faulty or hostile clients, and SIGKILL.
 
-// The client's side waits on the real clock.
+// The test client waits on the real clock.
 
-use crate::common::sharer::{Sharer, given, said, set_on_group};
+use crate::common::sharer::{ShareConsumer, acknowledgement, acquired, set_group_config};
 use crate::common::{Broker, Client, body};
 use model::record_batch::BatchBuilder;
 use model::{Compression, ErrorCode, Producer, ProducerId, RecordBatch, TopicRef};
 use std::time::{Duration, Instant};
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
     ApiVersionsRequest, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -32,7 +32,7 @@ fn batch(producer: Producer, sequence: i32, records: u8, transactional: bool) ->
     builder.finish(Compression::None).to_vec()
 }
 
-/// What a transactional client does with one partition of topic `t`.
+/// The operations of a transactional client on a partition of topic `t`.
 pub(crate) trait Transactional {
     fn init(&mut self, id: Option<&str>) -> Result<Producer, ErrorCode>;
     fn write(&mut self, version: i16, id: &str, partition: i32, batch: &[u8]) -> (ErrorCode, i64);
@@ -49,7 +49,7 @@ impl Transactional for Client {
                 transaction_timeout_ms: 10_000,
                 ..Default::default()
             };
-            let answer: InitProducerIdResponse = self.ask(&request, 5);
+            let answer: InitProducerIdResponse = self.call(&request, 5);
             match ErrorCode::from_code(answer.error_code) {
                 ErrorCode::None => {
                     let id = ProducerId(answer.producer_id);
@@ -69,16 +69,16 @@ impl Transactional for Client {
             let mut body = Vec::new();
             let parts = [(partition, batch)].into_iter();
             produce::put_request(&mut body, version, -1, 1000, TopicRef::Name("t"), parts);
-            // The null transactional id, a byte, gives way to ours.
+            // Replace the one-byte null transactional ID with the real ID.
             put_string(out, Some(id), true);
             out.extend_from_slice(&body[1..]);
         });
         self.send(&frame);
-        let payload = self.receive().expect("an answer");
+        let payload = self.receive().expect("the broker responds");
         let mut result = None;
         let read = |_: TopicRef<'_>, _, error, base| result = Some((error, base));
         produce::read_response(body(&payload, ApiKey::Produce, version), version, read).unwrap();
-        result.expect("one partition was asked for")
+        result.expect("the request has one partition")
     }
 
     fn end(&mut self, version: i16, id: &str, producer: Producer, commit: bool) -> EndTxnResponse {
@@ -88,10 +88,10 @@ impl Transactional for Client {
             producer_epoch: producer.epoch,
             committed: commit,
         };
-        self.ask(&request, version)
+        self.call(&request, version)
     }
 
-    /// Records that a reader of committed ones gets.
+    /// Returns the number of records that a read_committed consumer receives.
     fn visible(&mut self, partition: i32) -> usize {
         let limits = FetchLimits {
             max_wait_ms: 0,
@@ -100,12 +100,12 @@ impl Transactional for Client {
             partition_max_bytes: 4 << 20,
             read_committed: true,
         };
-        let ask = [FetchAsk { partition, offset: 0 }];
+        let ask = [FetchPosition { partition, offset: 0 }];
         let frame = self.frame(ApiKey::Fetch, 12, |out| {
             fetch::put_request(out, 12, limits, "t", model::TopicId::ZERO, &ask);
         });
         self.send(&frame);
-        let payload = self.receive().expect("an answer");
+        let payload = self.receive().expect("the broker responds");
         let mut seen = 0;
         fetch::read_response(body(&payload, ApiKey::Fetch, 12), 12, |part| {
             let mut aborted: Vec<_> = part.aborted.collect();
@@ -140,7 +140,7 @@ impl Transactional for Client {
             isolation_level: i8::from(read_committed),
             ..Default::default()
         };
-        let answer: ListOffsetsResponse = self.ask(&request, 6);
+        let answer: ListOffsetsResponse = self.call(&request, 6);
         answer.topics[0].partitions[0].offset
     }
 }
@@ -150,7 +150,7 @@ fn error(answer: &EndTxnResponse) -> ErrorCode {
 }
 
 #[test]
-fn a_batch_that_is_sent_again_is_there_once_also_after_kill_9() {
+fn retried_batch_is_deduplicated_before_and_after_sigkill() {
     let mut broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -167,16 +167,16 @@ fn a_batch_that_is_sent_again_is_there_once_also_after_kill_9() {
         assert_eq!(client.end_offset(0, false), 15);
     };
     again(&mut client);
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
     again(&mut client);
-    // Another start gives out other ids.
+    // Producer IDs are not reused after a restart.
     assert_ne!(client.init(None).unwrap().id, producer.id);
     assert_eq!(client.produce("t", -1, &batch(producer, 15, 5, false)), Some((0, 15)));
 }
 
 #[test]
-fn clients_of_kip_890_are_told_and_get_an_epoch_with_each_transaction() {
+fn kip_890_is_advertised_and_bumps_epoch_with_each_transaction() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 2);
@@ -197,22 +197,22 @@ fn clients_of_kip_890_are_told_and_get_an_epoch_with_each_transaction() {
         assert!(client.end_offset(0, true) < client.end_offset(0, false));
         let ended = client.end(5, "x", producer, commit);
         assert_eq!((error(&ended), ended.producer_epoch), (ErrorCode::None, producer.epoch + 1));
-        // Repeated, the answer is the same.
+        // A retried EndTxn gets the same response.
         let again = client.end(5, "x", producer, commit);
         assert_eq!((error(&again), again.producer_epoch), (ErrorCode::None, producer.epoch + 1));
-        // What comes late from the transaction before is a zombie's.
+        // A late batch from the previous transaction is fenced.
         let late = client.write(12, "x", 0, &batch(producer, 3, 3, true));
         assert_eq!(late.0, ErrorCode::InvalidProducerEpoch);
         producer.epoch += 1;
-        // The markers are there when the end is answered.
+        // The markers are written before the EndTxn response is sent.
         assert_eq!(client.end_offset(0, true), client.end_offset(0, false));
     }
     assert_eq!((client.visible(0), client.visible(1)), (6, 6));
 }
 
-/// Who is alone becomes the first of a cluster, with all that it has.
+/// A standalone broker becomes the first node of a KRaft cluster and keeps its transaction state.
 #[test]
-fn transactions_go_on_where_a_node_begins_a_cluster() {
+fn transactions_survive_conversion_from_standalone_to_cluster() {
     let mut broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 2);
@@ -225,20 +225,20 @@ fn transactions_go_on_where_a_node_begins_a_cluster() {
     assert_eq!((client.visible(0), client.end_offset(0, true)), (3, 8));
     let plain = client.init(None).unwrap();
 
-    broker.kill_and_start_with(&["--process.roles=broker,controller", "--node.id=1"]);
+    broker.kill_and_restart_with(&["--process.roles=broker,controller", "--node.id=1"]);
     let mut client = broker.client();
-    // What was open before is ended by a coordinator whose word still counts.
+    // The new coordinator completes the transaction that was open, and its markers are not fenced.
     let until = Instant::now() + Duration::from_secs(30);
     let ends = |client: &mut Client| client.end(5, "x", producer, true).error_code == 0;
     while !(ends(&mut client) && client.visible(0) == 6) && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!((client.visible(0), client.end_offset(0, true)), (6, 12));
-    assert!(client.init(None).unwrap().id > plain.id, "no id is given out twice");
-    // The second time it has nothing to bring.
-    broker.kill_and_start_again();
+    assert!(client.init(None).unwrap().id > plain.id, "producer IDs are not reused");
+    // On the second start, there is nothing left to import.
+    broker.kill_and_restart();
     let mut client = broker.client();
-    // It leads a moment after it answers.
+    // The broker accepts requests shortly before it becomes the partition's leader.
     while client.visible(0) < 6 && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -246,7 +246,7 @@ fn transactions_go_on_where_a_node_begins_a_cluster() {
 }
 
 #[test]
-fn an_open_transaction_outlives_kill_9_and_offsets_go_with_it() {
+fn open_transaction_and_its_pending_offsets_survive_sigkill() {
     let mut broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -262,7 +262,7 @@ fn an_open_transaction_outlives_kill_9_and_offsets_go_with_it() {
         topics: vec![topic],
         ..Default::default()
     };
-    let kept: TxnOffsetCommitResponse = client.ask(&request, 5);
+    let kept: TxnOffsetCommitResponse = client.call(&request, 5);
     assert_eq!(kept.topics[0].partitions[0].error_code, 0);
     let committed = |client: &mut Client| {
         let topic = OffsetFetchTopic {
@@ -277,28 +277,28 @@ fn an_open_transaction_outlives_kill_9_and_offsets_go_with_it() {
         };
         let request =
             OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
-        let answer: OffsetFetchResponse = client.ask(&request, 8);
+        let answer: OffsetFetchResponse = client.call(&request, 8);
         let found = &answer.groups[0].topics[0].partitions[0];
         (ErrorCode::from_code(found.error_code), found.committed_offset.unwrap_or(-1))
     };
     assert_eq!(committed(&mut client), (ErrorCode::UnstableOffsetCommit, -1));
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
     assert_eq!(client.visible(0), 0);
     assert_eq!(committed(&mut client), (ErrorCode::UnstableOffsetCommit, -1));
-    // The same batch once more, and the end.
+    // Retry the same batch, then commit.
     assert_eq!(client.write(12, "x", 0, &batch(producer, 0, 3, true)), (ErrorCode::None, 0));
     assert_eq!(error(&client.end(5, "x", producer, true)), ErrorCode::None);
     assert_eq!((client.visible(0), client.end_offset(0, true)), (3, 4));
     assert_eq!(committed(&mut client), (ErrorCode::None, 42));
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     let mut client = broker.client();
     assert_eq!((client.visible(0), client.end_offset(0, true)), (3, 4));
     assert_eq!(committed(&mut client), (ErrorCode::None, 42));
 }
 
 #[test]
-fn who_takes_an_id_over_ends_what_was_begun_and_time_does_too() {
+fn open_transaction_is_aborted_by_new_producer_or_timeout() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -319,7 +319,7 @@ fn who_takes_an_id_over_ends_what_was_begun_and_time_does_too() {
         transaction_timeout_ms: 300,
         ..Default::default()
     };
-    let slow: InitProducerIdResponse = client.ask(&request, 5);
+    let slow: InitProducerIdResponse = client.call(&request, 5);
     let slow = Producer { id: ProducerId(slow.producer_id), epoch: slow.producer_epoch };
     assert_eq!(client.write(12, "slow", 0, &batch(slow, 0, 3, true)).0, ErrorCode::None);
     let until = Instant::now() + Duration::from_secs(10);
@@ -332,7 +332,7 @@ fn who_takes_an_id_over_ends_what_was_begun_and_time_does_too() {
 }
 
 #[test]
-fn what_is_wrong_is_refused_alone() {
+fn invalid_transactional_requests_do_not_affect_other_transactions() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 2);
@@ -341,7 +341,8 @@ fn what_is_wrong_is_refused_alone() {
 
     let none = client.init(Some("")).unwrap_err();
     assert_eq!(none, ErrorCode::InvalidRequest);
-    // A partition that never joined (before KIP-890), a stranger's id, a forged producer and epoch.
+    // The cases are a partition that was never added (before KIP-890), an unknown transactional ID,
+    // and a forged producer ID and epoch.
     let bad = client.init(Some("bad")).unwrap();
     let mut write =
         |version, id: &str, producer| client.write(version, id, 1, &batch(producer, 0, 3, true)).0;
@@ -351,10 +352,11 @@ fn what_is_wrong_is_refused_alone() {
     assert_eq!(write(12, "good", bad), ErrorCode::InvalidProducerIdMapping);
     let forged = Producer { epoch: bad.epoch + 7, ..bad };
     assert_eq!(write(12, "bad", forged), ErrorCode::InvalidProducerEpoch);
-    // Without a transactional id in the request there is nobody to ask.
+    // Without a transactional ID in the request, the broker cannot verify the partition with a
+    // coordinator.
     let bare = client.produce("t", -1, &batch(bad, 0, 3, true)).unwrap().0;
     assert_eq!(ErrorCode::from_code(bare), ErrorCode::InvalidTxnState);
-    // A topic that is not there: no partition joins.
+    // If one topic is unknown, no partition is added.
     let topic = |name: &str| AddPartitionsToTxnTopic { name: name.to_owned(), partitions: vec![0] };
     let request = AddPartitionsToTxnRequest {
         transactional_id: "bad".to_owned(),
@@ -363,7 +365,7 @@ fn what_is_wrong_is_refused_alone() {
         topics: vec![topic("t"), topic("absent")],
         ..Default::default()
     };
-    let added: AddPartitionsToTxnResponse = client.ask(&request, 3);
+    let added: AddPartitionsToTxnResponse = client.call(&request, 3);
     let codes: Vec<_> = added.results.iter().map(|t| t.partitions[0].error_code).collect();
     let expected = [ErrorCode::OperationNotAttempted, ErrorCode::UnknownTopicOrPartition];
     assert_eq!(codes, expected.map(ErrorCode::code));
@@ -371,7 +373,7 @@ fn what_is_wrong_is_refused_alone() {
         assert_eq!(error(&client.end(version, "bad", bad, commit)), ErrorCode::InvalidTxnState);
     }
     assert_eq!(error(&client.end(5, "nobody", bad, true)), ErrorCode::InvalidProducerIdMapping);
-    // A marker with the epoch of a coordinator to come does not keep the real one out.
+    // A marker with a future coordinator epoch does not fence the real coordinator.
     let marker = WritableTxnMarker {
         producer_id: bad.id.0,
         producer_epoch: 0,
@@ -383,7 +385,7 @@ fn what_is_wrong_is_refused_alone() {
         ..Default::default()
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
-    let written: WriteTxnMarkersResponse = client.ask(&request, 1);
+    let written: WriteTxnMarkersResponse = client.call(&request, 1);
     let codes = written.markers[0].topics.iter().map(|t| t.partitions[0].error_code);
     let expected = [ErrorCode::None, ErrorCode::UnknownTopicOrPartition];
     assert_eq!(codes.collect::<Vec<_>>(), expected.map(ErrorCode::code));
@@ -391,14 +393,14 @@ fn what_is_wrong_is_refused_alone() {
     assert_eq!(error(&client.end(5, "bad", bad, true)), ErrorCode::None);
     assert_eq!(client.visible(1), 3);
 
-    // None of it disturbed the other one.
+    // The valid transaction was not affected.
     assert_eq!(client.write(12, "good", 0, &batch(good, 3, 3, true)), (ErrorCode::None, 3));
     assert_eq!(error(&client.end(5, "good", good, true)), ErrorCode::None);
     assert_eq!(client.visible(0), 6);
 }
 
 #[test]
-fn an_operator_sees_and_ends_transactions() {
+fn transaction_commands_list_describe_and_abort() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -438,7 +440,7 @@ fn an_operator_sees_and_ends_transactions() {
 }
 
 #[test]
-fn a_compacted_topic_keeps_the_newest_of_each_key_through_kill_9() {
+fn compacted_topic_keeps_latest_value_of_each_key_across_sigkill() {
     let mut broker = Broker::start(&["--log.cleaner.backoff.ms", "50"]);
     let mut client = broker.client();
     let config = |name: &str, value: &str| CreatableTopicConfig {
@@ -452,7 +454,7 @@ fn a_compacted_topic_keeps_the_newest_of_each_key_through_kill_9() {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let made: CreateTopicsResponse = client.ask(&request, 7);
+    let made: CreateTopicsResponse = client.call(&request, 7);
     assert_eq!(made.topics[0].error_code, 0, "{made:?}");
     let mut next = 0u64;
     let mut round = |client: &mut Client| {
@@ -495,25 +497,26 @@ fn a_compacted_topic_keeps_the_newest_of_each_key_through_kill_9() {
             std::thread::sleep(Duration::from_millis(20));
         }
         assert_eq!(client.end_offset(0, false), sent as i64);
-        broker.kill_and_start_again();
+        broker.kill_and_restart();
         client = broker.client();
     }
-    // A record without a key is refused, by its place.
+    // A compacted topic rejects a record without a key.
     let keyless = crate::common::batch(1, 10);
     let refused = client.produce("t", 1, &keyless).unwrap().0;
     assert_eq!(ErrorCode::from_code(refused), ErrorCode::InvalidRecord);
 }
 
-/// The broker leaves out what was aborted: members of share groups are not told of transactions.
+/// The broker filters out aborted records, because share consumers receive no list of aborted
+/// transactions.
 #[test]
-fn a_share_group_that_reads_what_is_committed_gets_nothing_else() {
+fn read_committed_share_group_acquires_only_committed_records() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 1);
     for (name, value) in
         [("share.auto.offset.reset", "earliest"), ("share.isolation.level", "read_committed")]
     {
-        assert_eq!(set_on_group(&mut client, "g", name, value), 0);
+        assert_eq!(set_group_config(&mut client, "g", name, value), 0);
     }
     let mut sequence = 0;
     let producer = client.init(Some("x")).unwrap();
@@ -523,11 +526,11 @@ fn a_share_group_that_reads_what_is_committed_gets_nothing_else() {
         sequence += 3;
         assert_eq!(error(&client.end(3, "x", producer, commit)), ErrorCode::None);
     };
-    // Records 0 to 2, a marker, 4 to 6, a marker, 8 to 10, a marker.
+    // The log is records 0 to 2, a marker, records 4 to 6, a marker, records 8 to 10, and a marker.
     [false, true, false].into_iter().for_each(|commit| write(&mut client, commit));
     assert_eq!(client.write(12, "x", 0, &batch(producer, 9, 3, true)).0, ErrorCode::None);
-    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
-    assert_eq!(sharer.fetch(vec![]).0, [given(4, 6, 1)]);
+    let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [acquired(4, 6, 1)]);
     assert_eq!(error(&client.end(3, "x", producer, true)), ErrorCode::None);
-    assert_eq!(sharer.fetch(vec![said(4, 6, 1)]), (vec![given(12, 14, 1)], 0));
+    assert_eq!(sharer.fetch(vec![acknowledgement(4, 6, 1)]), (vec![acquired(12, 14, 1)], 0));
 }

@@ -1,10 +1,12 @@
-//! Tests that read like transcripts: a text of commands, each with what came of it.
+//! Data-driven tests. A transcript is a text file of commands, each followed by its expected
+//! output.
 //!
-//! In: files, and a function that does one command. Out: nothing, or a panic that shows where they differ. Never: what
-//! is tested.
+//! In: transcript files, and a function that runs one command. Out: nothing, or a panic that shows
+//! the first difference. Never: the code under test.
 //!
-//! A line that begins with `>` is a command: a verb, then words and `name=value`. The lines after it, up to an empty one,
-//! are what came of it. Lines with `#` are for readers. `WEIR_TRANSCRIPTS=write` writes what comes now: the change is
+//! A line that starts with `>` is a command: a verb, then words and `name=value` options. The
+//! following lines, up to an empty line, are its output. Lines that start with `#` are comments.
+//! `WEIR_TRANSCRIPTS=write` rewrites the files with the actual output, so that the change can be
 //! reviewed as a diff.
 #![forbid(unsafe_code)]
 
@@ -12,13 +14,14 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// Set to `write`, transcripts are written instead of compared.
+/// The environment variable that, when set to `write`, makes `check` rewrite transcripts instead of
+/// comparing them.
 pub const WRITE: &str = "WEIR_TRANSCRIPTS";
 
-/// One command.
+/// A parsed command line of a transcript.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// What is to be done.
+    /// The first word, which selects the action.
     pub verb: String,
     words: Vec<String>,
     options: Vec<(String, String)>,
@@ -38,53 +41,53 @@ impl Command {
         Self { verb, words, options }
     }
 
-    /// The word at this place.
+    /// Returns the positional word at index `at`.
     ///
     /// # Panics
-    /// There are fewer.
+    /// Panics if the command has too few words.
     #[must_use]
     pub fn word(&self, at: usize) -> &str {
         self.words.get(at).unwrap_or_else(|| panic!("{self:?}: word {at} is missing"))
     }
 
-    /// All words.
+    /// Returns all positional words, without the verb.
     #[must_use]
     pub fn words(&self) -> &[String] {
         &self.words
     }
 
-    /// Whether this word is among them.
+    /// Whether `word` is one of the positional words.
     #[must_use]
-    pub fn says(&self, word: &str) -> bool {
+    pub fn has_word(&self, word: &str) -> bool {
         self.words.iter().any(|said| said == word)
     }
 
-    /// The value of an option.
+    /// Returns the value of the option `name`, if present.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// The number that an option gives, or this one.
+    /// Parses the option `name` as a number, or returns `default` if it is absent.
     ///
     /// # Panics
-    /// It is no number.
+    /// Panics if the value cannot be parsed.
     #[must_use]
-    pub fn number<T: FromStr>(&self, name: &str, unless_said: T) -> T {
+    pub fn number<T: FromStr>(&self, name: &str, default: T) -> T {
         match self.option(name) {
             Some(value) => {
-                value.parse().unwrap_or_else(|_| panic!("{self:?}: {name} is no number"))
+                value.parse().unwrap_or_else(|_| panic!("{self:?}: {name} is not a number"))
             }
-            None => unless_said,
+            None => default,
         }
     }
 }
 
-/// Goes through every transcript of a directory: `begin` makes what is tested, anew for each, and `run` does a command and
-/// says what came of it, in lines.
+/// Runs every transcript in `dir`. `begin` creates fresh state for each transcript, and `run`
+/// executes one command and returns its output.
 ///
 /// # Panics
-/// Something else came of a command than is written.
+/// Panics if a command's output differs from the transcript.
 pub fn check<S>(dir: &Path, begin: impl Fn() -> S, run: impl Fn(&mut S, &Command) -> String) {
     let files = std::fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut paths: Vec<PathBuf> = files.map(|file| file.expect("listed").path()).collect();
@@ -92,19 +95,19 @@ pub fn check<S>(dir: &Path, begin: impl Fn() -> S, run: impl Fn(&mut S, &Command
     assert!(!paths.is_empty(), "{}: there is no transcript", dir.display());
     for path in paths {
         let before = std::fs::read_to_string(&path).expect("a transcript");
-        let after = played(&before, &mut begin(), &run);
+        let after = replay(&before, &mut begin(), &run);
         if std::env::var(WRITE).is_ok_and(|what| what == "write") {
             std::fs::write(&path, after).expect("written");
             continue;
         }
         if let Some(difference) = difference(&before, &after) {
-            panic!("{}:{difference}\n{WRITE}=write writes what comes now", path.display());
+            panic!("{}:{difference}\n{WRITE}=write updates the transcript", path.display());
         }
     }
 }
 
-/// The transcript with what comes of its commands now.
-fn played<S>(text: &str, state: &mut S, run: &impl Fn(&mut S, &Command) -> String) -> String {
+/// Runs the transcript's commands and returns the transcript with their actual output.
+fn replay<S>(text: &str, state: &mut S, run: &impl Fn(&mut S, &Command) -> String) -> String {
     let mut out = String::new();
     let mut is_answer = false;
     for line in text.lines() {
@@ -119,16 +122,13 @@ fn played<S>(text: &str, state: &mut S, run: &impl Fn(&mut S, &Command) -> Strin
             is_answer = false;
             let _ = writeln!(out, "{line}");
         } else {
-            assert!(
-                is_answer,
-                "{line:?} is neither a command, nor what came of one, nor for readers"
-            );
+            assert!(is_answer, "{line:?} is not a command, a command's output or a comment");
         }
     }
     out
 }
 
-/// The first line in which they differ, with those around it.
+/// Describes the first line that differs, with its context.
 fn difference(before: &str, after: &str) -> Option<String> {
     let (before, after): (Vec<&str>, Vec<&str>) =
         (before.lines().collect(), after.lines().collect());
@@ -148,11 +148,11 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_now_takes_the_place_of_what_was_written() {
+    fn replay_replaces_recorded_output_with_actual_output() {
         let text = "# Sums.\n> add now\n\n> add then by=4\nold\nlines\n";
-        let now = played(text, &mut 0, &sums);
+        let now = replay(text, &mut 0, &sums);
         assert_eq!(now, "# Sums.\n> add now\nnow 1\n\n> add then by=4\nthen 5\n");
-        assert_eq!(played(&now, &mut 0, &sums), now);
+        assert_eq!(replay(&now, &mut 0, &sums), now);
         let told = difference(text, &now).unwrap();
         assert!(told.starts_with("3:") && told.contains("now 1"), "{told}");
         assert_eq!(difference(&now, &now), None);

@@ -93,7 +93,7 @@ impl Probe<'_> {
     ) -> Result<A, ClientError> {
         let limit = time_until(deadline);
         let exchange =
-            async { Connection::open(address, &self.settings).await?.ask(request).await };
+            async { Connection::open(address, &self.settings).await?.request(request).await };
         let timed_out = || format!("{address} did not respond within {:.1} s", limit.as_secs_f64());
         within(limit, exchange).await.ok_or_else(|| ErrorKind::TimedOut.with(timed_out()))?
     }

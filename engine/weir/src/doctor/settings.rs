@@ -96,7 +96,7 @@ fn access(config: &Config) -> Vec<Check> {
             format!("listener {} serves {} without {lacks}", listener.name, listener.address);
         warn(risk, "use SASL_SSL, or keep untrusted hosts off this network");
     }
-    if config.guard.as_ref().is_some_and(|authorizer| authorizer.allows_if_no_acl) {
+    if config.authorizer.as_ref().is_some_and(|authorizer| authorizer.allows_if_no_acl) {
         let risk = "allow.everyone.if.no.acl.found=true opens each resource that has no ACL";
         warn(risk.to_owned(), "add ACLs, and remove the setting");
     }

@@ -1,4 +1,5 @@
-//! The messages of administration beyond topics: settings, disks, producers, transactions, leaders.
+//! Admin messages other than topic management: configs, log directories, leader elections,
+//! reassignments, producers, transactions and features.
 
 use super::transactions::TopicErrors;
 use crate::message::{Message, TaggedFields};
@@ -7,14 +8,14 @@ use crate::{ApiKey, WireError};
 use model::{LeaderEpoch, TopicId};
 
 message! {
-    /// A setting and its value; null goes back to the default.
+    /// A config and its value. Null resets it to the default.
     AlterableConfig {
         name: String = String::new(), _,
         value: Option<String> = None, _,
     }
 }
 message! {
-    /// A resource and all settings it is to have: type 2 a topic, 4 a broker.
+    /// A resource and its complete new set of configs. Type 2 is a topic, and 4 is a broker.
     AlterConfigsResource {
         resource_type: i8 = 0, _,
         resource_name: String = String::new(), _,
@@ -22,14 +23,14 @@ message! {
     }
 }
 message! {
-    /// Replaces all settings of each resource.
+    /// Replaces all configs of each resource.
     AlterConfigsRequest of AlterConfigs {
         resources: Vec<AlterConfigsResource> = Vec::new(), _,
         validate_only: bool = false, _,
     }
 }
 message! {
-    /// A resource's outcome.
+    /// The result for one resource.
     AlterConfigsResourceResponse {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
@@ -38,7 +39,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes per resource.
+    /// The results by resource.
     AlterConfigsResponse of AlterConfigs {
         throttle_time_ms: i32 = 0, _,
         responses: Vec<AlterConfigsResourceResponse> = Vec::new(), _,
@@ -46,7 +47,7 @@ message! {
 }
 
 message! {
-    /// A change of one setting: operation 0 set, 1 delete, 2 append, 3 subtract (KIP-339).
+    /// A change to one config. Operation 0 is set, 1 delete, 2 append, and 3 subtract (KIP-339).
     IncrementalConfig {
         name: String = String::new(), _,
         config_operation: i8 = 0, _,
@@ -54,7 +55,7 @@ message! {
     }
 }
 message! {
-    /// A resource and the changes of its settings.
+    /// A resource and the changes to its configs.
     IncrementalConfigsResource {
         resource_type: i8 = 0, _,
         resource_name: String = String::new(), _,
@@ -62,14 +63,14 @@ message! {
     }
 }
 message! {
-    /// KIP-339: what is not named stays.
+    /// Changes the listed configs and leaves all others unchanged (KIP-339).
     IncrementalAlterConfigsRequest of IncrementalAlterConfigs {
         resources: Vec<IncrementalConfigsResource> = Vec::new(), _,
         validate_only: bool = false, _,
     }
 }
 message! {
-    /// Outcomes per resource.
+    /// The results by resource.
     IncrementalAlterConfigsResponse of IncrementalAlterConfigs {
         throttle_time_ms: i32 = 0, _,
         responses: Vec<AlterConfigsResourceResponse> = Vec::new(), _,
@@ -77,34 +78,34 @@ message! {
 }
 
 message! {
-    /// Partitions of a topic.
+    /// A topic and some of its partitions.
     DescribableLogDirTopic {
         topic: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// A directory, and what is to be in it.
+    /// A log directory and the partitions to move into it.
     AlterReplicaLogDir {
         path: String = String::new(), _,
         topics: Vec<DescribableLogDirTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// Moves between the directories of the broker that is asked (KIP-113).
+    /// Moves replicas between the log directories of the receiving broker (KIP-113).
     AlterReplicaLogDirsRequest of AlterReplicaLogDirs {
         dirs: Vec<AlterReplicaLogDir> = Vec::new(), _,
     }
 }
 message! {
-    /// Which moves are begun.
+    /// An error code for each partition, which says whether its move has started.
     AlterReplicaLogDirsResponse of AlterReplicaLogDirs {
         throttle_time_ms: i32 = 0, _,
         results: Vec<TopicErrors> = Vec::new(), _,
     }
 }
 message! {
-    /// Null: all partitions.
+    /// Requests the log directories and their replicas. Null topics mean all partitions.
     DescribeLogDirsRequest of DescribeLogDirs {
         topics: Option<Vec<DescribableLogDirTopic>> = None, _,
         // An extension of Weir, which other brokers ignore.
@@ -112,7 +113,7 @@ message! {
     }
 }
 message! {
-    /// What a partition takes on the disk.
+    /// The disk usage and lag of one replica.
     DescribeLogDirsPartition {
         partition_index: i32 = 0, _,
         partition_size: i64 = 0, _,
@@ -121,14 +122,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions in a directory.
+    /// A topic's partitions in one log directory.
     DescribeLogDirsTopic {
         name: String = String::new(), _,
         partitions: Vec<DescribeLogDirsPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// One of `log.dirs`; v4 how large its file system is and how much is free (KIP-827).
+    /// One directory of `log.dirs`. v4 adds the total and usable size of its file system (KIP-827).
     DescribeLogDirsResult {
         error_code: i16 = 0, _,
         log_dir: String = String::new(), _,
@@ -149,7 +150,7 @@ message! {
     }
 }
 message! {
-    /// Directories.
+    /// The broker's log directories.
     DescribeLogDirsResponse of DescribeLogDirs {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, 3..,
@@ -162,14 +163,15 @@ message! {
 }
 
 message! {
-    /// Partitions whose leader is to be elected.
+    /// A topic's partitions that need a leader election.
     ElectLeadersTopic {
         topic: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// v1 election type: 0 preferred, 1 unclean (KIP-460). Null: every partition.
+    /// Triggers leader elections. From v1, election type 0 is preferred and 1 is unclean (KIP-460).
+    /// Null means all partitions.
     ElectLeadersRequest of ElectLeaders {
         election_type: i8 = 0, 1..,
         topic_partitions: Option<Vec<ElectLeadersTopic>> = None, _,
@@ -177,7 +179,7 @@ message! {
     }
 }
 message! {
-    /// A partition's outcome.
+    /// The result for one partition.
     ElectLeadersPartitionResult {
         partition_id: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -185,14 +187,14 @@ message! {
     }
 }
 message! {
-    /// A topic's outcomes.
+    /// The results for a topic's partitions.
     ElectLeadersTopicResult {
         topic: String = String::new(), _,
         partition_result: Vec<ElectLeadersPartitionResult> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes per partition.
+    /// The results by topic.
     ElectLeadersResponse of ElectLeaders {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, 1..,
@@ -200,9 +202,10 @@ message! {
     }
 }
 impl ElectLeadersResponse {
-    /// One that refuses all that was asked: the oldest version has errors of partitions alone.
+    /// A response that fails the whole request. It also sets the error on each partition, because
+    /// v0 has no top-level error code.
     #[must_use]
-    pub fn refusing(asked: &ElectLeadersRequest, error_code: i16) -> Self {
+    pub fn refusing(request: &ElectLeadersRequest, error_code: i16) -> Self {
         let partition = |partition_id: &i32| ElectLeadersPartitionResult {
             partition_id: *partition_id,
             error_code,
@@ -212,27 +215,29 @@ impl ElectLeadersResponse {
             topic: topic.topic.clone(),
             partition_result: topic.partitions.iter().map(partition).collect(),
         };
-        let replica_election_results = asked.topic_partitions.iter().flatten().map(topic).collect();
+        let replica_election_results =
+            request.topic_partitions.iter().flatten().map(topic).collect();
         Self { error_code, replica_election_results, ..Default::default() }
     }
 }
 
 message! {
-    /// Where a partition is to go; null: stop moving it.
+    /// A partition and its target replicas. Null cancels the reassignment.
     ReassignablePartition {
         partition_index: i32 = 0, _,
         replicas: Option<Vec<i32>> = None, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     ReassignableTopic {
         name: String = String::new(), _,
         partitions: Vec<ReassignablePartition> = Vec::new(), _,
     }
 }
 message! {
-    /// KIP-455; v1: whether the number of copies may change with it (KIP-860).
+    /// Starts or cancels partition reassignments (KIP-455). v1 adds whether the replication factor
+    /// may change (KIP-860).
     AlterPartitionReassignmentsRequest of AlterPartitionReassignments {
         timeout_ms: i32 = 60_000, _,
         allow_replication_factor_change: bool = true, 1..,
@@ -240,7 +245,7 @@ message! {
     }
 }
 message! {
-    /// A partition's outcome.
+    /// The result for one partition.
     ReassignablePartitionResponse {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -248,14 +253,14 @@ message! {
     }
 }
 message! {
-    /// A topic's outcomes.
+    /// The results for a topic's partitions.
     ReassignableTopicResponse {
         name: String = String::new(), _,
         partitions: Vec<ReassignablePartitionResponse> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes per partition.
+    /// The results by topic.
     AlterPartitionReassignmentsResponse of AlterPartitionReassignments {
         throttle_time_ms: i32 = 0, _,
         allow_replication_factor_change: bool = true, 1..,
@@ -265,9 +270,9 @@ message! {
     }
 }
 impl AlterPartitionReassignmentsResponse {
-    /// One that refuses all that was asked.
+    /// A response that fails the whole request and each of its partitions.
     #[must_use]
-    pub fn refusing(asked: &AlterPartitionReassignmentsRequest, error_code: i16) -> Self {
+    pub fn refusing(request: &AlterPartitionReassignmentsRequest, error_code: i16) -> Self {
         let partition = |one: &ReassignablePartition| ReassignablePartitionResponse {
             partition_index: one.partition_index,
             error_code,
@@ -277,27 +282,27 @@ impl AlterPartitionReassignmentsResponse {
             name: topic.name.clone(),
             partitions: topic.partitions.iter().map(partition).collect(),
         };
-        let responses = asked.topics.iter().map(topic).collect();
+        let responses = request.topics.iter().map(topic).collect();
         Self { error_code, responses, ..Default::default() }
     }
 }
 
 message! {
-    /// Partitions asked about.
+    /// The requested partitions of a topic.
     ReassignmentsTopic {
         name: String = String::new(), _,
         partition_indexes: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// Null: all that are being reassigned (KIP-455).
+    /// Lists the reassignments in progress (KIP-455). Null topics mean all.
     ListPartitionReassignmentsRequest of ListPartitionReassignments {
         timeout_ms: i32 = 60_000, _,
         topics: Option<Vec<ReassignmentsTopic>> = None, _,
     }
 }
 message! {
-    /// A partition on its way.
+    /// A partition whose reassignment is in progress.
     OngoingPartitionReassignment {
         partition_index: i32 = 0, _,
         replicas: Vec<i32> = Vec::new(), _,
@@ -306,14 +311,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions on their way.
+    /// A topic's reassignments in progress.
     OngoingTopicReassignment {
         name: String = String::new(), _,
         partitions: Vec<OngoingPartitionReassignment> = Vec::new(), _,
     }
 }
 message! {
-    /// What is being reassigned.
+    /// The reassignments in progress.
     ListPartitionReassignmentsResponse of ListPartitionReassignments {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -323,20 +328,20 @@ message! {
 }
 
 message! {
-    /// Partitions whose producers are asked for.
+    /// The partitions of a topic whose producers are requested.
     DescribeProducersTopic {
         name: String = String::new(), _,
         partition_indexes: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// KIP-664.
+    /// Requests the active producers of partitions (KIP-664).
     DescribeProducersRequest of DescribeProducers {
         topics: Vec<DescribeProducersTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// An idempotent producer that a partition knows.
+    /// The state of an idempotent or transactional producer in one partition.
     ProducerState {
         producer_id: i64 = 0, _,
         producer_epoch: i32 = 0, _,
@@ -356,14 +361,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     DescribeProducersTopicResponse {
         name: String = String::new(), _,
         partitions: Vec<DescribeProducersPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Producers per partition.
+    /// The results by topic.
     DescribeProducersResponse of DescribeProducers {
         throttle_time_ms: i32 = 0, _,
         topics: Vec<DescribeProducersTopicResponse> = Vec::new(), _,
@@ -371,13 +376,13 @@ message! {
 }
 
 message! {
-    /// KIP-664.
+    /// Requests the state of transactional ids (KIP-664).
     DescribeTransactionsRequest of DescribeTransactions {
         transactional_ids: Vec<String> = Vec::new(), _,
     }
 }
 message! {
-    /// Partitions that a transaction wrote to.
+    /// A topic's partitions in a transaction.
     TransactionTopic {
         topic: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
@@ -397,14 +402,15 @@ message! {
     }
 }
 message! {
-    /// States per transactional id.
+    /// The state of each requested transactional id.
     DescribeTransactionsResponse of DescribeTransactions {
         throttle_time_ms: i32 = 0, _,
         transaction_states: Vec<DescribedTransaction> = Vec::new(), _,
     }
 }
 message! {
-    /// Empty filters: all; v1 only those that run for so long (KIP-994), v2 by pattern (KIP-1152).
+    /// Lists transactional ids. An empty filter matches all. v1 adds a minimum duration (KIP-994),
+    /// and v2 an id pattern (KIP-1152).
     ListTransactionsRequest of ListTransactions {
         state_filters: Vec<String> = Vec::new(), _,
         producer_id_filters: Vec<i64> = Vec::new(), _,
@@ -413,7 +419,7 @@ message! {
     }
 }
 message! {
-    /// A transactional id.
+    /// A transactional id with its producer id and state.
     ListedTransaction {
         transactional_id: String = String::new(), _,
         producer_id: i64 = 0, _,
@@ -431,20 +437,21 @@ message! {
 }
 
 message! {
-    /// KIP-1142; v1 of these types only, empty: all. Version 0 asks for client metrics resources.
+    /// Lists the resources that have configs (KIP-1142). v0 lists client metrics resources. v1
+    /// lists the given types, or all if the list is empty.
     ListConfigResourcesRequest of ListConfigResources {
         resource_types: Vec<i8> = Vec::new(), 1..,
     }
 }
 message! {
-    /// Something that has settings: type 2 a topic, 4 a broker, 16 client metrics.
+    /// A resource that has configs. Type 2 is a topic, 4 a broker, and 16 client metrics.
     ConfigResource {
         resource_name: String = String::new(), _,
         resource_type: i8 = 16, 1..,
     }
 }
 message! {
-    /// What has settings.
+    /// The matching resources.
     ListConfigResourcesResponse of ListConfigResources {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -453,7 +460,7 @@ message! {
 }
 
 message! {
-    /// A feature's level that is wanted; v1 has the type of change instead of a flag.
+    /// The requested level of a feature. v1 replaces the downgrade flag with an upgrade type.
     FeatureUpdate {
         feature: String = String::new(), _,
         max_version_level: i16 = 0, _,
@@ -462,7 +469,7 @@ message! {
     }
 }
 message! {
-    /// KIP-584: levels of features are to change.
+    /// Changes finalized feature levels (KIP-584).
     UpdateFeaturesRequest of UpdateFeatures {
         timeout_ms: i32 = 60_000, _,
         feature_updates: Vec<FeatureUpdate> = Vec::new(), _,
@@ -470,7 +477,7 @@ message! {
     }
 }
 message! {
-    /// What became of a feature.
+    /// The result for one feature.
     UpdatedFeature {
         feature: String = String::new(), _,
         error_code: i16 = 0, _,
@@ -478,7 +485,7 @@ message! {
     }
 }
 message! {
-    /// What became of all; from v2 on as a whole.
+    /// The overall result. Only v0 and v1 have per-feature results.
     UpdateFeaturesResponse of UpdateFeatures {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -488,20 +495,20 @@ message! {
 }
 
 message! {
-    /// A topic by name.
+    /// A requested topic.
     TopicPartitionsTopic {
         name: String = String::new(), _,
     }
 }
 message! {
-    /// Where to go on.
+    /// The topic and partition at which a page starts.
     TopicPartitionsCursor {
         topic_name: String = String::new(), _,
         partition_index: i32 = 0, _,
     }
 }
 message! {
-    /// KIP-966: topics in pages; an empty list: all.
+    /// Describes topics one page at a time (KIP-966). An empty list means all topics.
     DescribeTopicPartitionsRequest of DescribeTopicPartitions {
         topics: Vec<TopicPartitionsTopic> = Vec::new(), _,
         response_partition_limit: i32 = 2000, _,
@@ -523,7 +530,7 @@ message! {
     }
 }
 message! {
-    /// A topic, or a page of it.
+    /// A topic with those of its partitions that are on this page.
     TopicPartitionsTopicResponse {
         error_code: i16 = 0, _,
         name: Option<String> = None, _,
@@ -534,7 +541,7 @@ message! {
     }
 }
 message! {
-    /// A page, and where the next begins.
+    /// One page of topics, and the cursor of the next page.
     DescribeTopicPartitionsResponse of DescribeTopicPartitions {
         throttle_time_ms: i32 = 0, _,
         topics: Vec<TopicPartitionsTopicResponse> = Vec::new(), _,
@@ -545,13 +552,13 @@ message! {
 nullable!(TopicPartitionsCursor);
 
 message! {
-    /// KIP-631: a broker that is gone for good.
+    /// Permanently removes a broker's registration (KIP-631).
     UnregisterBrokerRequest of UnregisterBroker {
         broker_id: i32 = 0, _,
     }
 }
 message! {
-    /// What came of it.
+    /// The result of the removal.
     UnregisterBrokerResponse of UnregisterBroker {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,

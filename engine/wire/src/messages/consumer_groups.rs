@@ -1,4 +1,5 @@
-//! The messages of the consumer protocol (KIP-848): the coordinator assigns, members say what they have.
+//! The messages of the consumer group protocol (KIP-848), in which the coordinator computes
+//! assignments and members report the partitions that they own.
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
@@ -6,15 +7,16 @@ use crate::{ApiKey, WireError};
 use model::TopicId;
 
 message! {
-    /// Partitions of a topic.
+    /// A topic id and some of its partitions.
     TopicIdPartitions {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// What a member says of itself; null where nothing changed. Epoch 0 joins, -1 leaves, -2 is a static member that
-    /// will be back. v1 regular expressions, and members choose their own ids (KIP-1082).
+    /// A member's heartbeat. A null field is unchanged since the last heartbeat. Epoch 0 joins, -1
+    /// leaves, and -2 is the temporary leave of a static member. v1 adds regular expressions and
+    /// client-generated member ids (KIP-1082).
     ConsumerGroupHeartbeatRequest of ConsumerGroupHeartbeat {
         group_id: String = String::new(), _,
         member_id: String = String::new(), _,
@@ -29,14 +31,14 @@ message! {
     }
 }
 message! {
-    /// The partitions that a member may use.
+    /// The partitions assigned to a member.
     ConsumerGroupAssignment {
         topic_partitions: Vec<TopicIdPartitions> = Vec::new(), _,
     }
 }
 nullable!(ConsumerGroupAssignment);
 message! {
-    /// The member's epoch, when to come again, and its assignment if that changed.
+    /// The member's epoch, its heartbeat interval, and its assignment if that must be sent.
     ConsumerGroupHeartbeatResponse of ConsumerGroupHeartbeat {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -49,14 +51,14 @@ message! {
 }
 
 message! {
-    /// Groups of the consumer protocol to show.
+    /// Requests the descriptions of consumer groups.
     ConsumerGroupDescribeRequest of ConsumerGroupDescribe {
         group_ids: Vec<String> = Vec::new(), _,
         include_authorized_operations: bool = false, _,
     }
 }
 message! {
-    /// Partitions of a topic, by both its names.
+    /// A topic's id and name, and some of its partitions.
     DescribedTopicPartitions {
         topic_id: TopicId = TopicId::ZERO, _,
         topic_name: String = String::new(), _,
@@ -64,13 +66,14 @@ message! {
     }
 }
 message! {
-    /// What a member has, or is to have.
+    /// A member's current or target assignment.
     DescribedAssignment {
         topic_partitions: Vec<DescribedTopicPartitions> = Vec::new(), _,
     }
 }
 message! {
-    /// A member; v1 which protocol it speaks itself: 0 classic, 1 consumer (KIP-1099).
+    /// A member of a consumer group. v1 adds its protocol: 0 is classic, and 1 is consumer
+    /// (KIP-1099).
     DescribedConsumer {
         member_id: String = String::new(), _,
         instance_id: Option<String> = None, _,
@@ -86,7 +89,7 @@ message! {
     }
 }
 message! {
-    /// A group: how far it is, and its members.
+    /// A consumer group with its state, epochs and members.
     DescribedConsumerGroup {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
@@ -100,7 +103,7 @@ message! {
     }
 }
 message! {
-    /// Groups, in the order asked for.
+    /// The described groups, in request order.
     ConsumerGroupDescribeResponse of ConsumerGroupDescribe {
         throttle_time_ms: i32 = 0, _,
         groups: Vec<DescribedConsumerGroup> = Vec::new(), _,

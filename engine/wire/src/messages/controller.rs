@@ -1,4 +1,4 @@
-//! The messages between a broker and the controllers of its cluster (KIP-500, KIP-631).
+//! The messages between a broker and the KRaft controllers (KIP-500, KIP-631).
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
@@ -6,7 +6,8 @@ use crate::{ApiKey, WireError};
 use model::{LeaderEpoch, TopicId};
 
 message! {
-    /// Where a broker listens. Security protocols: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// A listener of a node. Security protocol 0 is PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, and 3
+    /// SASL_SSL.
     RegisteredListener {
         name: String = String::new(), _,
         host: String = String::new(), _,
@@ -15,7 +16,7 @@ message! {
     }
 }
 message! {
-    /// Levels of a feature that a broker can do.
+    /// The range of levels of a feature that a node supports.
     RegisteredFeature {
         name: String = String::new(), _,
         min_supported_version: i16 = 0, _,
@@ -23,7 +24,8 @@ message! {
     }
 }
 message! {
-    /// v2 adds the data directories (KIP-858), v3 the epoch of the last run, if that ended cleanly (KIP-966).
+    /// Registers a broker. v2 adds its log directories (KIP-858), and v3 its previous broker epoch
+    /// if it shut down cleanly (KIP-966).
     BrokerRegistrationRequest of BrokerRegistration {
         broker_id: i32 = 0, _,
         cluster_id: String = String::new(), _,
@@ -37,7 +39,7 @@ message! {
     }
 }
 message! {
-    /// The epoch in which the broker is known from now on.
+    /// The broker epoch assigned to this registration.
     BrokerRegistrationResponse of BrokerRegistration {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -46,7 +48,7 @@ message! {
 }
 
 message! {
-    /// KIP-919: a controller that has begun, and where it is. It need not vote.
+    /// Registers a controller and its listeners (KIP-919). The controller need not be a voter.
     ControllerRegistrationRequest of ControllerRegistration {
         controller_id: i32 = 0, _,
         incarnation_id: TopicId = TopicId::ZERO, _,
@@ -56,7 +58,7 @@ message! {
     }
 }
 message! {
-    /// What came of it.
+    /// The result of the registration.
     ControllerRegistrationResponse of ControllerRegistration {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -65,7 +67,8 @@ message! {
 }
 
 message! {
-    /// That a broker lives, how much of the metadata it has applied, and what it wants.
+    /// A broker's heartbeat, with the metadata offset that it has applied and whether it wants to
+    /// be fenced or to shut down.
     BrokerHeartbeatRequest of BrokerHeartbeat {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = -1, _,
@@ -76,7 +79,7 @@ message! {
     }
 }
 message! {
-    /// What it is to be.
+    /// Whether the broker is caught up, is fenced, and may shut down.
     BrokerHeartbeatResponse of BrokerHeartbeat {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -87,15 +90,15 @@ message! {
 }
 
 message! {
-    /// A broker, in the epoch in which its replica was seen.
+    /// A proposed ISR member, with the broker epoch in which the leader saw it.
     InSyncBroker {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = -1, _,
     }
 }
 message! {
-    /// Who is to be in sync: ids in v2, with epochs from v3 on (KIP-903). Recovery state 1: elected uncleanly, and not yet
-    /// confirmed.
+    /// The proposed ISR of a partition: broker ids in v2, and with broker epochs from v3 (KIP-903).
+    /// Leader recovery state 1 means that an uncleanly elected leader is still recovering.
     AlterPartitionData {
         partition_index: i32 = 0, _,
         leader_epoch: i32 = 0, _,
@@ -106,14 +109,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The proposed changes for a topic's partitions.
     AlterPartitionTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<AlterPartitionData> = Vec::new(), _,
     }
 }
 message! {
-    /// Leaders propose who is in sync (KIP-497).
+    /// A leader's proposal to change the ISR of partitions (KIP-497).
     AlterPartitionRequest of AlterPartition {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = -1, _,
@@ -121,7 +124,7 @@ message! {
     }
 }
 message! {
-    /// The partition as it is now, or why it was not changed.
+    /// The partition's state after the change, or the error that prevented it.
     AlteredPartition {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -133,14 +136,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     AlteredTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<AlteredPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes per partition.
+    /// The results by topic.
     AlterPartitionResponse of AlterPartition {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -149,14 +152,14 @@ message! {
 }
 
 message! {
-    /// A broker asks for producer ids of its own (KIP-730).
+    /// Requests a block of producer ids for a broker (KIP-730).
     AllocateProducerIdsRequest of AllocateProducerIds {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = -1, _,
     }
 }
 message! {
-    /// So many, from the first on.
+    /// The first id and the length of the allocated block.
     AllocateProducerIdsResponse of AllocateProducerIds {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -166,27 +169,27 @@ message! {
 }
 
 message! {
-    /// One partition.
+    /// A partition in a log directory.
     AssignedPartition {
         partition_index: i32 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// A topic's partitions in a log directory.
     AssignedTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<AssignedPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// What is in a data directory.
+    /// A log directory and the replicas assigned to it.
     AssignedDirectory {
         id: TopicId = TopicId::ZERO, _,
         topics: Vec<AssignedTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// In which data directories a broker's replicas are (KIP-858).
+    /// Reports the log directories of a broker's replicas (KIP-858).
     AssignReplicasToDirsRequest of AssignReplicasToDirs {
         broker_id: i32 = 0, _,
         broker_epoch: i64 = -1, _,
@@ -194,28 +197,28 @@ message! {
     }
 }
 message! {
-    /// Whether that is known now.
+    /// The result for one partition.
     AssignedPartitionResult {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     AssignedTopicResult {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<AssignedPartitionResult> = Vec::new(), _,
     }
 }
 message! {
-    /// What is in a data directory.
+    /// The results for one log directory.
     AssignedDirectoryResult {
         id: TopicId = TopicId::ZERO, _,
         topics: Vec<AssignedTopicResult> = Vec::new(), _,
     }
 }
 message! {
-    /// What became of it.
+    /// The results by log directory.
     AssignReplicasToDirsResponse of AssignReplicasToDirs {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -224,7 +227,7 @@ message! {
 }
 
 message! {
-    /// A client's request, as it came with its header, handed on by the broker that it asked (KIP-590).
+    /// A client request, including its header, that a broker forwards to the controller (KIP-590).
     EnvelopeRequest of Envelope {
         request_data: Vec<u8> = Vec::new(), _,
         request_principal: Option<Vec<u8>> = None, _,
@@ -232,7 +235,7 @@ message! {
     }
 }
 message! {
-    /// The answer for the client, with its header.
+    /// The response for the client, including its header.
     EnvelopeResponse of Envelope {
         response_data: Option<Vec<u8>> = None, _,
         error_code: i16 = 0, _,
@@ -240,28 +243,29 @@ message! {
 }
 
 message! {
-    /// A snapshot: it stands for all records before an offset; the last of them was written in an epoch.
+    /// Identifies a snapshot by its exclusive end offset and the epoch of its last record.
     SnapshotId {
         end_offset: i64 = -1, _,
         epoch: i32 = -1, _,
     }
 }
 message! {
-    /// Who leads a partition of the metadata.
+    /// The current leader of the metadata partition.
     CurrentLeader {
         leader_id: i32 = -1, _,
         leader_epoch: i32 = -1, _,
     }
 }
 message! {
-    /// Where two logs part: the largest epoch that both may have, and where it ends at the leader.
+    /// The point at which a replica's log diverges: the largest epoch that both logs may share, and
+    /// its end offset on the leader.
     DivergingEpoch {
         epoch: i32 = -1, _,
         end_offset: i64 = -1, _,
     }
 }
 message! {
-    /// A part of a snapshot's file.
+    /// The snapshot to fetch and the byte position to start from.
     FetchSnapshotPartition {
         partition: i32 = 0, _,
         current_leader_epoch: i32 = 0, _,
@@ -271,14 +275,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     FetchSnapshotTopic {
         name: String = String::new(), _,
         partitions: Vec<FetchSnapshotPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// KIP-630.
+    /// Fetches a chunk of a metadata snapshot (KIP-630).
     FetchSnapshotRequest of FetchSnapshot {
         replica_id: i32 = -1, _,
         max_bytes: i32 = i32::MAX, _,
@@ -287,7 +291,7 @@ message! {
     }
 }
 message! {
-    /// Bytes of a snapshot's file, cut anywhere.
+    /// A chunk of a snapshot file. It need not end on a batch boundary.
     FetchedSnapshotPartition {
         index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -299,14 +303,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     FetchedSnapshotTopic {
         name: String = String::new(), _,
         partitions: Vec<FetchedSnapshotPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// See `FetchSnapshotRequest`.
+    /// The requested snapshot chunks, by topic.
     FetchSnapshotResponse of FetchSnapshot {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -315,14 +319,14 @@ message! {
 }
 
 message! {
-    /// Who fetches: the epoch is the broker's own, or -1.
+    /// The id of the fetching replica, and its broker epoch or -1.
     ReplicaState {
         replica_id: i32 = -1, _,
         replica_epoch: i64 = -1, _,
     }
 }
 message! {
-    /// From where on, and the epoch of the record before.
+    /// A partition to fetch, with the fetch offset and the epoch of the last fetched record.
     LogFetchPartition {
         partition: i32 = 0, _,
         current_leader_epoch: Option<LeaderEpoch> = None, _,
@@ -334,21 +338,22 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     LogFetchTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<LogFetchPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Partitions that leave a session.
+    /// A topic's partitions to remove from the fetch session.
     LogForgottenTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// Fetch 15 to 17 as a whole, for a log that is small: the cluster's metadata. What hot paths use is in `fetch`.
+    /// A fully decoded Fetch request (v15 to v17), used for the small metadata log. Hot paths use
+    /// the `fetch` module.
     LogFetchRequest of Fetch {
         max_wait_ms: i32 = 0, _,
         min_bytes: i32 = 0, _,
@@ -371,7 +376,8 @@ message! {
     }
 }
 message! {
-    /// Records; or where the logs part, who leads instead, or which snapshot stands for what is not kept.
+    /// One partition's records, or else the diverging epoch, the current leader, or the snapshot
+    /// that replaces deleted records.
     LogFetchedPartition {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -387,14 +393,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     LogFetchedTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<LogFetchedPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Where a node is.
+    /// The endpoint of a node.
     NodeEndpoint {
         node_id: i32 = 0, _,
         host: String = String::new(), _,
@@ -403,7 +409,7 @@ message! {
     }
 }
 message! {
-    /// See `LogFetchRequest`.
+    /// The fully decoded response to a `LogFetchRequest`.
     LogFetchResponse of Fetch {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,

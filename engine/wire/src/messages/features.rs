@@ -1,4 +1,5 @@
-//! ApiVersions' answer: what a broker serves, and the features that are in force (KIP-584).
+//! The ApiVersions response: a broker's supported API versions and the finalized features
+//! (KIP-584).
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version, put_count, put_no_tags, put_string};
@@ -9,10 +10,10 @@ const TAG_SUPPORTED: u32 = 0;
 const TAG_EPOCH: u32 = 1;
 const TAG_FINALIZED: u32 = 2;
 const TAG_STORE_ID: u32 = 10_000;
-/// Before this version clients choke on a supported level of 0 (KAFKA-17011).
+/// Before this version, clients fail on a feature whose minimum supported level is 0 (KAFKA-17011).
 const LEVEL_ZERO_SINCE: i16 = 4;
 message! {
-    /// One API's range.
+    /// The supported version range of one API.
     ApiVersion {
         api_key: i16 = 0, _,
         min_version: i16 = 0, _,
@@ -20,31 +21,32 @@ message! {
     }
 }
 
-/// A feature whose level clients ask for before they use it.
+/// A versioned feature, whose level clients check before they use it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Its name, as `transaction.version`.
+    /// The feature's name, such as `transaction.version`.
     pub name: String,
-    /// The lowest level that could be in force.
+    /// The lowest supported level.
     pub min_level: i16,
-    /// The highest.
+    /// The highest supported level.
     pub max_level: i16,
-    /// The level that is in force; 0: it is off.
+    /// The finalized level. 0 means that the feature is disabled.
     pub level: i16,
 }
 
-/// The ranges a broker serves; v1 adds throttling, v3 features, which are tagged.
+/// The API versions that a broker supports. v1 adds the throttle time, and v3 adds features as
+/// tagged fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiVersionsResponse {
-    /// None, or why the ranges are all there is.
+    /// The error code. The version ranges may be present even with an error.
     pub error_code: i16,
-    /// The ranges.
+    /// The supported version range of each API.
     pub api_keys: Vec<ApiVersion>,
-    /// How long the client is to wait.
+    /// The time for which the client is throttled.
     pub throttle_time_ms: i32,
-    /// The features in force.
+    /// The features with their finalized levels.
     pub features: Vec<Feature>,
-    /// Since which offset of the cluster's metadata they are; not read.
+    /// The metadata offset at which the features are valid. The decoder ignores it and returns 0.
     pub features_epoch: i64,
     /// Weir's own tagged field: what the broker has recorded of its object store's identity.
     pub store_id: Option<String>,
@@ -64,8 +66,8 @@ fn put_levels(out: &mut Vec<u8>, feature: &Feature, low: i16, high: i16) {
     put_no_tags(out, true);
 }
 
-/// The features in force, as a client reads them: which levels could be is not told here.
-fn in_force(reader: &mut Reader<'_>) -> Result<Vec<Feature>, WireError> {
+/// Decodes the finalized features. This field does not carry the supported ranges.
+fn read_finalized_features(reader: &mut Reader<'_>) -> Result<Vec<Feature>, WireError> {
     let mut features = Vec::new();
     for _ in 0..reader.count(true)?.unwrap_or(0) {
         let name = reader.string(true)?.unwrap_or_default().to_owned();
@@ -105,10 +107,10 @@ impl Field for ApiVersionsResponse {
         if !self.features.is_empty() {
             tag(TAG_EPOCH, self.features_epoch.to_be_bytes().to_vec());
             let mut bytes = Vec::new();
-            let in_force = self.features.iter().filter(|feature| feature.level > 0);
-            put_count(&mut bytes, Some(in_force.clone().count()), true);
-            for feature in in_force {
-                // Here the highest comes first.
+            let finalized = self.features.iter().filter(|feature| feature.level > 0);
+            put_count(&mut bytes, Some(finalized.clone().count()), true);
+            for feature in finalized {
+                // In this field, the maximum level precedes the minimum.
                 put_levels(&mut bytes, feature, feature.level, feature.level);
             }
             tag(TAG_FINALIZED, bytes);
@@ -135,7 +137,7 @@ impl Field for ApiVersionsResponse {
             let length = reader.unsigned()? as usize;
             let mut inside = Reader::new(reader.take(length)?);
             if tag == TAG_FINALIZED {
-                features = in_force(&mut inside)?;
+                features = read_finalized_features(&mut inside)?;
             } else if tag == TAG_STORE_ID {
                 store_id = Some(String::from_utf8_lossy(inside.take(length)?).into_owned());
             }

@@ -1,4 +1,4 @@
-//! The messages of consumer groups and their committed offsets.
+//! The messages of the classic group protocol, group administration and committed offsets.
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
@@ -6,14 +6,15 @@ use crate::{ApiKey, WireError};
 use model::{LeaderEpoch, TopicId};
 
 message! {
-    /// A protocol that a member offers, with what it tells the others.
+    /// A protocol that a member supports, with the member's metadata for it.
     JoinGroupProtocol {
         name: String = String::new(), _,
         metadata: Vec<u8> = Vec::new(), _,
     }
 }
 message! {
-    /// v1 rebalance timeout, v4 two-step member ids (KIP-394), v5 static members (KIP-345), v8 reason.
+    /// Joins a group. v1 adds the rebalance timeout, v4 two-step member ids (KIP-394), v5 static
+    /// members (KIP-345), and v8 a reason.
     JoinGroupRequest of JoinGroup {
         group_id: String = String::new(), _,
         session_timeout_ms: i32 = 0, _,
@@ -26,7 +27,7 @@ message! {
     }
 }
 message! {
-    /// A member, as the leader is told of it.
+    /// A member and its metadata, as sent to the group leader.
     JoinGroupMember {
         member_id: String = String::new(), _,
         group_instance_id: Option<String> = None, 5..,
@@ -34,7 +35,8 @@ message! {
     }
 }
 message! {
-    /// v7 protocol type, and the protocol may be null; v9 tells a leader to leave the assignment be.
+    /// The new generation and leader. v7 adds the protocol type and makes the protocol nullable. v9
+    /// can make the leader skip the assignment.
     JoinGroupResponse of JoinGroup {
         throttle_time_ms: i32 = 0, 2..,
         error_code: i16 = 0, _,
@@ -49,14 +51,15 @@ message! {
 }
 
 message! {
-    /// What the leader assigns to a member.
+    /// The assignment that the leader computed for one member.
     SyncGroupAssignment {
         member_id: String = String::new(), _,
         assignment: Vec<u8> = Vec::new(), _,
     }
 }
 message! {
-    /// v3 static members, v5 protocol type and name, to be checked (KIP-559).
+    /// Requests the member's assignment. v3 adds static members, and v5 the protocol type and name
+    /// for validation (KIP-559).
     SyncGroupRequest of SyncGroup {
         group_id: String = String::new(), _,
         generation_id: i32 = 0, _,
@@ -79,7 +82,7 @@ message! {
 }
 
 message! {
-    /// "I am alive"; v3 static members.
+    /// Keeps a member's session alive. v3 adds static members.
     HeartbeatRequest of Heartbeat {
         group_id: String = String::new(), _,
         generation_id: i32 = 0, _,
@@ -88,7 +91,7 @@ message! {
     }
 }
 message! {
-    /// Whether the member is to join again.
+    /// The error code says whether the member must rejoin.
     HeartbeatResponse of Heartbeat {
         throttle_time_ms: i32 = 0, 1..,
         error_code: i16 = 0, _,
@@ -104,7 +107,7 @@ message! {
     }
 }
 message! {
-    /// One member up to v2, several from v3.
+    /// Removes one member up to v2, or several from v3.
     LeaveGroupRequest of LeaveGroup {
         group_id: String = String::new(), _,
         member_id: String = String::new(), 0..=2,
@@ -112,7 +115,7 @@ message! {
     }
 }
 message! {
-    /// One leaving member's outcome.
+    /// The result for one leaving member.
     LeftMember {
         member_id: String = String::new(), _,
         group_instance_id: Option<String> = None, _,
@@ -120,7 +123,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes per member from v3.
+    /// The overall result and, from v3, the result for each member.
     LeaveGroupResponse of LeaveGroup {
         throttle_time_ms: i32 = 0, 1..,
         error_code: i16 = 0, _,
@@ -129,7 +132,7 @@ message! {
 }
 
 message! {
-    /// A partition's offset to keep.
+    /// The offset to commit for one partition.
     OffsetCommitPartition {
         partition_index: i32 = 0, _,
         committed_offset: i64 = 0, _,
@@ -138,7 +141,7 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The offsets to commit for a topic.
     OffsetCommitTopic {
         name: String = String::new(), 0..=9,
         topic_id: TopicId = TopicId::ZERO, 10..,
@@ -146,7 +149,7 @@ message! {
     }
 }
 message! {
-    /// v6 leader epochs, v7 static members, v10 topic ids.
+    /// Commits offsets. v6 adds leader epochs, v7 static members, and v10 topic ids.
     OffsetCommitRequest of OffsetCommit {
         group_id: String = String::new(), _,
         generation_id: i32 = -1, _,
@@ -157,14 +160,14 @@ message! {
     }
 }
 message! {
-    /// A partition's outcome.
+    /// The result for one partition.
     OffsetCommitPartitionResponse {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
     }
 }
 message! {
-    /// A topic's outcomes.
+    /// The results for a topic's partitions.
     OffsetCommitTopicResponse {
         name: String = String::new(), 0..=9,
         topic_id: TopicId = TopicId::ZERO, 10..,
@@ -172,7 +175,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes per partition.
+    /// The results by topic.
     OffsetCommitResponse of OffsetCommit {
         throttle_time_ms: i32 = 0, 3..,
         topics: Vec<OffsetCommitTopicResponse> = Vec::new(), _,
@@ -180,7 +183,7 @@ message! {
 }
 
 message! {
-    /// Partitions whose offsets are asked for.
+    /// The partitions of a topic whose offsets are requested.
     OffsetFetchTopic {
         name: String = String::new(), 0..=9,
         topic_id: TopicId = TopicId::ZERO, 10..,
@@ -188,7 +191,7 @@ message! {
     }
 }
 message! {
-    /// A group, with the topics asked for; null: all.
+    /// A group and its requested topics. Null means all topics.
     OffsetFetchGroup {
         group_id: String = String::new(), _,
         member_id: Option<String> = None, 9..,
@@ -197,7 +200,8 @@ message! {
     }
 }
 message! {
-    /// v2 null for all topics, v7 only stable offsets, v8 several groups (KIP-709), v10 topic ids.
+    /// Fetches committed offsets. v2 allows null for all topics, v7 adds `require_stable`, v8
+    /// several groups (KIP-709), and v10 topic ids.
     OffsetFetchRequest of OffsetFetch {
         group_id: String = String::new(), 0..=7,
         topics: Option<Vec<OffsetFetchTopic>> = None, 0..=7,
@@ -232,7 +236,7 @@ message! {
     }
 }
 message! {
-    /// One group's up to v7, several groups' from v8.
+    /// The offsets of one group up to v7, or of several groups from v8.
     OffsetFetchResponse of OffsetFetch {
         throttle_time_ms: i32 = 0, 3..,
         topics: Vec<OffsetFetchTopicResponse> = Vec::new(), 0..=7,
@@ -242,7 +246,7 @@ message! {
 }
 
 message! {
-    /// v3 also what the caller may do.
+    /// Requests the descriptions of classic groups. v3 can also request the authorized operations.
     DescribeGroupsRequest of DescribeGroups {
         groups: Vec<String> = Vec::new(), _,
         include_authorized_operations: bool = false, 3..,
@@ -260,7 +264,7 @@ message! {
     }
 }
 message! {
-    /// A group: its state in Kafka's words, its protocol, its members.
+    /// A classic group with its state, protocol and members.
     DescribedGroup {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, 6..,
@@ -273,7 +277,7 @@ message! {
     }
 }
 message! {
-    /// Groups, in the order asked for.
+    /// The described groups, in request order.
     DescribeGroupsResponse of DescribeGroups {
         throttle_time_ms: i32 = 0, 1..,
         groups: Vec<DescribedGroup> = Vec::new(), _,
@@ -281,7 +285,7 @@ message! {
 }
 
 message! {
-    /// v4 only groups in these states, v5 of these types; empty: all.
+    /// Lists groups. v4 adds a state filter, and v5 a type filter. An empty filter matches all.
     ListGroupsRequest of ListGroups {
         states_filter: Vec<String> = Vec::new(), 4..,
         types_filter: Vec<String> = Vec::new(), 5..,
@@ -312,14 +316,14 @@ message! {
     }
 }
 message! {
-    /// One group's outcome.
+    /// The result for one group.
     DeletableGroupResult {
         group_id: String = String::new(), _,
         error_code: i16 = 0, _,
     }
 }
 message! {
-    /// Outcomes per group.
+    /// The results by group.
     DeleteGroupsResponse of DeleteGroups {
         throttle_time_ms: i32 = 0, _,
         results: Vec<DeletableGroupResult> = Vec::new(), _,
@@ -327,41 +331,41 @@ message! {
 }
 
 message! {
-    /// A partition whose offset is to be forgotten.
+    /// A partition whose committed offset is to be deleted.
     OffsetDeletePartition {
         partition_index: i32 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     OffsetDeleteTopic {
         name: String = String::new(), _,
         partitions: Vec<OffsetDeletePartition> = Vec::new(), _,
     }
 }
 message! {
-    /// KIP-496.
+    /// Deletes committed offsets of a group (KIP-496).
     OffsetDeleteRequest of OffsetDelete {
         group_id: String = String::new(), _,
         topics: Vec<OffsetDeleteTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// A partition's outcome.
+    /// The result for one partition.
     OffsetDeletePartitionResponse {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
     }
 }
 message! {
-    /// A topic's outcomes.
+    /// The results for a topic's partitions.
     OffsetDeleteTopicResponse {
         name: String = String::new(), _,
         partitions: Vec<OffsetDeletePartitionResponse> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes per partition, or one error for all.
+    /// The results by topic, or a top-level error.
     OffsetDeleteResponse of OffsetDelete {
         error_code: i16 = 0, _,
         throttle_time_ms: i32 = 0, _,

@@ -1,4 +1,5 @@
-//! What controllers say to each other about who leads them (KIP-595, KIP-853, KIP-996).
+//! The messages of the KRaft quorum: elections, voter changes and DescribeQuorum (KIP-595, KIP-853,
+//! KIP-996).
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
@@ -6,7 +7,7 @@ use crate::{ApiKey, WireError};
 use model::TopicId;
 
 message! {
-    /// Where a controller listens.
+    /// The endpoint of a controller.
     ControllerEndpoint {
         node_id: i32 = 0, _,
         host: String = String::new(), _,
@@ -14,7 +15,7 @@ message! {
     }
 }
 message! {
-    /// Where a controller listens, by the names of its listeners.
+    /// A named listener of a controller.
     ControllerListener {
         name: String = String::new(), _,
         host: String = String::new(), _,
@@ -23,7 +24,7 @@ message! {
 }
 
 message! {
-    /// Who wants to lead, and where its log ends.
+    /// The candidate, its epoch, and the end of its log.
     VotePartition {
         partition_index: i32 = 0, _,
         replica_epoch: i32 = 0, _,
@@ -36,14 +37,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions; there is one, `__cluster_metadata`-0.
+    /// The vote requests for a topic. The only partition is `__cluster_metadata`-0.
     VoteTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<VotePartition> = Vec::new(), _,
     }
 }
 message! {
-    /// v1 names the voter, v2 asks on trial, too (KIP-996).
+    /// Requests a vote. v1 adds the voter's id, and v2 pre-votes (KIP-996).
     VoteRequest of Vote {
         cluster_id: Option<String> = None, _,
         voter_id: i32 = -1, 1..,
@@ -51,7 +52,7 @@ message! {
     }
 }
 message! {
-    /// The vote, and what the voter knows.
+    /// Whether the vote is granted, and the leader and epoch that the voter knows.
     VotedPartition {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -61,14 +62,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     VotedTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<VotedPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// See `VoteRequest`.
+    /// The votes by topic. v1 adds the leader's endpoint.
     VoteResponse of Vote {
         error_code: i16 = 0, _,
         topics: Vec<VotedTopic> = Vec::new(), _,
@@ -77,7 +78,7 @@ message! {
 }
 
 message! {
-    /// Who leads from now on.
+    /// The new leader and its epoch.
     BeginQuorumEpochPartition {
         partition_index: i32 = 0, _,
         voter_directory_id: TopicId = TopicId::ZERO, 1..,
@@ -86,14 +87,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The new leaders of a topic's partitions.
     BeginQuorumEpochTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<BeginQuorumEpochPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// A leader tells the other voters that it was elected.
+    /// A newly elected leader announces itself to the other voters.
     BeginQuorumEpochRequest of BeginQuorumEpoch {
         cluster_id: Option<String> = None, _,
         voter_id: i32 = -1, 1..,
@@ -102,7 +103,7 @@ message! {
     }
 }
 message! {
-    /// What a voter knows.
+    /// The leader and epoch that the responding voter knows.
     QuorumEpochPartition {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -111,14 +112,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     QuorumEpochTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<QuorumEpochPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// See `BeginQuorumEpochRequest`.
+    /// The results by topic. v1 adds the leader's endpoint.
     BeginQuorumEpochResponse of BeginQuorumEpoch {
         error_code: i16 = 0, _,
         topics: Vec<QuorumEpochTopic> = Vec::new(), _,
@@ -127,14 +128,14 @@ message! {
 }
 
 message! {
-    /// Who may lead next, in the order of preference.
+    /// A preferred successor of the resigning leader. The list is in order of preference.
     PreferredCandidate {
         candidate_id: i32 = 0, _,
         candidate_directory_id: TopicId = TopicId::ZERO, _,
     }
 }
 message! {
-    /// Who leads no more.
+    /// The resigning leader, its epoch and its preferred successors.
     EndQuorumEpochPartition {
         partition_index: i32 = 0, _,
         leader_id: i32 = 0, _,
@@ -144,14 +145,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The resigning leaders of a topic's partitions.
     EndQuorumEpochTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<EndQuorumEpochPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// A leader that stops tells the other voters, who need not wait then.
+    /// A leader announces its resignation, so that the other voters need not wait for a timeout.
     EndQuorumEpochRequest of EndQuorumEpoch {
         cluster_id: Option<String> = None, _,
         topics: Vec<EndQuorumEpochTopic> = Vec::new(), _,
@@ -159,7 +160,7 @@ message! {
     }
 }
 message! {
-    /// See `EndQuorumEpochRequest`.
+    /// The results by topic. v1 adds the leader's endpoint.
     EndQuorumEpochResponse of EndQuorumEpoch {
         error_code: i16 = 0, _,
         topics: Vec<QuorumEpochTopic> = Vec::new(), _,
@@ -168,7 +169,7 @@ message! {
 }
 
 message! {
-    /// KIP-853: a controller is to vote.
+    /// Adds a controller to the voter set (KIP-853).
     AddRaftVoterRequest of AddRaftVoter {
         cluster_id: Option<String> = None, _,
         timeout_ms: i32 = 0, _,
@@ -178,7 +179,7 @@ message! {
     }
 }
 message! {
-    /// What came of it.
+    /// The result of adding the voter.
     AddRaftVoterResponse of AddRaftVoter {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -186,7 +187,7 @@ message! {
     }
 }
 message! {
-    /// KIP-853: a controller is to vote no more.
+    /// Removes a controller from the voter set (KIP-853).
     RemoveRaftVoterRequest of RemoveRaftVoter {
         cluster_id: Option<String> = None, _,
         voter_id: i32 = 0, _,
@@ -194,7 +195,7 @@ message! {
     }
 }
 message! {
-    /// What came of it.
+    /// The result of removing the voter.
     RemoveRaftVoterResponse of RemoveRaftVoter {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -202,14 +203,14 @@ message! {
     }
 }
 message! {
-    /// Levels of kraft.version that a controller knows.
+    /// The range of `kraft.version` levels that a controller supports.
     KRaftLevels {
         min_supported_version: i16 = 0, _,
         max_supported_version: i16 = 0, _,
     }
 }
 message! {
-    /// KIP-853: where a voter listens now.
+    /// Updates a voter's listeners and supported `kraft.version` range (KIP-853).
     UpdateRaftVoterRequest of UpdateRaftVoter {
         cluster_id: Option<String> = None, _,
         current_leader_epoch: i32 = 0, _,
@@ -220,7 +221,7 @@ message! {
     }
 }
 message! {
-    /// Who leads, for those that asked somebody else.
+    /// The current leader, for a request that was sent to another node.
     QuorumLeader {
         leader_id: i32 = -1, _,
         leader_epoch: i32 = -1, _,
@@ -229,7 +230,7 @@ message! {
     }
 }
 message! {
-    /// What came of it.
+    /// The result of updating the voter.
     UpdateRaftVoterResponse of UpdateRaftVoter {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -238,26 +239,28 @@ message! {
 }
 
 message! {
-    /// A partition whose quorum is asked for.
+    /// A partition whose quorum is requested.
     QuorumPartition {
         partition_index: i32 = 0, _,
     }
 }
 message! {
-    /// Partitions whose quorums are asked for; there is one, `__cluster_metadata`-0.
+    /// The requested partitions of a topic. The only partition with a quorum is
+    /// `__cluster_metadata`-0.
     QuorumTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<QuorumPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// KIP-595: who decides about metadata.
+    /// Requests the state of the metadata quorum (KIP-595).
     DescribeQuorumRequest of DescribeQuorum {
         topics: Vec<QuorumTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// How far a voter or observer is; times are known of others than the leader. Since v2 with the disk that it is on.
+    /// The replication progress of a voter or observer. The timestamps are known only for replicas
+    /// other than the leader. v2 adds the directory id.
     QuorumReplica {
         replica_id: i32 = 0, _,
         replica_directory_id: TopicId = TopicId::ZERO, 2..,
@@ -267,7 +270,7 @@ message! {
     }
 }
 message! {
-    /// A partition's quorum.
+    /// A partition's leader, high watermark, voters and observers.
     DescribedQuorumPartition {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -280,21 +283,21 @@ message! {
     }
 }
 message! {
-    /// Quorums of a topic's partitions.
+    /// The quorums of a topic's partitions.
     DescribedQuorumTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<DescribedQuorumPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Where a voter listens.
+    /// The listeners of a voter.
     QuorumNode {
         node_id: i32 = 0, _,
         listeners: Vec<ControllerListener> = Vec::new(), _,
     }
 }
 message! {
-    /// Quorums.
+    /// The state of the requested quorums.
     DescribeQuorumResponse of DescribeQuorum {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, 2..,
@@ -304,7 +307,7 @@ message! {
 }
 
 impl DescribeQuorumRequest {
-    /// Asks for the one that there is.
+    /// A request for the metadata partition.
     #[must_use]
     pub fn of_metadata() -> Self {
         let partitions = vec![QuorumPartition { partition_index: 0 }];
@@ -313,14 +316,14 @@ impl DescribeQuorumRequest {
 }
 
 impl DescribeQuorumResponse {
-    /// What is said of the one that there is.
+    /// The first partition of the response, which is the metadata partition.
     #[must_use]
     pub fn metadata(&self) -> Option<&DescribedQuorumPartition> {
         self.topics.iter().flat_map(|topic| &topic.partitions).next()
     }
 }
 
-/// The one partition that controllers agree on.
+/// The name of the metadata topic, whose single partition the controllers replicate.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Its id.
+/// The id of the metadata topic.
 pub const METADATA_TOPIC_ID: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);

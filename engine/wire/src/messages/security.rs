@@ -5,7 +5,7 @@ use crate::primitives::{Field, Reader, Version};
 use crate::{ApiKey, WireError};
 
 message! {
-    /// Which ACLs are asked for: null matches all, 1 any.
+    /// Requests the ACLs that match a filter. A null string or the code 1 matches anything.
     DescribeAclsRequest of DescribeAcls {
         resource_type_filter: i8 = 0, _,
         resource_name_filter: Option<String> = None, _,
@@ -35,7 +35,7 @@ message! {
     }
 }
 message! {
-    /// The ACLs found.
+    /// The matching ACLs, by resource.
     DescribeAclsResponse of DescribeAcls {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -45,7 +45,7 @@ message! {
 }
 
 message! {
-    /// An ACL to make.
+    /// An ACL to create.
     AclCreation {
         resource_type: i8 = 0, _,
         resource_name: String = String::new(), _,
@@ -57,20 +57,20 @@ message! {
     }
 }
 message! {
-    /// ACLs to make.
+    /// Creates ACLs.
     CreateAclsRequest of CreateAcls {
         creations: Vec<AclCreation> = Vec::new(), _,
     }
 }
 message! {
-    /// What became of one.
+    /// The result for one ACL.
     AclCreationResult {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
     }
 }
 message! {
-    /// What became of each.
+    /// The result for each ACL of the request.
     CreateAclsResponse of CreateAcls {
         throttle_time_ms: i32 = 0, _,
         results: Vec<AclCreationResult> = Vec::new(), _,
@@ -78,7 +78,7 @@ message! {
 }
 
 message! {
-    /// Which ACLs are to go.
+    /// A filter that selects the ACLs to delete.
     DeleteAclsFilter {
         resource_type_filter: i8 = 0, _,
         resource_name_filter: Option<String> = None, _,
@@ -90,7 +90,7 @@ message! {
     }
 }
 message! {
-    /// ACLs to delete.
+    /// Deletes the ACLs that match any of the filters.
     DeleteAclsRequest of DeleteAcls {
         filters: Vec<DeleteAclsFilter> = Vec::new(), _,
     }
@@ -110,7 +110,7 @@ message! {
     }
 }
 message! {
-    /// What became of a filter.
+    /// The result for one filter, with the ACLs that it matched.
     DeleteAclsFilterResult {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
@@ -118,7 +118,7 @@ message! {
     }
 }
 message! {
-    /// What became of each filter.
+    /// The result for each filter of the request.
     DeleteAclsResponse of DeleteAcls {
         throttle_time_ms: i32 = 0, _,
         filter_results: Vec<DeleteAclsFilterResult> = Vec::new(), _,
@@ -126,7 +126,8 @@ message! {
 }
 
 message! {
-    /// A part of an entity that quotas are asked for: match type 0 exact, 1 the default, 2 any.
+    /// A filter on one component of a quota entity. Match type 0 is an exact name, 1 the default
+    /// entity, and 2 any.
     QuotaComponent {
         entity_type: String = String::new(), _,
         match_type: i8 = 0, _,
@@ -134,14 +135,14 @@ message! {
     }
 }
 message! {
-    /// Which quotas are asked for (KIP-546).
+    /// Requests the client quotas that match a filter (KIP-546).
     DescribeClientQuotasRequest of DescribeClientQuotas {
         components: Vec<QuotaComponent> = Vec::new(), _,
         strict: bool = false, _,
     }
 }
 message! {
-    /// A part of an entity; null is the default.
+    /// One component of a quota entity. A null name means the default entity.
     QuotaEntity {
         entity_type: String = String::new(), _,
         entity_name: Option<String> = None, _,
@@ -162,7 +163,7 @@ message! {
     }
 }
 message! {
-    /// The quotas found.
+    /// The matching quotas.
     DescribeClientQuotasResponse of DescribeClientQuotas {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -216,13 +217,13 @@ message! {
     }
 }
 message! {
-    /// Whose credentials are asked for; null: everyone's (KIP-554).
+    /// Requests the SCRAM credentials of these users, or of all users if null (KIP-554).
     DescribeUserScramCredentialsRequest of DescribeUserScramCredentials {
         users: Option<Vec<ScramUser>> = None, _,
     }
 }
 message! {
-    /// How a user may authenticate.
+    /// The mechanism and iteration count of a SCRAM credential.
     ScramCredential {
         mechanism: i8 = 0, _,
         iterations: i32 = 0, _,
@@ -238,7 +239,7 @@ message! {
     }
 }
 message! {
-    /// Each user's.
+    /// The credentials of each user.
     DescribeUserScramCredentialsResponse of DescribeUserScramCredentials {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -248,14 +249,14 @@ message! {
 }
 
 message! {
-    /// A credential that is to go.
+    /// A SCRAM credential to delete.
     ScramDeletion {
         name: String = String::new(), _,
         mechanism: i8 = 0, _,
     }
 }
 message! {
-    /// A credential that a user is to have: the password is salted by whoever asks.
+    /// A SCRAM credential to create or replace. The client salts the password.
     ScramUpsertion {
         name: String = String::new(), _,
         mechanism: i8 = 0, _,
@@ -265,14 +266,14 @@ message! {
     }
 }
 message! {
-    /// Which credentials change (KIP-554).
+    /// Deletes, creates or replaces SCRAM credentials (KIP-554).
     AlterUserScramCredentialsRequest of AlterUserScramCredentials {
         deletions: Vec<ScramDeletion> = Vec::new(), _,
         upsertions: Vec<ScramUpsertion> = Vec::new(), _,
     }
 }
 message! {
-    /// What became of a user's.
+    /// The result for one user.
     AlteredScramUser {
         user: String = String::new(), _,
         error_code: i16 = 0, _,
@@ -280,7 +281,7 @@ message! {
     }
 }
 message! {
-    /// What became of each user's.
+    /// The result for each user of the request.
     AlterUserScramCredentialsResponse of AlterUserScramCredentials {
         throttle_time_ms: i32 = 0, _,
         results: Vec<AlteredScramUser> = Vec::new(), _,
@@ -288,26 +289,26 @@ message! {
 }
 
 message! {
-    /// How a client wants to authenticate.
+    /// Selects the SASL mechanism of a connection.
     SaslHandshakeRequest of SaslHandshake {
         mechanism: String = String::new(), _,
     }
 }
 message! {
-    /// Whether it may.
+    /// Whether the mechanism is accepted, and the enabled mechanisms.
     SaslHandshakeResponse of SaslHandshake {
         error_code: i16 = 0, _,
         mechanisms: Vec<String> = Vec::new(), _,
     }
 }
 message! {
-    /// A step of a mechanism.
+    /// One client message of the SASL exchange.
     SaslAuthenticateRequest of SaslAuthenticate {
         auth_bytes: Vec<u8> = Vec::new(), _,
     }
 }
 message! {
-    /// The answer to it.
+    /// One server message of the SASL exchange.
     SaslAuthenticateResponse of SaslAuthenticate {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,

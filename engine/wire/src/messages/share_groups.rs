@@ -1,4 +1,5 @@
-//! The messages of share groups (KIP-932): members, their records, and the offsets that tools ask for.
+//! The client messages of share groups (KIP-932): membership, fetching, acknowledgement and offset
+//! administration.
 
 use super::consumer_groups::{DescribedAssignment, TopicIdPartitions};
 use crate::message::{Message, TaggedFields};
@@ -7,7 +8,8 @@ use crate::{ApiKey, WireError};
 use model::TopicId;
 
 message! {
-    /// What a member says of itself; null where nothing changed. Epoch 0 joins, -1 leaves.
+    /// A member's heartbeat. A null field is unchanged since the last heartbeat. Epoch 0 joins, and
+    /// -1 leaves.
     ShareGroupHeartbeatRequest of ShareGroupHeartbeat {
         group_id: String = String::new(), _,
         member_id: String = String::new(), _,
@@ -17,14 +19,14 @@ message! {
     }
 }
 message! {
-    /// The partitions that a member is to fetch from; others may fetch from them as well.
+    /// The partitions assigned to a member. Other members may be assigned the same partitions.
     ShareGroupAssignment {
         topic_partitions: Vec<TopicIdPartitions> = Vec::new(), _,
     }
 }
 nullable!(ShareGroupAssignment);
 message! {
-    /// The member's epoch, when to come again, and its assignment if that changed.
+    /// The member's epoch, its heartbeat interval, and its assignment if that must be sent.
     ShareGroupHeartbeatResponse of ShareGroupHeartbeat {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -37,14 +39,14 @@ message! {
 }
 
 message! {
-    /// Share groups to show.
+    /// Requests the descriptions of share groups.
     ShareGroupDescribeRequest of ShareGroupDescribe {
         group_ids: Vec<String> = Vec::new(), _,
         include_authorized_operations: bool = false, _,
     }
 }
 message! {
-    /// A member, and what it is to fetch from.
+    /// A member of a share group and its assignment.
     DescribedShareMember {
         member_id: String = String::new(), _,
         rack_id: Option<String> = None, _,
@@ -56,7 +58,7 @@ message! {
     }
 }
 message! {
-    /// A group: how far it is, and its members.
+    /// A share group with its state, epochs and members.
     DescribedShareGroup {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
@@ -70,7 +72,7 @@ message! {
     }
 }
 message! {
-    /// Groups, in the order asked for.
+    /// The described groups, in request order.
     ShareGroupDescribeResponse of ShareGroupDescribe {
         throttle_time_ms: i32 = 0, _,
         groups: Vec<DescribedShareGroup> = Vec::new(), _,
@@ -78,8 +80,8 @@ message! {
 }
 
 message! {
-    /// Offsets that follow on each other, and what a member says of them: 0 there is none, 1 accept, 2 release, 3 reject,
-    /// 4 renew; once for all, or for each.
+    /// The acknowledgements for a range of offsets, with one type for the whole range or one per
+    /// offset. Type 0 is a gap, 1 accept, 2 release, 3 reject, and 4 renew.
     AcknowledgementBatch {
         first_offset: i64 = 0, _,
         last_offset: i64 = 0, _,
@@ -87,22 +89,23 @@ message! {
     }
 }
 message! {
-    /// A partition to fetch from, and what is said of its records.
+    /// A partition to fetch from, and the acknowledgements for its records.
     ShareFetchPartition {
         partition_index: i32 = 0, _,
         acknowledgement_batches: Vec<AcknowledgementBatch> = Vec::new(), _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     ShareFetchTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<ShareFetchPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Epoch 0 opens a session, -1 ends it. v2: how strictly `max_records` is meant (1: never more), and whether locks
-    /// are renewed (KIP-1206, KIP-1222).
+    /// Acquires and acknowledges records. Session epoch 0 opens a share session, and -1 closes it.
+    /// v2 adds the acquire mode, in which 1 makes `max_records` a strict limit, and lock renewal
+    /// (KIP-1206, KIP-1222).
     ShareFetchRequest of ShareFetch {
         group_id: Option<String> = None, _,
         member_id: Option<String> = None, _,
@@ -119,14 +122,14 @@ message! {
     }
 }
 message! {
-    /// Who leads a partition, where that is news.
+    /// The partition's current leader, if the client must switch to it.
     ShareLeader {
         leader_id: i32 = 0, _,
         leader_epoch: i32 = 0, _,
     }
 }
 message! {
-    /// Records that the member may work on now.
+    /// A range of records that the member has acquired, with their delivery count.
     AcquiredRecords {
         first_offset: i64 = 0, _,
         last_offset: i64 = 0, _,
@@ -134,7 +137,7 @@ message! {
     }
 }
 message! {
-    /// A partition: what became of the acknowledgements, and records.
+    /// One partition's acknowledgement result and acquired records.
     ShareFetchPartitionResponse {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -147,14 +150,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     ShareFetchTopicResponse {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<ShareFetchPartitionResponse> = Vec::new(), _,
     }
 }
 message! {
-    /// A broker that leads one of them.
+    /// The endpoint of a leader that the response names.
     ShareNodeEndpoint {
         node_id: i32 = 0, _,
         host: String = String::new(), _,
@@ -163,7 +166,7 @@ message! {
     }
 }
 message! {
-    /// How long the records are the member's, and what it gets.
+    /// The acquired records by topic, and the duration of their acquisition locks.
     ShareFetchResponse of ShareFetch {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -175,7 +178,7 @@ message! {
 }
 
 message! {
-    /// As `ShareFetchRequest`, without records to come.
+    /// Acknowledges records without fetching more.
     ShareAcknowledgeRequest of ShareAcknowledge {
         group_id: Option<String> = None, _,
         member_id: Option<String> = None, _,
@@ -185,7 +188,7 @@ message! {
     }
 }
 message! {
-    /// What became of the acknowledgements.
+    /// The result of the acknowledgements for one partition.
     ShareAcknowledgePartitionResponse {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -194,14 +197,14 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     ShareAcknowledgeTopicResponse {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<ShareAcknowledgePartitionResponse> = Vec::new(), _,
     }
 }
 message! {
-    /// v2: how long renewed locks last.
+    /// The results by topic. v2 adds the duration of renewed locks.
     ShareAcknowledgeResponse of ShareAcknowledge {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -213,29 +216,30 @@ message! {
 }
 
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     ShareOffsetsTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// A group, and which of its partitions; null: all.
+    /// A group and its requested topics. Null means all topics.
     ShareOffsetsGroup {
         group_id: String = String::new(), _,
         topics: Option<Vec<ShareOffsetsTopic>> = None, _,
     }
 }
 message! {
-    /// Where share groups are.
+    /// Requests the start offsets of share groups.
     DescribeShareGroupOffsetsRequest of DescribeShareGroupOffsets {
         groups: Vec<ShareOffsetsGroup> = Vec::new(), _,
-        // Weir's own; other brokers pass over it.
+        // An extension of Weir, which other brokers ignore.
         with_counts: bool = false, 1.. in 10_000,
     }
 }
 message! {
-    /// Everything below the start offset is done with; v1 adds how many records are not (KIP-1226).
+    /// A share-partition's start offset, below which all records are complete. v1 adds the lag,
+    /// which is the number of incomplete records (KIP-1226).
     ShareOffsetsPartition {
         partition_index: i32 = 0, _,
         start_offset: i64 = -1, _,
@@ -243,14 +247,15 @@ message! {
         lag: i64 = -1, 1..,
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
-        // Weir's own, to who asks `with_counts`: -1 where another broker leads the partition.
+        // Weir's own fields, set only with `with_counts`. They are -1 if another broker leads the
+        // partition.
         in_flight: i64 = -1, 1.. in 10_000,
         delivered: i64 = -1, 1.. in 10_001,
         rejected: i64 = -1, 1.. in 10_002,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The results for a topic's partitions.
     ShareOffsetsTopicResponse {
         topic_name: String = String::new(), _,
         topic_id: TopicId = TopicId::ZERO, _,
@@ -258,7 +263,7 @@ message! {
     }
 }
 message! {
-    /// A group's topics.
+    /// The results for one group.
     ShareOffsetsGroupResponse {
         group_id: String = String::new(), _,
         topics: Vec<ShareOffsetsTopicResponse> = Vec::new(), _,
@@ -267,7 +272,7 @@ message! {
     }
 }
 message! {
-    /// Groups, in the order asked for.
+    /// The results by group, in request order.
     DescribeShareGroupOffsetsResponse of DescribeShareGroupOffsets {
         throttle_time_ms: i32 = 0, _,
         groups: Vec<ShareOffsetsGroupResponse> = Vec::new(), _,
@@ -275,28 +280,28 @@ message! {
 }
 
 message! {
-    /// A partition, and where its group is to begin.
+    /// A partition and its new start offset.
     AlterShareOffsetsPartition {
         partition_index: i32 = 0, _,
         start_offset: i64 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The new start offsets of a topic's partitions.
     AlterShareOffsetsTopic {
         topic_name: String = String::new(), _,
         partitions: Vec<AlterShareOffsetsPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Lets a group without members begin elsewhere.
+    /// Resets the start offsets of an empty share group.
     AlterShareGroupOffsetsRequest of AlterShareGroupOffsets {
         group_id: String = String::new(), _,
         topics: Vec<AlterShareOffsetsTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// One partition's outcome.
+    /// The result for one partition.
     AlterShareOffsetsPartitionResponse {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -304,7 +309,7 @@ message! {
     }
 }
 message! {
-    /// A topic's outcomes.
+    /// The results for a topic's partitions.
     AlterShareOffsetsTopicResponse {
         topic_name: String = String::new(), _,
         topic_id: TopicId = TopicId::ZERO, _,
@@ -312,7 +317,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes.
+    /// The results by topic, or a top-level error.
     AlterShareGroupOffsetsResponse of AlterShareGroupOffsets {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -322,20 +327,20 @@ message! {
 }
 
 message! {
-    /// A topic that the group is to forget.
+    /// A topic whose share-partition state is to be deleted.
     DeleteShareOffsetsTopic {
         topic_name: String = String::new(), _,
     }
 }
 message! {
-    /// Lets a group without members forget topics.
+    /// Deletes an empty share group's state for these topics.
     DeleteShareGroupOffsetsRequest of DeleteShareGroupOffsets {
         group_id: String = String::new(), _,
         topics: Vec<DeleteShareOffsetsTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// One topic's outcome.
+    /// The result for one topic.
     DeleteShareOffsetsTopicResponse {
         topic_name: String = String::new(), _,
         topic_id: TopicId = TopicId::ZERO, _,
@@ -344,7 +349,7 @@ message! {
     }
 }
 message! {
-    /// Outcomes.
+    /// The results by topic, or a top-level error.
     DeleteShareGroupOffsetsResponse of DeleteShareGroupOffsets {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,

@@ -1,5 +1,5 @@
-//! The messages between brokers about what share groups have done (KIP-932): whoever leads a partition keeps it with the
-//! share coordinator.
+//! The inter-broker messages with which partition leaders and group coordinators read and write
+//! share-partition state at the share coordinator (KIP-932).
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
@@ -7,7 +7,8 @@ use crate::{ApiKey, WireError};
 use model::TopicId;
 
 message! {
-    /// A partition and where it begins; -1: not known yet.
+    /// A partition with its state epoch and start offset. An offset of -1 means that it is not
+    /// determined yet.
     InitializeStatePartition {
         partition: i32 = 0, _,
         state_epoch: i32 = 0, _,
@@ -15,21 +16,21 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The partitions of a topic to initialize.
     InitializeStateTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<InitializeStatePartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Begins states anew.
+    /// Creates or resets share-partition states.
     InitializeShareGroupStateRequest of InitializeShareGroupState {
         group_id: String = String::new(), _,
         topics: Vec<InitializeStateTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// One partition's outcome.
+    /// The result for one partition.
     ShareStatePartitionResult {
         partition: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -37,42 +38,43 @@ message! {
     }
 }
 message! {
-    /// A topic's outcomes.
+    /// The results for a topic's partitions.
     ShareStateTopicResult {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<ShareStatePartitionResult> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes.
+    /// The results by topic.
     InitializeShareGroupStateResponse of InitializeShareGroupState {
         results: Vec<ShareStateTopicResult> = Vec::new(), _,
     }
 }
 
 message! {
-    /// A partition, and the epoch of who leads it.
+    /// A partition and its current leader epoch.
     ReadStatePartition {
         partition: i32 = 0, _,
         leader_epoch: i32 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     ReadStateTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<ReadStatePartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Asks for states.
+    /// Reads share-partition states.
     ReadShareGroupStateRequest of ReadShareGroupState {
         group_id: String = String::new(), _,
         topics: Vec<ReadStateTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// Offsets that are equally far: 0 available, 2 acknowledged, 4 archived.
+    /// An inclusive range of offsets with the same delivery count and state: 0 is available, 2 is
+    /// acknowledged, and 4 is archived.
     ShareStateBatch {
         first_offset: i64 = 0, _,
         last_offset: i64 = 0, _,
@@ -81,7 +83,7 @@ message! {
     }
 }
 message! {
-    /// A state.
+    /// The state of one share-partition.
     ReadStatePartitionResult {
         partition: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -92,21 +94,22 @@ message! {
     }
 }
 message! {
-    /// A topic's states.
+    /// The states of a topic's partitions.
     ReadStateTopicResult {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<ReadStatePartitionResult> = Vec::new(), _,
     }
 }
 message! {
-    /// States.
+    /// The states by topic.
     ReadShareGroupStateResponse of ReadShareGroupState {
         results: Vec<ReadStateTopicResult> = Vec::new(), _,
     }
 }
 
 message! {
-    /// What changed of a state; a start of -1: not that. v1 adds how many offsets are done with (KIP-1226).
+    /// An update of one share-partition. A start offset of -1 leaves it unchanged. v1 adds the
+    /// number of completed offsets (KIP-1226).
     WriteStatePartition {
         partition: i32 = 0, _,
         state_epoch: i32 = 0, _,
@@ -117,62 +120,63 @@ message! {
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The updates for a topic's partitions.
     WriteStateTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<WriteStatePartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Keeps states.
+    /// Persists updates of share-partition states.
     WriteShareGroupStateRequest of WriteShareGroupState {
         group_id: String = String::new(), _,
         topics: Vec<WriteStateTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes.
+    /// The results by topic.
     WriteShareGroupStateResponse of WriteShareGroupState {
         results: Vec<ShareStateTopicResult> = Vec::new(), _,
     }
 }
 
 message! {
-    /// A partition.
+    /// A partition whose state is to be deleted.
     DeleteStatePartition {
         partition: i32 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The requested partitions of a topic.
     DeleteStateTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<DeleteStatePartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Forgets states.
+    /// Deletes share-partition states.
     DeleteShareGroupStateRequest of DeleteShareGroupState {
         group_id: String = String::new(), _,
         topics: Vec<DeleteStateTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// Outcomes.
+    /// The results by topic.
     DeleteShareGroupStateResponse of DeleteShareGroupState {
         results: Vec<ShareStateTopicResult> = Vec::new(), _,
     }
 }
 
 message! {
-    /// Asks where states begin.
+    /// Reads the start offsets and epochs of share-partitions, without their batches.
     ReadShareGroupStateSummaryRequest of ReadShareGroupStateSummary {
         group_id: String = String::new(), _,
         topics: Vec<ReadStateTopic> = Vec::new(), _,
     }
 }
 message! {
-    /// Where a state begins; v1 adds how many offsets behind that are done with.
+    /// The start offset and epochs of one share-partition. v1 adds the number of completed offsets
+    /// at or above the start offset.
     StateSummaryPartition {
         partition: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -184,14 +188,14 @@ message! {
     }
 }
 message! {
-    /// A topic's states.
+    /// The summaries of a topic's partitions.
     StateSummaryTopic {
         topic_id: TopicId = TopicId::ZERO, _,
         partitions: Vec<StateSummaryPartition> = Vec::new(), _,
     }
 }
 message! {
-    /// Where states begin.
+    /// The summaries by topic.
     ReadShareGroupStateSummaryResponse of ReadShareGroupStateSummary {
         results: Vec<StateSummaryTopic> = Vec::new(), _,
     }

@@ -1,18 +1,20 @@
-//! The messages of streams groups (KIP-1071): instances of an application of Kafka Streams, and the tasks that they share.
+//! The messages of streams groups (KIP-1071), which distribute the tasks of a Kafka Streams
+//! application among its members.
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
 use crate::{ApiKey, WireError};
 
 message! {
-    /// A setting of a topic, or a tag of a client.
+    /// A topic config or a client tag.
     KeyValue {
         key: String = String::new(), _,
         value: String = String::new(), _,
     }
 }
 message! {
-    /// A topic that the application has for itself. 0 partitions, or 0 or -1 replicas: as many as the broker finds right.
+    /// A changelog or repartition topic. A partition count of 0, or a replication factor of 0 or
+    /// -1, leaves the choice to the broker.
     InternalTopic {
         name: String = String::new(), _,
         partitions: i32 = 0, _,
@@ -21,7 +23,8 @@ message! {
     }
 }
 message! {
-    /// Topics of a subtopology, by their places in its lists, that are to have equally many partitions.
+    /// Topics that must have the same partition count, given as indexes into the subtopology's
+    /// lists.
     CopartitionGroup {
         source_topics: Vec<i16> = Vec::new(), _,
         source_topic_regex: Vec<i16> = Vec::new(), _,
@@ -29,7 +32,7 @@ message! {
     }
 }
 message! {
-    /// A part of the application that works by itself: what it reads, what it writes to be read by others, its state.
+    /// An independent part of a topology, with its source, changelog and repartition topics.
     Subtopology {
         subtopology_id: String = String::new(), _,
         source_topics: Vec<String> = Vec::new(), _,
@@ -41,7 +44,7 @@ message! {
     }
 }
 message! {
-    /// All of the application, with the epoch that says which of two is newer.
+    /// The topology of an application. A higher epoch marks a newer topology.
     Topology {
         epoch: i32 = 0, _,
         subtopologies: Vec<Subtopology> = Vec::new(), _,
@@ -49,14 +52,14 @@ message! {
 }
 nullable!(Topology);
 message! {
-    /// Tasks of a subtopology: the partitions that they read.
+    /// Tasks of one subtopology, identified by partition.
     TaskIds {
         subtopology_id: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// Where a client answers questions about its state.
+    /// The endpoint at which a client serves interactive queries.
     UserEndpoint {
         host: String = String::new(), _,
         port: u16 = 0, _,
@@ -64,7 +67,7 @@ message! {
 }
 nullable!(UserEndpoint);
 message! {
-    /// How far the state of a task is: the sum of the offsets of its changelogs.
+    /// The progress of a task's state: the sum of its changelog offsets.
     TaskOffset {
         subtopology_id: String = String::new(), _,
         partition: i32 = 0, _,
@@ -72,7 +75,8 @@ message! {
     }
 }
 message! {
-    /// What a member says of itself; null where nothing changed. Epoch 0 joins, -1 leaves. v1 knows more answers.
+    /// A member's heartbeat. A null field is unchanged since the last heartbeat. Epoch 0 joins, and
+    /// -1 leaves. v1 differs only in its response.
     StreamsGroupHeartbeatRequest of StreamsGroupHeartbeat {
         group_id: String = String::new(), _,
         member_id: String = String::new(), _,
@@ -94,21 +98,21 @@ message! {
     }
 }
 message! {
-    /// Something that keeps the group from its work, or a member is to know.
+    /// A condition that the coordinator reports to a member, such as missing topics.
     StreamsGroupStatus {
         status_code: i8 = 0, _,
         status_detail: String = String::new(), _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// A topic name and some of its partitions.
     TopicNamePartitions {
         topic: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// Which partitions' state a client can be asked about.
+    /// The partitions whose state can be queried at an endpoint.
     EndpointToPartitions {
         user_endpoint: UserEndpoint = UserEndpoint::default(), _,
         active_partitions: Vec<TopicNamePartitions> = Vec::new(), _,
@@ -116,7 +120,8 @@ message! {
     }
 }
 message! {
-    /// The member's epoch, when to come again, and its tasks if they changed. v1 tells the acceptable lag in 64 bits.
+    /// The member's epoch, its heartbeat interval, and its tasks if they must be sent. v1 widens
+    /// the acceptable recovery lag to 64 bits.
     StreamsGroupHeartbeatResponse of StreamsGroupHeartbeat {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -138,14 +143,14 @@ message! {
 }
 
 message! {
-    /// Streams groups to show.
+    /// Requests the descriptions of streams groups.
     StreamsGroupDescribeRequest of StreamsGroupDescribe {
         group_ids: Vec<String> = Vec::new(), _,
         include_authorized_operations: bool = false, _,
     }
 }
 message! {
-    /// A part of the application, as tools show it.
+    /// A subtopology of a described group.
     DescribedSubtopology {
         subtopology_id: String = String::new(), _,
         source_topics: Vec<String> = Vec::new(), _,
@@ -155,7 +160,7 @@ message! {
     }
 }
 message! {
-    /// All of the application, as tools show it.
+    /// The topology of a described group.
     DescribedTopology {
         epoch: i32 = 0, _,
         subtopologies: Option<Vec<DescribedSubtopology>> = None, _,
@@ -163,7 +168,7 @@ message! {
 }
 nullable!(DescribedTopology);
 message! {
-    /// The tasks of a member.
+    /// A member's tasks, by role.
     DescribedTasks {
         active_tasks: Vec<TaskIds> = Vec::new(), _,
         standby_tasks: Vec<TaskIds> = Vec::new(), _,
@@ -171,7 +176,7 @@ message! {
     }
 }
 message! {
-    /// A member: what it said of itself, what it has, and what it is to have.
+    /// A member of a streams group, with its metadata and its current and target assignments.
     DescribedStreamsMember {
         member_id: String = String::new(), _,
         member_epoch: i32 = 0, _,
@@ -191,7 +196,7 @@ message! {
     }
 }
 message! {
-    /// A group: how far it is, its application and its members.
+    /// A streams group with its state, epochs, topology and members.
     DescribedStreamsGroup {
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
@@ -205,7 +210,7 @@ message! {
     }
 }
 message! {
-    /// Groups, in the order asked for.
+    /// The described groups, in request order.
     StreamsGroupDescribeResponse of StreamsGroupDescribe {
         throttle_time_ms: i32 = 0, _,
         groups: Vec<DescribedStreamsGroup> = Vec::new(), _,
@@ -215,7 +220,7 @@ message! {
 macro_rules! with_topics {
     ($($part:ty),*) => {$(
         impl $part {
-            /// All that it reads and writes, by name.
+            /// The names of all source, changelog and repartition topics of the subtopology.
             pub fn topics(&self) -> impl Iterator<Item = &String> {
                 let own = self.state_changelog_topics.iter().chain(&self.repartition_source_topics);
                 let named = self.source_topics.iter().chain(&self.repartition_sink_topics);

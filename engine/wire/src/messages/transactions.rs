@@ -1,4 +1,4 @@
-//! Idempotent producers and transactions (KIP-98, KIP-360, KIP-447, KIP-890).
+//! The messages of idempotent producers and transactions (KIP-98, KIP-360, KIP-447, KIP-890).
 
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
@@ -6,7 +6,8 @@ use crate::{ApiKey, WireError};
 use model::{ErrorCode, LeaderEpoch};
 
 message! {
-    /// v3 on: with what the client has, for another epoch of it (KIP-360); v4 on: PRODUCER_FENCED.
+    /// Requests a producer id and epoch. From v3, a producer can send its current ones to get an
+    /// epoch bump (KIP-360). v4 adds `PRODUCER_FENCED`.
     InitProducerIdRequest of InitProducerId {
         transactional_id: Option<String> = None, _,
         transaction_timeout_ms: i32 = 0, _,
@@ -15,7 +16,7 @@ message! {
     }
 }
 message! {
-    /// Who the client is from now on.
+    /// The producer id and epoch that the client must use.
     InitProducerIdResponse of InitProducerId {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -24,14 +25,15 @@ message! {
     }
 }
 message! {
-    /// Partitions of a topic that join a transaction.
+    /// The partitions of a topic to add to a transaction.
     AddPartitionsToTxnTopic {
         name: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// What a leader asks of a coordinator: whether partitions are in a transaction, or that they join it (KIP-890).
+    /// One transaction in a partition leader's request to add partitions, or only to verify that
+    /// they were added (KIP-890).
     AddPartitionsToTxnTransaction {
         transactional_id: String = String::new(), _,
         producer_id: i64 = 0, _,
@@ -41,7 +43,8 @@ message! {
     }
 }
 message! {
-    /// v2 on: PRODUCER_FENCED. v4 on is between brokers: several transactions.
+    /// Adds partitions to a transaction. v2 adds `PRODUCER_FENCED`. From v4, only brokers send it,
+    /// and it can batch several transactions.
     AddPartitionsToTxnRequest of AddPartitionsToTxn {
         transactions: Vec<AddPartitionsToTxnTransaction> = Vec::new(), 4..,
         transactional_id: String = String::new(), 0..=3,
@@ -51,21 +54,21 @@ message! {
     }
 }
 message! {
-    /// An error per partition.
+    /// The error code of one partition.
     PartitionError {
         partition_index: i32 = 0, _,
         error_code: i16 = 0, _,
     }
 }
 message! {
-    /// A topic's partitions.
+    /// The error codes of a topic's partitions.
     TopicErrors {
         name: String = String::new(), _,
         partitions: Vec<PartitionError> = Vec::new(), _,
     }
 }
 impl TopicErrors {
-    /// An error, or none, for each of these partitions.
+    /// Builds the entry from pairs of partition index and error code.
     #[must_use]
     pub fn new(name: &str, errors: impl Iterator<Item = (i32, ErrorCode)>) -> Self {
         let error = |(partition_index, error): (i32, ErrorCode)| PartitionError {
@@ -77,14 +80,14 @@ impl TopicErrors {
 }
 
 message! {
-    /// What became of the partitions of a transaction.
+    /// The results for the partitions of one transaction.
     AddPartitionsToTxnResult {
         transactional_id: String = String::new(), _,
         topics: Vec<TopicErrors> = Vec::new(), _,
     }
 }
 message! {
-    /// An error per partition; v4 on per transaction.
+    /// The error code of each partition, grouped by transaction from v4.
     AddPartitionsToTxnResponse of AddPartitionsToTxn {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, 4..,
@@ -93,7 +96,7 @@ message! {
     }
 }
 message! {
-    /// A group's offsets join a transaction.
+    /// Adds a group's partition of `__consumer_offsets` to a transaction.
     AddOffsetsToTxnRequest of AddOffsetsToTxn {
         transactional_id: String = String::new(), _,
         producer_id: i64 = 0, _,
@@ -102,14 +105,15 @@ message! {
     }
 }
 message! {
-    /// One error for all.
+    /// The result of adding the offsets partition.
     AddOffsetsToTxnResponse of AddOffsetsToTxn {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
     }
 }
 message! {
-    /// v5 on the epoch changes with each transaction (KIP-890).
+    /// Commits or aborts a transaction. From v5, each transaction bumps the producer epoch
+    /// (KIP-890).
     EndTxnRequest of EndTxn {
         transactional_id: String = String::new(), _,
         producer_id: i64 = 0, _,
@@ -118,7 +122,7 @@ message! {
     }
 }
 message! {
-    /// v5 on: who the client is from now on.
+    /// The result and, from v5, the producer id and epoch that the client must use next.
     EndTxnResponse of EndTxn {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
@@ -140,33 +144,34 @@ message! {
     }
 }
 message! {
-    /// Where to write it.
+    /// The partitions of a topic that get the marker.
     WritableTxnMarkerTopic {
         name: String = String::new(), _,
         partition_indexes: Vec<i32> = Vec::new(), _,
     }
 }
 message! {
-    /// Between brokers, and for an operator who ends a hanging transaction (KIP-664).
+    /// Writes transaction markers. Coordinators send it, and so do operators who abort a hanging
+    /// transaction (KIP-664).
     WriteTxnMarkersRequest of WriteTxnMarkers {
         markers: Vec<WritableTxnMarker> = Vec::new(), _,
     }
 }
 message! {
-    /// What became of a producer's marker.
+    /// The results for one producer's marker.
     WritableTxnMarkerResult {
         producer_id: i64 = 0, _,
         topics: Vec<TopicErrors> = Vec::new(), _,
     }
 }
 message! {
-    /// An error per producer and partition.
+    /// The error code of each partition, by producer.
     WriteTxnMarkersResponse of WriteTxnMarkers {
         markers: Vec<WritableTxnMarkerResult> = Vec::new(), _,
     }
 }
 message! {
-    /// An offset that is committed with a transaction.
+    /// An offset to commit in a transaction.
     TxnOffsetCommitPartition {
         partition_index: i32 = 0, _,
         committed_offset: i64 = 0, _,
@@ -182,8 +187,8 @@ message! {
     }
 }
 message! {
-    /// v2 leader epochs, v3 who in the group commits (KIP-447), v5 the offsets join the transaction
-    /// by this (KIP-890).
+    /// Commits offsets in a transaction. v2 adds leader epochs, and v3 the group member's identity
+    /// (KIP-447). From v5, it implicitly adds the offsets partition to the transaction (KIP-890).
     TxnOffsetCommitRequest of TxnOffsetCommit {
         transactional_id: String = String::new(), _,
         group_id: String = String::new(), _,
@@ -196,7 +201,7 @@ message! {
     }
 }
 message! {
-    /// An error per partition.
+    /// The error code of each partition, by topic.
     TxnOffsetCommitResponse of TxnOffsetCommit {
         throttle_time_ms: i32 = 0, _,
         topics: Vec<TopicErrors> = Vec::new(), _,

@@ -152,7 +152,7 @@ pub(super) fn no_rate_meets(args: &PlanArgs, steps: &[Step]) -> Failure {
         None => "the cluster sustained none of them; see the reports of the runs".to_owned(),
     };
     let why = format!("no measured rate meets --objective {}: {reason}", args.objective);
-    Failure { ending: ExitStatus::ObjectiveMissed, why }
+    Failure { status: ExitStatus::ObjectiveMissed, message: why }
 }
 
 /// Loads an external cluster until its CPU time per record is level, and returns whether it is.
@@ -186,7 +186,7 @@ fn step_of(rate: f64, result: &RunResult) -> Step {
         rate,
         // With too few records for a p99, the maximum is its upper bound.
         end_to_end_p99_ms: latency.p99_ms.or((latency.count > 0).then_some(latency.max_ms)),
-        is_sustained: search::judge(result).0 == TrialOutcome::Pass,
+        is_sustained: search::evaluate_trial(result).0 == TrialOutcome::Pass,
         is_own_limit: result.own_limit.is_some() || latency.is_spoiled("p99"),
         utilization: result
             .resources

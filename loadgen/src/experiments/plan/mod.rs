@@ -57,7 +57,7 @@ pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<ExitStat
     // Prometheus comes first, so that a wrong selector does not waste a measurement.
     let production = production::query(&args, clock::unix_ms() / 1000).await;
     let production = production.map_err(Failure::unreachable)?;
-    let output = Output::make(args.run.output.as_deref(), "plan")?;
+    let output = Output::create(args.run.output.as_deref(), "plan")?;
     let mut measured = match measured {
         Some(measured) => measured,
         None => {

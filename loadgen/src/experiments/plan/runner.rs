@@ -39,7 +39,7 @@ pub(super) async fn external_brokers(run: &Args) -> Result<Option<u32>, Failure>
     let Some(servers) = &run.bootstrap_server else { return Ok(None) };
     let (mut connection, _) = bootstrap(servers, &run.client()).await?;
     let request = DescribeClusterRequest::default();
-    let response = connection.ask::<_, DescribeClusterResponse>(&request).await;
+    let response = connection.request::<_, DescribeClusterResponse>(&request).await;
     let brokers = response.map_or(1, |response| response.brokers.len().max(1));
     let pids = run.broker_pids();
     if let Some(pid) = pids.iter().find(|pid| runtime::process::usage(**pid).is_none()) {
@@ -97,19 +97,19 @@ impl<'r> Runner<'r> {
         // Runs differ in partitions and replication factor, so each needs its own topic.
         run.topic = run.topic.map(|topic| format!("{topic}-{number:02}"));
         change(&mut run);
-        let dir = self.output.part(&format!("{number:02}-{}", name.replace(' ', "-")))?;
+        let dir = self.output.subdirectory(&format!("{number:02}-{}", name.replace(' ', "-")))?;
         let result = match &self.shared {
             Some(target) => execute(&run, target, self.session, &dir).await?,
             None => execute(&run, &Target::of(&run)?, self.session, &dir).await?,
         };
         if self.session.is_interrupted() {
             let why = "interrupted before the plan was complete".to_owned();
-            return Err(Failure { ending: ExitStatus::Interrupted, why });
+            return Err(Failure { status: ExitStatus::Interrupted, message: why });
         }
-        let ending = ExitStatus::of(result.exit_code);
+        let ending = ExitStatus::from_code(result.exit_code);
         if matches!(ending, ExitStatus::RecordsLostOrRepeated | ExitStatus::OwnFailure) {
             let why = format!("the run \"{name}\" failed; see {}/report.html", dir.display());
-            return Err(Failure { ending, why });
+            return Err(Failure { status: ending, message: why });
         }
         if !self.base.quiet {
             print_progress(name, &result);

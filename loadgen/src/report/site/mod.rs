@@ -55,7 +55,7 @@ pub(crate) fn run(args: &SiteArgs) -> Result<ExitStatus, Failure> {
     write(&args.dir, "index.html", &page(&inventory))?;
     let results = counted(inventory.count() as f64, "result");
     print_line(&format!("{results}: {}/index.html", args.dir.display()));
-    Ok(ExitStatus::Fine)
+    Ok(ExitStatus::Success)
 }
 
 fn page(inventory: &Inventory) -> String {

@@ -1,16 +1,17 @@
-//! Watches a run from the main thread: the series, the heat map, the histogram logs, usage at the
-//! window's edges, and a line a second for whoever looks on.
+//! Monitors a run from the main thread. It records the time series, the heat map, the histogram
+//! logs and the resource usage at both ends of the measurement, and prints a progress line every
+//! second.
 
 mod timeline;
 
 use crate::histogram::Latency;
 use crate::load::schedule::Plan;
 use crate::options::args::Args;
-use crate::report::output::Growing;
+use crate::report::output::AppendFile;
 use crate::run::broker_stages::StageCounts;
 use crate::run::lag::LagSampler;
 use crate::run::metrics_server::MetricsServer;
-use crate::run::screen::{Screen, Seen};
+use crate::run::screen::{DashboardData, Screen};
 use crate::run::target::Target;
 use crate::run::warmup::{Second, has_settled};
 use crate::verdict::result::{Heat, Sample, StageFound};
@@ -29,10 +30,10 @@ use timeline::{Period, Timeline};
 /// report every 100 ms.
 const COLLECTION_DELAY: Duration = Duration::from_millis(150);
 const COLLECTION_DELAY_AGENTS: Duration = Duration::from_millis(400);
-/// How often acknowledgements are counted, to see when there were none.
+/// The interval at which acknowledgements are counted in a run with faults, to time the recovery.
 const OUTAGE_STEP: Duration = Duration::from_millis(10);
 
-/// CPU within the window, and memory at its end.
+/// The CPU time and disk writes during the measurement, and the peak memory at its end.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct UsageSpan {
     pub(crate) user_s: f64,
@@ -56,7 +57,7 @@ impl UsageSpan {
     }
 }
 
-type Taken = (Usage, Option<Usage>, (u64, u64));
+type UsageSnapshot = (Usage, Option<Usage>, (u64, u64));
 
 /// A second that has ended and waits for the workers' histograms.
 struct Pending {
@@ -67,7 +68,7 @@ struct Pending {
     due: Nanos,
 }
 
-/// The watch over one run.
+/// Collects the per-second samples and the resource usage of one run.
 pub(crate) struct Monitor<'t> {
     args: Args,
     plan: Option<Arc<Plan>>,
@@ -83,29 +84,31 @@ pub(crate) struct Monitor<'t> {
     timeline: Timeline,
     /// The heat map, once `finish` was called.
     pub(crate) heat: Heat,
-    /// When acknowledgements went on, so far as was looked: (second, count).
+    /// The cumulative acknowledgements as (second, count) pairs. Recorded only in a run with
+    /// faults.
     pub(crate) acked_at: Vec<(f64, u64)>,
-    /// Seconds of a warm-up that ends when all has settled.
+    /// The seconds of an automatic warm-up so far.
     settling: Vec<Second>,
-    /// The series as it grows: what a killed loadgen leaves.
-    kept: Growing,
-    /// What is told while it goes on.
-    exposed: MetricsServer,
-    opened: Option<Taken>,
+    /// The file `series.jsonl`. It grows every second, so that a killed loadgen leaves its samples
+    /// behind.
+    series_file: AppendFile,
+    /// Serves the Prometheus metrics during the run.
+    metrics_server: MetricsServer,
+    opened: Option<UsageSnapshot>,
     closed: bool,
     pub(crate) own: UsageSpan,
     pub(crate) broker: Option<UsageSpan>,
     pub(crate) stolen: f64,
-    stages: Asked,
-    /// What the broker told of its stages, in the measured time.
+    stages: StageScrape,
+    /// The latencies of the broker's request stages during the measurement.
     pub(crate) broker_stages: Vec<StageFound>,
     pub(crate) notes: Vec<String>,
     terminal: bool,
     screen: Option<Screen>,
 }
 
-/// How far the broker was asked for its stages.
-enum Asked {
+/// The progress of the two scrapes of the broker's stage histograms.
+enum StageScrape {
     NotYet,
     Once(String, StageCounts),
     Done,
@@ -137,14 +140,14 @@ impl<'t> Monitor<'t> {
             timeline: Timeline::new(dir),
             acked_at: Vec::new(),
             settling: Vec::new(),
-            kept: Growing::new(dir.join("series.jsonl")),
-            exposed,
+            series_file: AppendFile::new(dir.join("series.jsonl")),
+            metrics_server: exposed,
             opened: None,
             closed: false,
             own: UsageSpan::default(),
             broker: None,
             stolen: 0.0,
-            stages: Asked::NotYet,
+            stages: StageScrape::NotYet,
             broker_stages: Vec::new(),
             notes: Vec::new(),
             terminal: std::io::stderr().is_terminal(),
@@ -161,7 +164,7 @@ impl<'t> Monitor<'t> {
         at
     }
 
-    fn take(&self) -> Taken {
+    fn take(&self) -> UsageSnapshot {
         let mut own = process::usage(std::process::id()).unwrap_or_default();
         let [user_s, system_s] =
             self.progress.agents_cpu_us.each_ref().map(|us| us.load(Relaxed) as f64 / 1e6);
@@ -189,7 +192,8 @@ impl<'t> Monitor<'t> {
         self.heat = std::mem::take(&mut self.timeline.heat);
     }
 
-    /// Ends a warm-up that has settled, or has taken as long as it may: what is measured then.
+    /// Ends an automatic warm-up that has stabilized or reached its time limit, and returns the
+    /// final measurement window.
     pub(crate) fn settled(&mut self) -> Option<Window> {
         if !self.progress.is_settling() {
             return None;
@@ -205,7 +209,7 @@ impl<'t> Monitor<'t> {
                 self.args.warmup.longest().as_secs()
             ));
         } else {
-            // It begins with a whole second, and late enough that nothing of it was counted yet.
+            // Start at a whole second that is late enough that none of its records was counted yet.
             let start = self.next + INTERVAL;
             let by_s = self.window.start().since(start) as f64 / 1e9;
             let end = start + Duration::from_secs_f64(self.window.seconds());
@@ -218,7 +222,7 @@ impl<'t> Monitor<'t> {
         Some(self.window)
     }
 
-    /// Keeps what tells whether all has settled.
+    /// Records one second of the warm-up for the stability check.
     fn take_second(&mut self, sample: &Sample) {
         const KEPT_UP: f64 = 0.95;
         let groups = match self.args.consumer_count() {
@@ -234,7 +238,8 @@ impl<'t> Monitor<'t> {
         });
     }
 
-    /// Looks; once a second it adds to the series. `lag` is away while it is being asked.
+    /// Polls the run's progress, and adds a sample to the series once a second. `lag` is `None`
+    /// while a lag sample is in progress.
     pub(crate) fn tick(&mut self, received: &Receiver<Interval>, lag: &Option<LagSampler>) {
         let now = clock::now();
         if self.opened.is_none() && now >= self.window.start() {
@@ -316,22 +321,22 @@ impl<'t> Monitor<'t> {
         self.keep(sample, counts);
     }
 
-    /// Tells a second to who asks, and keeps it.
+    /// Adds a sample to the metrics server, `series.jsonl` and the series.
     fn keep(&mut self, sample: Sample, [sent, acked, consumed]: [u64; 3]) {
         let counts = [sent, acked, consumed, sample.failed];
-        self.exposed.update(&sample, counts, &self.timeline.produce, &self.timeline.e2e);
-        let mut line = serde_json::to_vec(&sample).expect("a value becomes text");
+        self.metrics_server.update(&sample, counts, &self.timeline.produce, &self.timeline.e2e);
+        let mut line = serde_json::to_vec(&sample).expect("samples are serializable");
         line.push(b'\n');
-        self.kept.append(&line);
+        self.series_file.append(&line);
         self.samples.push(sample);
     }
 
-    /// Files that are not complete, and why.
-    pub(crate) fn missing(&self) -> impl Iterator<Item = &String> {
-        self.timeline.files().chain([&self.kept]).filter_map(Growing::error)
+    /// The write errors of the files that are incomplete.
+    pub(crate) fn write_errors(&self) -> impl Iterator<Item = &String> {
+        self.timeline.files().chain([&self.series_file]).filter_map(AppendFile::error)
     }
 
-    /// One line: over the last one in a terminal, else under it.
+    /// Shows the progress. In a terminal, each line overwrites the previous one.
     fn show(&mut self, sample: &Sample) {
         let phase = match sample.at_s {
             at if at < 0.0 => "warm-up",
@@ -343,7 +348,7 @@ impl<'t> Monitor<'t> {
                 "drain" => 0.0,
                 _ => self.window.seconds() - sample.at_s,
             };
-            screen.show(&Seen {
+            screen.show(&DashboardData {
                 phase,
                 left_s: Some(left_s).filter(|_| !self.progress.is_settling()),
                 sample,
@@ -379,35 +384,36 @@ impl<'t> Monitor<'t> {
         };
     }
 
-    /// Asks the broker for its stages when the window opens and when it closes.
-    pub(crate) async fn ask_stages(&mut self) {
+    /// Scrapes the broker's stage histograms once at the start and once at the end of the
+    /// measurement.
+    pub(crate) async fn scrape_stages(&mut self) {
         let Some(address) = self.target.metrics() else { return };
         let is_due = match self.stages {
-            Asked::NotYet => self.opened.is_some(),
-            Asked::Once(..) => self.closed,
-            Asked::Done => false,
+            StageScrape::NotYet => self.opened.is_some(),
+            StageScrape::Once(..) => self.closed,
+            StageScrape::Done => false,
         };
         if !is_due {
             return;
         }
-        let told = StageCounts::read(&address).await;
-        let before = std::mem::replace(&mut self.stages, Asked::Done);
-        match (told, before) {
-            (Ok(first), Asked::NotYet) => self.stages = Asked::Once(address, first),
-            (Ok(last), Asked::Once(then, first)) => match last.since(&first) {
+        let scraped = StageCounts::read(&address).await;
+        let before = std::mem::replace(&mut self.stages, StageScrape::Done);
+        match (scraped, before) {
+            (Ok(first), StageScrape::NotYet) => self.stages = StageScrape::Once(address, first),
+            (Ok(last), StageScrape::Once(then, first)) => match last.since(&first) {
                 Some(found) if then == address => self.broker_stages = found,
                 _ => self.notes.push(
                     "broker stage latencies are unavailable because the broker restarted".into(),
                 ),
             },
-            (Ok(_), Asked::Done) => {}
+            (Ok(_), StageScrape::Done) => {}
             (Err(why), _) => {
                 self.notes.push(format!("broker stage latencies are unavailable: {why}"))
             }
         }
     }
 
-    /// Takes the usage at the end of the window, once.
+    /// Records the resource usage at the end of the measurement. Later calls have no effect.
     pub(crate) fn close(&mut self) {
         if std::mem::replace(&mut self.closed, true) {
             return;
@@ -430,7 +436,8 @@ impl Drop for Monitor<'_> {
     }
 }
 
-/// The first whole second of the measured time after `now`: what is told by the second begins and ends with one.
+/// The first whole second after `now`, counted from the start of the measurement. Per-second
+/// samples are aligned to these times.
 fn next_second(now: Nanos, start: Nanos) -> Nanos {
     let interval = INTERVAL.as_nanos() as i128;
     let passed = (i128::from(now.0) - i128::from(start.0)).div_euclid(interval);
@@ -442,7 +449,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_whole_ones_of_the_measured_time() {
+    fn next_second_is_aligned_to_the_measurement_start() {
         let second = 1_000_000_000;
         for (now, start, next) in [
             (0, 5 * second + 7, second / second * 7),

@@ -4,7 +4,7 @@
 //! in its own second however late its histogram arrives within the collection delay.
 
 use crate::histogram::Latency;
-use crate::report::output::Growing;
+use crate::report::output::AppendFile;
 use crate::verdict::result::Heat;
 use crate::workers::progress::{Interval, Kind};
 use hdrhistogram::serialization::V2DeflateSerializer;
@@ -90,20 +90,20 @@ impl Timeline {
         all
     }
 
-    pub(super) fn files(&self) -> impl Iterator<Item = &Growing> {
+    pub(super) fn files(&self) -> impl Iterator<Item = &AppendFile> {
         self.logs.iter().map(|log| &log.file)
     }
 }
 
 /// One histogram per second, in the format that HdrHistogram's tools read.
 struct IntervalLog {
-    file: Growing,
+    file: AppendFile,
     has_header: bool,
 }
 
 impl IntervalLog {
     fn new(path: PathBuf) -> Self {
-        Self { file: Growing::new(path), has_header: false }
+        Self { file: AppendFile::new(path), has_header: false }
     }
 
     fn write(&mut self, latency: &Latency, Period { origin, from, to }: Period) {
@@ -119,7 +119,7 @@ impl IntervalLog {
             entry.extend_from_slice(LEGEND.as_bytes());
         }
         let mut writer = IntervalLogWriterBuilder::new();
-        // Values are nanoseconds; the tools show and expect maxima in milliseconds.
+        // Values are in nanoseconds, but HdrHistogram's tools expect the maxima in milliseconds.
         writer.with_max_value_divisor(1e6);
         if let Ok(mut log) = writer.begin_log_with(&mut entry, &mut serializer) {
             let [at, length] = [from.since(origin), to.since(from)].map(Duration::from_nanos);

@@ -1,6 +1,6 @@
 //! Decides from a produce response whether each batch is acknowledged, retried or failed.
 
-use super::{BatchSender, Lane, Link, REST};
+use super::{BatchSender, Lane, Link, PARTITION_BACKOFF};
 use crate::histogram::Run;
 use crate::verdict::error_codes::RETRIED;
 use crate::workers::batches::SealedBatch;
@@ -42,14 +42,14 @@ impl BatchSender {
         }
         let (slot, opened) = (batch.slot, batch.opened);
         let queue = &mut self.queues.borrow_mut()[slot];
-        queue.backoff_until = clock::now() + REST;
+        queue.backoff_until = clock::now() + PARTITION_BACKOFF;
         queue.requeue(batch);
         self.list(slot, queue, opened);
     }
 
     /// Records how long a completed batch waited. An outage is the longest wait of any partition.
     fn note_stall(&self, batch: &SealedBatch, now: Nanos, is_acknowledged: bool) {
-        let mut all = self.owed.borrow_mut();
+        let mut all = self.stall_trackers.borrow_mut();
         let Some(owed) = all.get_mut(batch.slot) else { return };
         let start = self.producer.progress.window().start();
         let seconds = |at: Nanos| (at.0 as f64 - start.0 as f64) / 1e9;
@@ -70,12 +70,12 @@ impl BatchSender {
         let records = batch.planned.len() as u64;
         let mut outcome = self.outcome.borrow_mut();
         outcome.count(why.to_owned(), records);
-        self.is_doomed.set(true);
+        self.must_abort.set(true);
         let window = self.producer.progress.window();
         for planned in batch.planned.iter().filter(|at| window.contains(**at)) {
             outcome.failed += 1;
             // The record was never acknowledged, so its latency is a lower bound.
-            outcome.ack_interval.record_open(now.since(*planned), 1);
+            outcome.ack_interval.record_lower_bound(now.since(*planned), 1);
         }
         outcome.sequences[batch.slot].failed.push(batch.span());
         drop(outcome);
@@ -84,7 +84,7 @@ impl BatchSender {
     }
 
     fn recycle(&self, mut batch: SealedBatch) {
-        if let Some(sent) = self.unanswered.borrow_mut().get_mut(batch.slot) {
+        if let Some(sent) = self.in_flight_windows.borrow_mut().get_mut(batch.slot) {
             sent.end(batch.first_sequence);
         }
         self.buffered_bytes.set(self.buffered_bytes.get() - batch.bytes.len() as u64);

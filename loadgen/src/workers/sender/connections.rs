@@ -1,6 +1,8 @@
 //! Keeps one connection to each leader, and writes produce requests to it.
 
-use super::{BatchSender, InFlight, Lane, Link, NEVER, REQUEST_CHUNK_BYTES, REST, RETRY};
+use super::{
+    BatchSender, InFlight, Lane, Link, NEVER, PARTITION_BACKOFF, REQUEST_CHUNK_BYTES, RETRY,
+};
 use crate::workers::batches::SealedBatch;
 use crate::workers::transaction::Transactions;
 use client::{Connection, Stream, receive_frame};
@@ -17,7 +19,7 @@ use wire::{ApiKey, produce};
 
 impl BatchSender {
     /// Assigns every partition to the lane of its leader.
-    pub(super) fn lead(&self) {
+    pub(super) fn assign_lanes(&self) {
         let (mut lanes, leaders) = (self.lanes.borrow_mut(), self.leaders.by_slot());
         let mut lane_of = Vec::with_capacity(leaders.len());
         for leader in leaders.iter() {
@@ -44,7 +46,7 @@ impl BatchSender {
     }
 
     /// Closes each connection whose oldest request has timed out.
-    pub(in crate::workers) fn give_up_silent(self: &Rc<Self>) {
+    pub(in crate::workers) fn close_timed_out_connections(self: &Rc<Self>) {
         let limit = Duration::from_millis(self.producer.args.request_timeout_ms);
         let lanes = self.lanes.borrow().clone();
         for lane in &lanes {
@@ -52,7 +54,7 @@ impl BatchSender {
             let since = |request: &InFlight| request.sent_at.max(lane.throttled_until.get());
             let oldest = lane.in_flight.borrow().front().map(since);
             if oldest.is_some_and(|sent_at| clock::now() >= sent_at + limit) {
-                self.lose(lane, "no answer within the request time-out");
+                self.disconnect(lane, "no answer within the request time-out");
                 self.spawn_refresh();
             }
         }
@@ -77,7 +79,7 @@ impl BatchSender {
             // A new connection may already have replaced this one.
             let still = lane.link.borrow().as_ref().map(|link| Rc::as_ptr(&link.connection.socket));
             if still == Some(mine) {
-                state.lose(&lane, &why);
+                state.disconnect(&lane, &why);
                 state.refresh().await;
             }
         });
@@ -85,7 +87,7 @@ impl BatchSender {
     }
 
     /// Closes a lane's connection. The broker may or may not have stored the batches in flight.
-    fn lose(&self, lane: &Lane, why: &str) {
+    fn disconnect(&self, lane: &Lane, why: &str) {
         if let Some(link) = lane.link.borrow_mut().take() {
             link.connection.socket.shutdown();
         }
@@ -103,7 +105,7 @@ impl BatchSender {
         }
         timer::sleep(RETRY).await;
         if !self.leaders.refresh().await.is_empty() {
-            self.lead();
+            self.assign_lanes();
         }
         self.refreshing.set(false);
         self.send_ready(clock::now());
@@ -127,7 +129,7 @@ impl BatchSender {
         }
     }
 
-    /// Sends what is ready on a lane while requests may be in flight.
+    /// Sends a lane's ready batches, with at most `--max-in-flight` outstanding requests.
     pub(super) async fn send(self: Rc<Self>, lane: Rc<Lane>) {
         let args = &self.producer.args;
         let mut pieces: Vec<SharedBytes> = Vec::new();
@@ -152,7 +154,7 @@ impl BatchSender {
             let mut batches = self.take_request(&lane);
             if batches.is_empty() {
                 lane.is_backing_off.set(true);
-                self.until_changed_or(clock::now() + REST).await;
+                self.until_changed_or(clock::now() + PARTITION_BACKOFF).await;
                 lane.is_backing_off.set(false);
                 continue;
             }

@@ -12,7 +12,7 @@ use crate::workers::in_flight::InFlightWindow;
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::producer::{Producer, ProducerOutcome, SlotNumbers};
 use crate::workers::progress::{Interval, Kind};
-use crate::workers::stalls::Owed;
+use crate::workers::stalls::StallTracker;
 use crate::workers::transaction::Transactions;
 use client::Connection;
 use runtime::buffer::ChunkPool;
@@ -25,14 +25,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const REQUEST_CHUNK_BYTES: usize = 2 * 1024 * 1024;
-/// Bytes of batches in a request, unless one batch alone is larger.
+/// The maximum batch bytes in one request, unless a single batch is larger.
 const REQUEST_BYTES: usize = 1024 * 1024;
 /// The delay before a reconnect, and the minimum interval between metadata refreshes.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 /// The backoff of a partition after an error. It is also the resolution of a measured outage.
-const REST: Duration = Duration::from_millis(10);
+const PARTITION_BACKOFF: Duration = Duration::from_millis(10);
 /// The interval at which a task that waits for responses checks whether the run has stopped.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const NEVER: Nanos = Nanos(u64::MAX);
 
 struct InFlight {
@@ -63,7 +63,7 @@ struct Link {
 }
 
 /// The identity of an idempotent producer.
-pub(super) struct Known {
+pub(super) struct ProducerIdentity {
     pub(super) producer: model::Producer,
     /// For each slot, the first sequence number of this producer epoch.
     pub(super) sequences_from: Vec<u64>,
@@ -73,22 +73,22 @@ pub(super) struct Known {
 pub(super) struct BatchSender {
     pub(super) producer: Producer,
     /// The producer ID and epoch, if the producer is idempotent.
-    pub(super) identity: RefCell<Option<Known>>,
+    pub(super) identity: RefCell<Option<ProducerIdentity>>,
     pub(super) transactions: Option<Transactions>,
     /// A batch has failed, so the current transaction must abort.
-    pub(super) is_doomed: Cell<bool>,
+    pub(super) must_abort: Cell<bool>,
     lanes: RefCell<Vec<Rc<Lane>>>,
     lane_of: RefCell<Vec<usize>>,
     pub(super) outcome: RefCell<ProducerOutcome>,
     pub(super) buffered_bytes: Cell<u64>,
-    /// Per slot, in a run with faults.
-    owed: RefCell<Vec<Owed>>,
+    /// The stall tracker of each slot. Empty unless the run has faults.
+    stall_trackers: RefCell<Vec<StallTracker>>,
     /// The unsent batches of each slot.
     pub(super) queues: RefCell<Vec<PartitionQueue>>,
     pub(super) linger: Duration,
     leaders: KnownLeaders,
-    /// Per slot, if the producer is idempotent.
-    unanswered: RefCell<Vec<InFlightWindow>>,
+    /// The in-flight window of each slot. Empty unless the producer is idempotent.
+    in_flight_windows: RefCell<Vec<InFlightWindow>>,
     refreshing: Cell<bool>,
     changed: Notify,
     spare: RefCell<Vec<(Vec<u8>, Vec<Nanos>)>>,
@@ -105,14 +105,14 @@ impl BatchSender {
             let Producer { args, bootstrap, run, seed, number, .. } = &producer;
             Transactions::new(args, bootstrap, *run, *seed, *number)
         });
-        let outbox = Rc::new(Self {
+        let sender = Rc::new(Self {
             identity: RefCell::default(),
-            unanswered: RefCell::new(match producer.args.is_idempotent() {
+            in_flight_windows: RefCell::new(match producer.args.is_idempotent() {
                 true => vec![InFlightWindow::default(); producer.layout.slots()],
                 false => Vec::new(),
             }),
             transactions,
-            is_doomed: Cell::new(false),
+            must_abort: Cell::new(false),
             lanes: RefCell::default(),
             lane_of: RefCell::default(),
             outcome: RefCell::new(ProducerOutcome {
@@ -121,9 +121,9 @@ impl BatchSender {
                 ..ProducerOutcome::default()
             }),
             buffered_bytes: Cell::new(0),
-            owed: RefCell::new(match producer.args.fault.is_empty() {
+            stall_trackers: RefCell::new(match producer.args.fault.is_empty() {
                 true => Vec::new(),
-                false => vec![Owed::default(); producer.layout.slots()],
+                false => vec![StallTracker::default(); producer.layout.slots()],
             }),
             queues: RefCell::new(
                 producer.layout.leaders.iter().map(|_| Default::default()).collect(),
@@ -142,13 +142,13 @@ impl BatchSender {
             batch_positions: RefCell::default(),
             producer,
         });
-        outbox.lead();
-        let lanes = outbox.lanes.borrow().clone();
+        sender.assign_lanes();
+        let lanes = sender.lanes.borrow().clone();
         for lane in &lanes {
             // The sender retries an unreachable leader when it has a batch for it.
-            let _ = outbox.connect(lane).await;
+            let _ = sender.connect(lane).await;
         }
-        outbox
+        sender
     }
 
     /// Closes all connections and returns the measurements.
@@ -159,7 +159,9 @@ impl BatchSender {
             }
         }
         let mut outcome = self.outcome.take();
-        outcome.stalls.extend(self.owed.borrow().iter().filter_map(|owed| owed.left()));
+        outcome
+            .stalls
+            .extend(self.stall_trackers.borrow().iter().filter_map(|owed| owed.open_stall()));
         outcome
     }
 
@@ -198,7 +200,7 @@ impl BatchSender {
     ) {
         let args = &self.producer.args;
         if let Some(known) = &*self.identity.borrow() {
-            // Sequence numbers wrap as Kafka's do: after the largest comes 0.
+            // Sequence numbers wrap to 0 after `i32::MAX`, as in Kafka.
             let sequence =
                 (queue.open.first_sequence - known.sequences_from[slot]) & i32::MAX as u64;
             queue.open.builder.set_producer(
@@ -288,7 +290,7 @@ impl BatchSender {
 
     /// Whether a slot must wait for the response to its first batch. A leader accepts any sequence
     /// number from an unknown idempotent producer, and would then reject a retry of an earlier one.
-    fn goes_alone(&self, slot: usize) -> bool {
+    fn awaits_first_response(&self, slot: usize) -> bool {
         let is_first = || self.outcome.borrow().sequences[slot].acked == 0;
         let is_under_way = || {
             let lanes = self.lanes.borrow();
@@ -304,8 +306,8 @@ impl BatchSender {
     fn may_send(&self, slot: usize, queue: &PartitionQueue, now: Nanos) -> bool {
         let has_room = |window: &InFlightWindow| window.has_room(queue.first().0);
         now >= queue.backoff_until
-            && self.unanswered.borrow().get(slot).is_none_or(has_room)
-            && !self.goes_alone(slot)
+            && self.in_flight_windows.borrow().get(slot).is_none_or(has_room)
+            && !self.awaits_first_response(slot)
     }
 
     /// The batches of the next request. As in the Java client, one ready batch is enough, and the
@@ -332,7 +334,7 @@ impl BatchSender {
                     self.seal(slot, queue, &mut self.outcome.borrow_mut());
                 }
                 let batch = queue.sealed.pop_front().expect("a listed slot has a batch");
-                if let Some(window) = self.unanswered.borrow_mut().get_mut(slot) {
+                if let Some(window) = self.in_flight_windows.borrow_mut().get_mut(slot) {
                     window.admit(batch.first_sequence);
                 }
                 bytes += batch.bytes.len();
@@ -363,7 +365,7 @@ impl BatchSender {
     pub(super) async fn settle(self: &Rc<Self>) {
         while !self.is_idle() && !self.producer.progress.stopping() {
             self.send_ready(clock::now());
-            self.until_changed_or(clock::now() + LOOK).await;
+            self.until_changed_or(clock::now() + POLL_INTERVAL).await;
         }
     }
 
@@ -372,18 +374,18 @@ impl BatchSender {
         let args = &self.producer.args;
         let now = clock::now();
         let last = self.producer.progress.window().end() + args.drain_timeout;
-        let give_up =
+        let deadline =
             last.max(now + RETRY * 10).min(now + Duration::from_millis(args.request_timeout_ms));
         loop {
             if self.is_idle() {
                 return;
             }
             let now = clock::now();
-            if now >= give_up || self.producer.progress.stopping() {
+            if now >= deadline || self.producer.progress.stopping() {
                 break;
             }
             self.send_ready(now);
-            self.until_changed_or(now + LOOK).await;
+            self.until_changed_or(now + POLL_INTERVAL).await;
         }
         let lanes = self.lanes.borrow().clone();
         for lane in &lanes {

@@ -6,7 +6,7 @@ use super::store::{LATENCY, Store};
 use crate::bench::measure::{cpu_s, loadgen_result, number, proc_field, with_weir};
 use crate::bench::scrape_cost::scrape;
 use crate::bench::spread::{Spread, figure};
-use crate::bench::weir_cluster::Three;
+use crate::bench::weir_cluster::ThreeNodeCluster;
 use crate::support::steps::{Done, program};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -342,7 +342,7 @@ fn replaced_broker(plan: &Plan, store: &Store) -> Done {
     rare_checks.extend(FREQUENT_CHECKS.map(|flag| flag.replace("=500", "=3600000")));
     let metrics = free_address();
     rare_checks.push(format!("--weir.metrics.listen={metrics}"));
-    let mut three = Three::start_with(&flags)?;
+    let mut three = ThreeNodeCluster::start_with(&flags)?;
     let (segment, retention) = (plan.segment_bytes / 4, plan.segment_bytes);
     let load = format!(
         "--topic history --keep-topic --rate {} --duration {}s {BULK} --consumers 0 {TIERED} \

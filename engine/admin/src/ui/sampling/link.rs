@@ -55,7 +55,7 @@ impl Link {
 
     async fn request_once<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
         let mut connection = self.take().await?;
-        let response = connection.ask(request).await;
+        let response = connection.request(request).await;
         let response = response.map_err(|why| format!("broker {}: {why}", self.address))?;
         self.connection = Some(connection);
         Ok(response)

@@ -1,4 +1,5 @@
-//! AlterReplicaLogDirs 1-2 (KIP-113): v2 flexible. It answers once moves are begun; DescribeLogDirs tells how far they are.
+//! AlterReplicaLogDirs 1-2 (KIP-113): v2 flexible. The broker responds once the moves are queued;
+//! DescribeLogDirs reports their progress.
 
 use super::describe_log_dirs::absolute;
 use crate::api::context::Partitions;
@@ -18,13 +19,13 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<AlterReplicaLogDirsResponse, WireError> {
-    let asked = read::<AlterReplicaLogDirsRequest>(request)?;
+    let body = read::<AlterReplicaLogDirsRequest>(request)?;
     let (may, image) = (held.authorizer(request).cluster(Operation::Alter), held.image());
     let dirs: Vec<PathBuf> =
         held.node().dirs.iter().map(|dir| absolute(&dir.path).into()).collect();
-    // Of what is named twice the last place counts.
+    // If a partition is listed twice, the last directory applies.
     let mut wanted: BTreeMap<&str, BTreeMap<i32, Option<usize>>> = BTreeMap::new();
-    for dir in &asked.dirs {
+    for dir in &body.dirs {
         let number = dirs.iter().position(|known| known == Path::new(&dir.path));
         for topic in &dir.topics {
             size.add(topic.topic.len() + 40).await?;
@@ -42,8 +43,9 @@ pub(crate) async fn handle(
             let begun = async {
                 let dir = may.and(dir.ok_or(ErrorCode::LogDirNotFound))?;
                 let id = topic.and_then(|topic| topic.partition(index));
-                // Tools ask again: the replica may be about to come to this broker.
-                held.want_in(id.ok_or(ErrorCode::ReplicaNotAvailable)?, dir).await?;
+                // Admin tools retry on this error, because the replica may be about to move to this
+                // broker.
+                held.move_to_log_dir(id.ok_or(ErrorCode::ReplicaNotAvailable)?, dir).await?;
                 let (partition, dir) = (format!("{name}-{index}"), dirs[dir].display());
                 admin_change(
                     request,

@@ -1,7 +1,7 @@
 //! ApiVersions 0-4: v1 throttle time, v3 flexible and the client's software (KIP-511).
 //!
-//! A version from the future is answered in version 0 with error 35 and the ranges, so that the
-//! client can step down.
+//! An unsupported version gets a version 0 response with UNSUPPORTED_VERSION (35) and the supported
+//! ranges, so that the client can downgrade.
 
 use crate::api::context::Topics;
 use crate::network::request::Request;
@@ -13,7 +13,8 @@ use wire::WireError;
 use wire::api_key::{APIS, Api, ApiKey};
 use wire::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Feature};
 
-/// The features there are: groups of the consumer protocol (KIP-848), share groups (KIP-932), streams groups (KIP-1071), and one that tells clients of KIP-890 to use it.
+/// The features of a standalone broker: consumer groups (KIP-848), share groups (KIP-932), streams
+/// groups (KIP-1071) and the transaction protocol of KIP-890.
 fn features() -> Vec<Feature> {
     let feature = |name: &str, level| Feature {
         name: name.to_owned(),
@@ -24,7 +25,7 @@ fn features() -> Vec<Feature> {
     STANDALONE_LEVELS.map(|(name, level)| feature(name, level)).into()
 }
 
-/// Those of a cluster, at the levels that its controllers have set.
+/// The features at the levels that the controller has finalized, and their epoch.
 fn features_of(image: &MetadataImage) -> (Vec<Feature>, i64) {
     let (levels, since) = &image.features;
     if levels.is_empty() {
@@ -50,7 +51,8 @@ fn is_valid_software(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || is_separator(c))
 }
 
-/// The response, and the version to encode it in: of versions that are not known the oldest.
+/// Returns the version in which to encode the response, and the response. An unsupported request
+/// version yields version 0.
 pub(crate) fn handle(
     topics: Topics<'_>,
     request: &Request,
@@ -64,15 +66,15 @@ pub(crate) fn handle(
         response.error_code = ErrorCode::UnsupportedVersion.code();
         return Ok((0, response));
     }
-    let asked = read::<ApiVersionsRequest>(request)?;
-    if !is_valid_software(&asked.client_software_name)
-        || !is_valid_software(&asked.client_software_version)
+    let body = read::<ApiVersionsRequest>(request)?;
+    if !is_valid_software(&body.client_software_name)
+        || !is_valid_software(&body.client_software_version)
     {
         let error_code = ErrorCode::InvalidRequest.code();
         return Ok((request.version, ApiVersionsResponse { error_code, ..Default::default() }));
     }
     let node = topics.node();
-    if asked.client_software_name == wire::messages::ASKS_FOR_STORE_ID && node.tiers() {
+    if body.client_software_name == wire::messages::ASKS_FOR_STORE_ID && node.tiers() {
         // An empty text says that the broker has not read its record yet.
         let claim = node.remote.identity.claim();
         response.store_id = Some(claim.map(|claim| claim.to_string()).unwrap_or_default());

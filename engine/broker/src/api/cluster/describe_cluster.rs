@@ -1,6 +1,6 @@
 //! DescribeCluster 0-2 (KIP-700): v1 endpoint type, v2 fenced brokers.
 
-use crate::api::authorizer::if_asked;
+use crate::api::authorizer::operations_if_requested;
 use crate::api::context::Topics;
 use crate::network::request::Request;
 use crate::shard::advertised_brokers::AdvertisedBroker;
@@ -13,36 +13,36 @@ pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
 ) -> Result<DescribeClusterResponse, WireError> {
-    let asked = read::<DescribeClusterRequest>(request)?;
-    if asked.endpoint_type != 1 {
+    let body = read::<DescribeClusterRequest>(request)?;
+    if body.endpoint_type != 1 {
         let response = DescribeClusterResponse {
             error_code: ErrorCode::MismatchedEndpointType.code(),
             error_message: Some(
                 "The request was sent to a broker endpoint, but asks for another endpoint type."
                     .to_owned(),
             ),
-            endpoint_type: asked.endpoint_type,
+            endpoint_type: body.endpoint_type,
             ..Default::default()
         };
         return Ok(response);
     }
-    let broker = |told: AdvertisedBroker<'_>| DescribeClusterBroker {
-        broker_id: told.id,
-        host: told.host.to_owned(),
-        port: i32::from(told.port),
-        rack: told.rack.map(str::to_owned),
-        is_fenced: told.is_fenced,
+    let broker = |advertised: AdvertisedBroker<'_>| DescribeClusterBroker {
+        broker_id: advertised.id,
+        host: advertised.host.to_owned(),
+        port: i32::from(advertised.port),
+        rack: advertised.rack.map(str::to_owned),
+        is_fenced: advertised.is_fenced,
     };
     let (node, image) = (topics.node(), topics.image());
     let brokers = node.advertised_brokers(request, &image);
-    let brokers = brokers.filter(|told| asked.include_fenced_brokers || !told.is_fenced);
+    let brokers = brokers.filter(|advertised| body.include_fenced_brokers || !advertised.is_fenced);
     let response = DescribeClusterResponse {
         cluster_id: node.cluster_id().to_owned(),
         controller_id: node.id().0,
         brokers: brokers.map(broker).collect(),
-        cluster_authorized_operations: if_asked(
-            asked.include_cluster_authorized_operations,
-            || topics.authorizer(request).to_cluster(),
+        cluster_authorized_operations: operations_if_requested(
+            body.include_cluster_authorized_operations,
+            || topics.authorizer(request).cluster_operations(),
         ),
         ..Default::default()
     };

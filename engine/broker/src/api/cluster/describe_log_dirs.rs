@@ -3,7 +3,7 @@
 use crate::api::context::Partitions;
 use crate::network::request::Request;
 use crate::observe::scrub_status;
-use crate::shard::moves::Stored;
+use crate::shard::moves::ReplicaUsage;
 use crate::shard::node::Node;
 use crate::shard::response::{ResponseSize, read};
 use metadata::image::MetadataImage;
@@ -20,24 +20,26 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeLogDirsResponse, WireError> {
-    let asked = read::<DescribeLogDirsRequest>(request)?;
+    let body = read::<DescribeLogDirsRequest>(request)?;
     let sizes = held.sizes().await;
     let image = held.image();
-    let asked_of: Option<BTreeMap<String, BTreeSet<i32>>> = asked.topics.map(|topics| {
+    let requested: Option<BTreeMap<String, BTreeSet<i32>>> = body.topics.map(|topics| {
         let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         for topic in topics {
             wanted.entry(topic.topic).or_default().extend(topic.partitions);
         }
         wanted
     });
-    let wanted = |topic: &str, index: i32| match &asked_of {
+    let wanted = |topic: &str, index: i32| match &requested {
         None => true,
         Some(topics) => topics.get(topic).is_some_and(|partitions| partitions.contains(&index)),
     };
     let mut results = Vec::new();
     for (number, dir) in held.node().dirs.iter().enumerate() {
         let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for Stored { id, bytes, lacks, .. } in sizes.iter().filter(|one| one.dir == number) {
+        for ReplicaUsage { id, bytes, offset_lag: lacks, .. } in
+            sizes.iter().filter(|one| one.dir == number)
+        {
             let Some(topic) = image.by_id.get(&id.topic_id) else { continue };
             if wanted(&topic.name, id.partition.0) {
                 let partition = DescribeLogDirsPartition {
@@ -63,11 +65,11 @@ pub(crate) async fn handle(
             topics: topics.into_iter().map(topic).collect(),
             total_bytes: total,
             usable_bytes: free,
-            is_full: asked.with_health && dir.reserve.is_disk_full(),
+            is_full: body.with_health && dir.reserve.is_disk_full(),
         });
     }
     let mut response = DescribeLogDirsResponse { results, ..Default::default() };
-    if asked.with_health {
+    if body.with_health {
         add_scrub_status(held.node(), &image, &mut response);
     }
     Ok(response)
@@ -90,7 +92,7 @@ fn add_scrub_status(node: &Node, image: &MetadataImage, response: &mut DescribeL
     }
 }
 
-/// What clients call a directory.
+/// The absolute path by which clients identify a log directory.
 pub(super) fn absolute(path: &std::path::Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }

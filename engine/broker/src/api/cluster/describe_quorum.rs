@@ -1,4 +1,5 @@
-//! DescribeQuorum 0-2 (KIP-595, KIP-853): v1 when each replica fetched last, v2 with disks and listeners. Of one node, which decides alone.
+//! DescribeQuorum 0-2 (KIP-595, KIP-853): v1 last fetch times, v2 directory IDs and listeners. A
+//! standalone broker reports itself as the leader and only voter.
 
 use crate::network::request::Request;
 use crate::shard::node::Node;
@@ -10,7 +11,7 @@ use wire::messages::{
     QuorumNode, QuorumReplica, QuorumTopic,
 };
 
-/// The one partition that Kafka's nodes agree on; what it would hold is the catalog here.
+/// Kafka's metadata partition. A standalone broker keeps the equivalent data in its catalog.
 const METADATA: (&str, i32) = ("__cluster_metadata", 0);
 
 pub(crate) async fn handle(
@@ -18,13 +19,14 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeQuorumResponse, WireError> {
-    let asked = read::<DescribeQuorumRequest>(request)?;
+    let body = read::<DescribeQuorumRequest>(request)?;
     let is_metadata = |topic: &QuorumTopic| {
         topic.topic_name == METADATA.0
             && topic.partitions.iter().map(|asked| asked.partition_index).eq([METADATA.1])
     };
-    // Asked for anything else beside it, Kafka knows nothing of the whole.
-    let is_known = asked.topics.len() == 1 && asked.topics.iter().all(is_metadata);
+    // As in Kafka, every partition gets an error unless the request lists only the metadata
+    // partition.
+    let is_known = body.topics.len() == 1 && body.topics.iter().all(is_metadata);
     let one = |partition_index: i32| {
         if !is_known {
             let error_code = ErrorCode::UnknownTopicOrPartition.code();
@@ -40,7 +42,7 @@ pub(crate) async fn handle(
         }
     };
     let mut topics = Vec::new();
-    for topic in asked.topics {
+    for topic in body.topics {
         let mut partitions = Vec::new();
         size.add(20 + topic.topic_name.len()).await?;
         for asked in topic.partitions {

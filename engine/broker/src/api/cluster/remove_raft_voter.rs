@@ -1,6 +1,7 @@
-//! RemoveRaftVoter 0 (KIP-853): takes a controller's vote. Only a cluster's controllers do that.
+//! RemoveRaftVoter 0 (KIP-853) on a standalone broker, which rejects it. A broker in a cluster
+//! forwards the request to the controller.
 
-use crate::api::cluster::add_raft_voter::ALONE;
+use crate::api::cluster::add_raft_voter::NO_QUORUM;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use model::ErrorCode;
@@ -11,7 +12,7 @@ pub(crate) async fn handle(request: &Request) -> Result<RemoveRaftVoterResponse,
     read::<RemoveRaftVoterRequest>(request)?;
     Ok(RemoveRaftVoterResponse {
         error_code: ErrorCode::InvalidRequest.code(),
-        error_message: Some(ALONE.to_owned()),
+        error_message: Some(NO_QUORUM.to_owned()),
         ..Default::default()
     })
 }

@@ -30,7 +30,7 @@ pub(super) fn describe(
     topics: Topics<'_>,
     id: &str,
 ) -> Result<Vec<DescribeConfigsEntry>, (ErrorCode, &'static str)> {
-    if !topics.node().is_told_as(id) {
+    if !topics.node().advertises_id(id) {
         return Err((ErrorCode::InvalidRequest, OTHER_BROKER));
     }
     Ok(vec![DescribeConfigsEntry {
@@ -67,7 +67,7 @@ pub(crate) async fn alter(
     for IncrementalConfigsResource { resource_type, resource_name, configs } in loggers {
         let result = match allowed {
             Err(error) => Err((error, error.meaning().to_owned())),
-            Ok(()) if topics.node().is_told_as(&resource_name) => requested_level(&configs),
+            Ok(()) if topics.node().advertises_id(&resource_name) => requested_level(&configs),
             Ok(()) => Err((ErrorCode::InvalidRequest, OTHER_BROKER.to_owned())),
         };
         let mut outcome =
@@ -81,7 +81,8 @@ pub(crate) async fn alter(
         response.responses.push(outcome);
     }
     if let Some(level) = wanted.filter(|_| !body.validate_only) {
-        let principal = request.asker.as_ref().map_or(ANONYMOUS, |asker| &asker.who.principal);
+        let principal =
+            request.principal.as_ref().map_or(ANONYMOUS, |asker| &asker.identity.principal);
         let peer = request.peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
         change_log_level(level, &format!("{principal} at {peer}"));
         audit_admin_change(request, logging::event!("Changed the log level.", to = level.name()));

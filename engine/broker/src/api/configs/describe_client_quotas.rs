@@ -10,9 +10,9 @@ use wire::messages::{
     DescribeClientQuotasRequest, DescribeClientQuotasResponse, QuotaComponent, QuotaEntity,
 };
 
-/// Who may have quotas, by type.
+/// The entity types that can have quotas.
 const ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
-/// How an entity is matched: by its name, the default one, any that is named.
+/// The match types: an exact name, the default entity, or any name.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
@@ -22,11 +22,12 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeClientQuotasResponse, WireError> {
-    let asked = read::<DescribeClientQuotasRequest>(request)?;
-    let response = match check(&asked.components) {
+    let body = read::<DescribeClientQuotasRequest>(request)?;
+    let response = match check(&body.components) {
         Ok(()) => {
             let (image, mut entries) = (topics.image(), Vec::new());
-            for entry in image.secured.quotas.entries().filter(|one| is_meant(&asked, &one.entity))
+            for entry in
+                image.secured.quotas.entries().filter(|one| matches_filter(&body, &one.entity))
             {
                 let names = entry.entity.iter().flat_map(|part| &part.entity_name);
                 size.add(200 + names.map(String::len).sum::<usize>()).await?;
@@ -44,17 +45,17 @@ pub(crate) async fn handle(
     Ok(response)
 }
 
-fn is_meant(asked: &DescribeClientQuotasRequest, entity: &[QuotaEntity]) -> bool {
+fn matches_filter(filter: &DescribeClientQuotasRequest, entity: &[QuotaEntity]) -> bool {
     let has = |wanted: &QuotaComponent| {
         let part = entity.iter().find(|part| part.entity_type == wanted.entity_type);
         part.is_some_and(|part| {
             wanted.match_type == SPECIFIED || part.entity_name == wanted.matches
         })
     };
-    asked.components.iter().all(has) && (!asked.strict || entity.len() == asked.components.len())
+    filter.components.iter().all(has) && (!filter.strict || entity.len() == filter.components.len())
 }
 
-/// Whether a filter can be one.
+/// Validates the components of a filter.
 fn check(components: &[QuotaComponent]) -> Result<(), (ErrorCode, &'static str)> {
     let invalid = |why| Err((ErrorCode::InvalidRequest, why));
     for component in components {

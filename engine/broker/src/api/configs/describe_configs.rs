@@ -3,7 +3,7 @@
 use crate::api::configs::broker_loggers;
 use crate::api::context::Topics;
 use crate::metadata::broker_settings;
-use crate::metadata::named::each_once;
+use crate::metadata::named::distinct;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
@@ -27,9 +27,9 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeConfigsResponse, WireError> {
-    let asked = read::<DescribeConfigsRequest>(request)?;
+    let body = read::<DescribeConfigsRequest>(request)?;
     let shown =
-        Shown { documentation: asked.include_documentation, synonyms: asked.include_synonyms };
+        Included { documentation: body.include_documentation, synonyms: body.include_synonyms };
     let authorizer = topics.authorizer(request);
     let describe = |resource: DescribeConfigsResource| {
         let wanted = |name: &str| match &resource.configuration_keys {
@@ -71,18 +71,18 @@ pub(crate) async fn handle(
         }
         described
     };
-    // Each resource once, whatever is asked of it where it is named again.
+    // Each resource is described once. If it is listed again, only the first entry applies.
     let key = |resource: &DescribeConfigsResource| {
         (resource.resource_type, resource.resource_name.clone())
     };
     let mut resources = BTreeMap::new();
-    let order = each_once(asked.resources.iter().map(key)).await;
-    for resource in asked.resources {
+    let order = distinct(body.resources.iter().map(key)).await;
+    for resource in body.resources {
         resources.entry(key(&resource)).or_insert(resource);
     }
     let mut results = Vec::new();
     for key in order {
-        let described = describe(resources.remove(&key).expect("each key has one"));
+        let described = describe(resources.remove(&key).expect("each key has a resource"));
         let configs = described.configs.iter().map(bytes_of).sum::<usize>();
         size.add(described.resource_name.len() + configs).await?;
         results.push(described);
@@ -104,7 +104,7 @@ fn version(resource: &DescribeConfigsResource) -> Option<DescribeConfigsEntry> {
     })
 }
 
-/// What an entry takes in the answer, about.
+/// The approximate size of an entry in the response.
 fn bytes_of(entry: &DescribeConfigsEntry) -> usize {
     let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
     let synonym = |s: &DescribeConfigsSynonym| 10 + s.name.len() + text(&s.value);
@@ -112,19 +112,19 @@ fn bytes_of(entry: &DescribeConfigsEntry) -> usize {
     20 + entry.name.len() + text(&entry.value) + text(&entry.documentation) + synonyms
 }
 
-/// Of values that are set on a group.
+/// The config source of a value that is set on a group.
 const SOURCE_GROUP: i8 = 8;
 
-/// What is shown beside the values.
+/// The optional parts of a response that the client requested.
 #[derive(Clone, Copy)]
-struct Shown {
+struct Included {
     documentation: bool,
     synonyms: bool,
 }
 
 type Described = Result<Vec<DescribeConfigsEntry>, (ErrorCode, &'static str)>;
 
-fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
+fn topic(topics: Topics<'_>, name: &str, shown: Included) -> Described {
     if !ids::topic_name_is_valid(name) {
         let error = ErrorCode::InvalidTopicException;
         return Err((error, error.meaning()));
@@ -142,8 +142,8 @@ fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
     Ok(entries(in_force, TOPIC_SETTINGS, source, shown))
 }
 
-/// A group that is not there may have settings, too.
-fn group(topics: Topics<'_>, id: &str, shown: Shown) -> Described {
+/// Describes a group's settings, which can exist before the group does.
+fn group(topics: Topics<'_>, id: &str, shown: Included) -> Described {
     if id.is_empty() {
         return Err((ErrorCode::InvalidRequest, "The group name must not be empty."));
     }
@@ -156,12 +156,12 @@ fn group(topics: Topics<'_>, id: &str, shown: Shown) -> Described {
     Ok(entries(in_force, GROUP_SETTINGS, source, shown))
 }
 
-/// Every setting of a resource; `source` is the protocol's number of who set a value.
+/// Describes every setting of a resource. `source` returns the config source code of a value.
 fn entries(
     in_force: EffectiveConfig<'_>,
     settings: &[TopicSetting],
     source: impl Fn(&Value) -> i8,
-    shown: Shown,
+    shown: Included,
 ) -> Vec<DescribeConfigsEntry> {
     let entry = |setting: &TopicSetting| {
         let synonym = |value: Value| DescribeConfigsSynonym {
@@ -187,8 +187,8 @@ fn entries(
     settings.iter().map(entry).collect()
 }
 
-fn broker(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
-    if !name.is_empty() && !topics.node().is_told_as(name) {
+fn broker(topics: Topics<'_>, name: &str, shown: Included) -> Described {
+    if !name.is_empty() && !topics.node().advertises_id(name) {
         return Err((
             ErrorCode::InvalidRequest,
             "The requested broker ID is not the ID of this broker.",

@@ -12,7 +12,7 @@ use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-/// Types that there can be.
+/// The supported resource types.
 const RESOURCES: [i8; 5] = [
     RESOURCE_TOPIC,
     RESOURCE_BROKER,
@@ -25,16 +25,16 @@ pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
 ) -> Result<ListConfigResourcesResponse, WireError> {
-    let asked = read::<ListConfigResourcesRequest>(request)?;
-    if asked.resource_types.iter().any(|asked| !RESOURCES.contains(asked)) {
+    let body = read::<ListConfigResourcesRequest>(request)?;
+    if body.resource_types.iter().any(|asked| !RESOURCES.contains(asked)) {
         let error_code = ErrorCode::UnsupportedVersion.code();
         let response = ListConfigResourcesResponse { error_code, ..Default::default() };
         return Ok(response);
     }
-    // Version 0 asks only for client metrics, of which there are none.
+    // Version 0 lists only client metrics resources, and Weir has none.
     let wanted = |resource_type: i8| {
         request.version > 0
-            && (asked.resource_types.is_empty() || asked.resource_types.contains(&resource_type))
+            && (body.resource_types.is_empty() || body.resource_types.contains(&resource_type))
     };
     let mut config_resources = Vec::new();
     if wanted(RESOURCE_TOPIC) {

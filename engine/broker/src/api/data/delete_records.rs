@@ -1,4 +1,5 @@
-//! DeleteRecords 0-2 (KIP-107). Answered once the new log start is durable on all that are in sync.
+//! DeleteRecords 0-2 (KIP-107). The broker responds once the new log start offset is durable on all
+//! ISR members.
 
 use crate::api::context::Partitions;
 use crate::api::request_log::admin_change;
@@ -18,12 +19,12 @@ use wire::messages::{
     DeleteRecordsResponse, DeleteRecordsTopic, DeleteRecordsTopicResult,
 };
 
-/// "Everything that consumers may see."
+/// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 /// Whether a tiered partition has lost the records below an offset, and consumers cannot get past them.
 async fn is_lost(held: Partitions<'_>, id: TopicPartition, offset: i64) -> bool {
-    let lost_below = held.look_at_replica(id, |hosted| hosted.tier.lost_below.get()).await;
+    let lost_below = held.inspect_replica(id, |hosted| hosted.tier.lost_below.get()).await;
     lost_below.is_ok_and(|below| (1..=below.0).contains(&offset))
 }
 
@@ -31,29 +32,28 @@ async fn is_lost(held: Partitions<'_>, id: TopicPartition, offset: i64) -> bool 
 async fn check(
     held: Partitions<'_>,
     topic: Option<&TopicImage>,
-    asked: &DeleteRecordsPartition,
+    requested: &DeleteRecordsPartition,
 ) -> Result<(TopicPartition, Option<Offset>), ErrorCode> {
-    let known = topic.and_then(|topic| Some((topic, topic.partition(asked.partition_index)?)));
+    let known = topic.and_then(|topic| Some((topic, topic.partition(requested.partition_index)?)));
     let (topic, id) = known.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopicException);
     }
     // The deletion would change the latest value of a key.
-    if topic.only_compacts && !is_lost(held, id, asked.offset).await {
+    if topic.only_compacts && !is_lost(held, id, requested.offset).await {
         return Err(ErrorCode::PolicyViolation);
     }
-    Ok((id, Some(Offset(asked.offset)).filter(|offset| offset.0 != HIGH_WATERMARK)))
+    Ok((id, Some(Offset(requested.offset)).filter(|offset| offset.0 != HIGH_WATERMARK)))
 }
 
 pub(crate) async fn handle(
     held: Partitions<'_>,
     request: &Request,
 ) -> Result<DeleteRecordsResponse, WireError> {
-    let asked = read::<DeleteRecordsRequest>(request)?;
+    let body = read::<DeleteRecordsRequest>(request)?;
     let (image, authorizer, started) = (held.image(), held.authorizer(request), clock::now());
-    let (timeout, mut checked) =
-        (Duration::from_millis(asked.timeout_ms.max(0) as u64), Vec::new());
-    for topic in each_once_the_last(asked.topics).await {
+    let (timeout, mut checked) = (Duration::from_millis(body.timeout_ms.max(0) as u64), Vec::new());
+    for topic in dedup_keeping_last(body.topics).await {
         let (may, mut targets) = (authorizer.topic(Operation::Delete, &topic.name), Vec::new());
         for asked in &topic.partitions {
             let named = image.topic(&topic.name).map(|topic| &**topic);
@@ -112,12 +112,12 @@ pub(crate) async fn handle(
     Ok(DeleteRecordsResponse { topics, ..Default::default() })
 }
 
-/// Each partition once, and of what is asked of it the last; no topic of which nothing is asked.
-async fn each_once_the_last(asked: Vec<DeleteRecordsTopic>) -> Vec<DeleteRecordsTopic> {
+/// Keeps only the last entry for each partition, and drops topics without partitions.
+async fn dedup_keeping_last(asked: Vec<DeleteRecordsTopic>) -> Vec<DeleteRecordsTopic> {
     let mut offsets: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
     let mut slice = Slice::begin();
     for topic in asked {
-        slice.rest().await;
+        slice.yield_if_over().await;
         for partition in topic.partitions {
             let of_topic = offsets.entry(topic.name.clone()).or_default();
             of_topic.insert(partition.partition_index, partition.offset);

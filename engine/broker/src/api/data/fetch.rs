@@ -1,15 +1,17 @@
 //! Path: hot. Fetch 4-18: v7 sessions (KIP-227), v9 epochs, v12 flexible, v13 topic ids.
 //!
-//! Each shard reads the partitions it owns into a share; records are the log's own memory or ranges
-//! of the page cache, sent beside the response head.
-//! A fetch that finds too little leaves its token with the partitions; when a
-//! HighWatermark moves its shard reads its part again, and no other does.
+//! Each shard reads the partitions that it owns into a `ShardPart`. The records are not copied into
+//! the response: they are sent from the tail cache or the page cache, between slices of the encoded
+//! response.
+//!
+//! A fetch that finds too little data registers its token with the partitions. When a high
+//! watermark advances, only the owning shard reads its part again.
 
 use crate::api::authorizer::Authorizer;
-use crate::api::data::fetch_reads::{Reading, defer, read_cached, read_with_disk};
+use crate::api::data::fetch_reads::{ReadParams, defer, read_cached, read_with_disk};
 use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetch::allowance::Allowance;
-use crate::fetch::fetch_sessions::Part;
+use crate::fetch::fetch_sessions::SessionRole;
 use crate::fetch::parked_fetches::ParkedState;
 use crate::fetch::pending_requests::{OpenRequest, Stale, Token};
 use crate::fetch::shard_part::{Entry, ShardPart};
@@ -38,14 +40,15 @@ use wire::fetch::{
 use wire::{ApiKey, WireError, header};
 
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
-/// As long as a fetch waits for which there is no memory to wait in: it keeps others from theirs.
+/// The maximum wait of a fetch that got no memory from the waiting budget. Such a fetch holds
+/// memory that other requests need.
 const SHORT_WAIT_MS: i32 = 500;
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
     let fetch = FetchRequest::read(request.body(), request.version)?;
     let part = if fetch.replica_id >= 0 {
         let may = Authorizer::of(request, || shard.image()).cluster(Operation::ClusterAction);
-        if !shard.node.is_for_brokers(request.listener) || may.is_err() {
+        if !shard.node.is_inter_broker_listener(request.listener) || may.is_err() {
             let why = "a client sent a fetch with a replica ID; followers must connect through \
                  inter.broker.listener.name and need the ClusterAction permission";
             return Ok(Outcome::Close(why.to_owned()));
@@ -58,23 +61,30 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let part = match part {
         Ok(part) => part,
         Err(error) => {
-            let mut share = shard.take_share();
-            let head = FetchHead { error, session_id: 0, told: None };
+            let mut share = shard.take_part();
+            let head = FetchHead { error, session_id: 0, included: None };
             let outcome = respond(shard, request, &fetch, head, None, &mut share);
-            shard.give_back_shares([share]);
+            shard.recycle_parts([share]);
             return Ok(outcome);
         }
     };
-    let (version, came) = (request.version, clock::now());
+    let (version, received_at) = (request.version, clock::now());
     loop {
-        // What a session stands for is served as if it had been asked in full.
+        // An incremental fetch is expanded into a full request and served like one.
         let payload = match part {
-            Part::Sessionless | Part::New => None,
-            Part::Goes(id) => Some(shard.encode_head(|out| {
+            SessionRole::Sessionless | SessionRole::New => None,
+            SessionRole::Consumer(id) => Some(shard.encode_head(|out| {
                 shard.fetch_sessions.put_full_request(out, version, id, &fetch);
             })),
-            Part::Copies(id) => Some(shard.encode_head(|out| {
-                shard.replica_sessions.put_request(out, version, id, fetch, &shard.image(), came);
+            SessionRole::Replica(id) => Some(shard.encode_head(|out| {
+                shard.replica_sessions.put_request(
+                    out,
+                    version,
+                    id,
+                    fetch,
+                    &shard.image(),
+                    received_at,
+                );
             })),
         };
         let full = payload.map(|payload| Request { payload, body_at: 0, ..request.clone() });
@@ -82,26 +92,27 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             Some(full) => (full, FetchRequest::read(full.body(), version)?),
             None => (request, fetch),
         };
-        if let Some(outcome) = serve(shard, request, &fetch, part, came).await {
+        if let Some(outcome) = serve(shard, request, &fetch, part, received_at).await {
             return Ok(outcome);
         }
     }
 }
 
-/// `None`: its session stands for more partitions by now.
+/// Serves a full request. Returns `None` if a follower's session has updates for partitions that
+/// the request omits, so that it must be expanded again.
 async fn serve(
     shard: &Rc<Shard>,
     request: &Request,
     fetch: &FetchRequest<'_>,
-    part: Part,
-    came: Nanos,
+    part: SessionRole,
+    received_at: Nanos,
 ) -> Option<Outcome> {
     let wait_ms = wait_ms(request, fetch);
-    let deadline = came + Duration::from_millis(wait_ms);
+    let deadline = received_at + Duration::from_millis(wait_ms);
     let consumer = request.peer.filter(|_| may_linger(fetch));
-    let has_lingered = linger(shard, consumer, came, deadline).await;
-    let (open, mut share) = (shard.requests.open(0), shard.take_share());
-    let (mut moved, mut woken_at) = (None, if has_lingered { clock::now() } else { came });
+    let has_lingered = linger(shard, consumer, received_at, deadline).await;
+    let (open, mut share) = (shard.requests.open(0), shard.take_part());
+    let (mut moved, mut woken_at) = (None, if has_lingered { clock::now() } else { received_at });
     let quotas = request.quotas.as_deref().filter(|_| fetch.replica_id < 0);
     let bytes_asked = response_bytes_max(shard, fetch, quotas);
     let (mut stale, mut placement) = (Stale::ALL, shard.routes.version());
@@ -112,12 +123,12 @@ async fn serve(
             if placement != shard.routes.version() {
                 (stale, placement) = (Stale::ALL, shard.routes.version());
             }
-            let reading = Reading {
+            let reading = ReadParams {
                 token: open.token,
                 bytes_max: bytes_asked,
                 is_provisional: false,
                 wait: !late,
-                again: false,
+                is_refresh: false,
             };
             gather(shard, request, fetch, &open, reading, stale, &mut share).await;
         }
@@ -126,36 +137,38 @@ async fn serve(
             break;
         }
         if share.others.iter().any(|other| other.is_refreshed) {
-            // It brought too little, and its shard would not tell of more.
+            // The refreshed part has too little data, and its shard sends no further update by
+            // itself.
             stale = Stale::ALL;
             continue;
         }
-        if matches!(part, Part::Copies(id) if !shard.replica_sessions.may_wait(id, open.token)) {
-            shard.give_back_shares([share]);
+        if matches!(part, SessionRole::Replica(id) if !shard.replica_sessions.may_wait(id, open.token))
+        {
+            shard.recycle_parts([share]);
             return None;
         }
         let news = timer::before(Some(deadline), open.until_moved()).await;
         woken_at = clock::now();
         let Some((at, again)) = news else { break };
         (moved, stale) = (Some(at), again);
-        while let Some(other) = open.take_share() {
-            shard.give_back_shares(share.put(other));
+        while let Some(other) = open.take_part() {
+            shard.recycle_parts(share.put(other));
         }
     }
     share.trim(bytes_asked);
     if quotas.is_some_and(|quotas| !quotas.admit_fetch(share.records_bytes())) {
-        shard.give_back_shares([share]);
+        shard.recycle_parts([share]);
         return Some(throttled(shard, request, part));
     }
     leader_throttle::count(shard, fetch, &share);
     if let Some(peer) = consumer {
         let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
-        shard.lingers.on_answer(peer, has_lingered, clock::now(), tail);
+        shard.lingers.on_response(peer, has_lingered, clock::now(), tail);
     }
-    let head = FetchHead { error: ErrorCode::None, session_id: 0, told: None };
+    let head = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
     let outcome = respond(shard, request, fetch, head, Some(part), &mut share);
     record_times(shard, moved, woken_at);
-    shard.give_back_shares([share]);
+    shard.recycle_parts([share]);
     Some(outcome)
 }
 
@@ -185,8 +198,8 @@ fn response_bytes_max(
 
 /// The response to a consumer over its quota. Its session does not note any partition as reported,
 /// so the next response has everything that this one omits.
-fn throttled(shard: &Shard, request: &Request, part: Part) -> Outcome {
-    let session_id = if let Part::Goes(id) = part { id } else { 0 };
+fn throttled(shard: &Shard, request: &Request, part: SessionRole) -> Outcome {
+    let session_id = if let SessionRole::Consumer(id) = part { id } else { 0 };
     let mut pieces = shard.take_pieces();
     pieces.push(shard.encode_head(|out| {
         header::begin_response(out, ApiKey::Fetch, request.version, request.correlation_id);
@@ -196,14 +209,21 @@ fn throttled(shard: &Shard, request: &Request, part: Part) -> Outcome {
     Outcome::Respond(pieces)
 }
 
-/// Whether it is a consumer's that is ready to wait. Producers wait for what followers read.
+/// Whether this is a consumer fetch that is willing to wait. Replica fetches never linger, because
+/// producers wait for them.
 fn may_linger(fetch: &FetchRequest<'_>) -> bool {
     fetch.replica_id < 0 && fetch.max_wait_ms > 0 && fetch.min_bytes > 0
 }
 
-/// Waits for more batches, if this consumer does.
-async fn linger(shard: &Shard, consumer: Option<SocketAddr>, came: Nanos, deadline: Nanos) -> bool {
-    let Some(until) = consumer.and_then(|peer| shard.lingers.until(peer, came)) else {
+/// Delays the fetch so that more batches accumulate, if this consumer lingers. Returns whether it
+/// did.
+async fn linger(
+    shard: &Shard,
+    consumer: Option<SocketAddr>,
+    received_at: Nanos,
+    deadline: Nanos,
+) -> bool {
+    let Some(until) = consumer.and_then(|peer| shard.lingers.until(peer, received_at)) else {
         return false;
     };
     shard.request_counts().on_linger();
@@ -211,25 +231,26 @@ async fn linger(shard: &Shard, consumer: Option<SocketAddr>, came: Nanos, deadli
     true
 }
 
-/// Reads what is stale of the request's partitions: here, and on the shards that own the rest.
+/// Reads the stale parts of a fetch, on this shard and on the shards that own the other partitions.
 async fn gather(
     shard: &Rc<Shard>,
     request: &Request,
     fetch: &FetchRequest<'_>,
     open: &OpenRequest<'_>,
-    reading: Reading,
+    reading: ReadParams,
     stale: Stale,
     share: &mut ShardPart,
 ) {
     if stale.others {
-        shard.give_back_shares(share.others.drain(..));
+        shard.recycle_parts(share.others.drain(..));
     }
     share.clear_own();
     let all = shard.image();
-    // Who copies partitions was looked at before.
+    // `handle` has already authorized a replica fetch, with ClusterAction.
     let authorizer = Authorizer::of(request, || Arc::clone(&all));
     let topics = fetch.partitions().filter(|_| fetch.replica_id < 0).map(|asked| asked.topic);
-    let image = shard.routed(authorizer.seen(Arc::clone(&all), Operation::Read, topics));
+    let image =
+        shard.routed(authorizer.authorized_image(Arc::clone(&all), Operation::Read, topics));
     let mut owners = 0u64;
     for (index, asked) in fetch.partitions().enumerate() {
         match image.resolve(asked.topic, asked.partition) {
@@ -237,7 +258,7 @@ async fn gather(
             Err(error) => {
                 let why = match fetch.replica_id {
                     0.. => error,
-                    _ => authorizer.why_unseen(&all, Operation::Read, asked.topic, error),
+                    _ => authorizer.missing_topic_error(&all, Operation::Read, asked.topic, error),
                 };
                 share.push(index as u32, FetchResult::refused(why), 0);
             }
@@ -248,7 +269,7 @@ async fn gather(
     let equal = bytes_max / involved;
     let round = Round { shard, request, fetch, open, image: &image };
     let is_stale = |to: usize| owners & 1 << (to % 64) != 0 && (stale.others || to == shard.id());
-    let first = Reading { is_provisional: involved > 1, ..reading };
+    let first = ReadParams { is_provisional: involved > 1, ..reading };
     round.read(first, share, |_, to| is_stale(to).then_some(equal)).await;
     if let Some(limit) = share.second_limit(bytes_max) {
         let allowance = |share: &ShardPart, to: usize| {
@@ -272,12 +293,12 @@ impl Round<'_> {
     /// Reads on each shard for which `allowance` returns a number of bytes.
     async fn read(
         &self,
-        reading: Reading,
+        reading: ReadParams,
         share: &mut ShardPart,
         allowance: impl Fn(&ShardPart, usize) -> Option<usize>,
     ) {
         let Self { shard, request, fetch, open, image } = *self;
-        let own = allowance(share, shard.id()).map(|bytes_max| Reading { bytes_max, ..reading });
+        let own = allowance(share, shard.id()).map(|bytes_max| ReadParams { bytes_max, ..reading });
         share.demand = 0;
         let on_disk = own.filter(|own| {
             !read_cached(shard, image, fetch, *own, share)
@@ -288,11 +309,11 @@ impl Round<'_> {
         let mut others = 0usize;
         for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
             let Some(bytes_max) = allowance(share, to) else { continue };
-            let mut theirs = shard.take_share_to_send();
-            theirs.asked =
+            let mut theirs = shard.take_part_to_send();
+            theirs.allowance =
                 Some(Allowance { bytes_max, is_provisional: reading.is_provisional, wait });
             // A partition reports a new high watermark only to the first read.
-            theirs.is_news = share.of(to).is_some_and(|first| first.is_news);
+            theirs.respond_now = share.of(to).is_some_and(|first| first.respond_now);
             let (frame, image) = (request.clone(), image.clone());
             let sent = clock::now();
             let message = Message::Fetch { frame, image, token: open.token, share: theirs, sent };
@@ -303,15 +324,15 @@ impl Round<'_> {
             read_with_disk(shard, image, (request, fetch), own, share).await;
         }
         while others > 0 {
-            let other = open.next_share().await;
+            let other = open.next_part().await;
             // A shard that has responded may send newer records before the last one responds.
             others -= usize::from(!other.is_refreshed);
-            shard.give_back_shares(share.put(other));
+            shard.recycle_parts(share.put(other));
         }
     }
 }
 
-/// Reads the partitions this shard owns for another shard's fetch, and sends the share back.
+/// Reads this shard's partitions of another shard's fetch, and sends the part back.
 pub(crate) fn read_owned(
     shard: &Rc<Shard>,
     request: Request,
@@ -320,11 +341,11 @@ pub(crate) fn read_owned(
     mut share: Box<ShardPart>,
 ) {
     let Allowance { bytes_max, is_provisional, wait } =
-        share.asked.take().expect("the sender sets an allowance");
-    shard.give_back_shares(share.others.drain(..));
+        share.allowance.take().expect("the sender sets an allowance");
+    shard.recycle_parts(share.others.drain(..));
     share.from = shard.id();
     shard.parked_fetches.unpark(token);
-    let reading = Reading { token, bytes_max, is_provisional, wait, again: false };
+    let reading = ReadParams { token, bytes_max, is_provisional, wait, is_refresh: false };
     let (all_cached, is_deferred, min_bytes) = {
         let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let fetch = FetchRequest::read(request.body(), request.version)
@@ -337,7 +358,7 @@ pub(crate) fn read_owned(
     if all_cached || is_deferred {
         let is_enough = share.is_enough(min_bytes);
         if all_cached && wait && (is_enough || share.bytes == 0) {
-            let state = if is_enough { ParkedState::Due } else { ParkedState::Waits };
+            let state = if is_enough { ParkedState::Due } else { ParkedState::Waiting };
             shard.parked_fetches.park(&request, image, token, bytes_max, state);
         }
         shard.mailbox.send(to, Message::Fetched { token, share });
@@ -353,18 +374,19 @@ pub(crate) fn read_owned(
     spawn_for(client, Box::pin(task));
 }
 
-/// Reads parked fetches again, one after the other, when their partitions move.
-pub(crate) async fn refresh_for_ever(shard: Rc<Shard>) {
+/// Reads parked fetches again, one at a time, when their partitions advance.
+pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
     loop {
         let (token, at) = shard.parked_fetches.next_due().await;
-        let mut share = shard.take_share();
+        let mut share = shard.take_part();
         (share.from, share.is_refreshed) = (shard.id(), true);
         let read = shard.parked_fetches.with(token, |parked| {
             let fetch = FetchRequest::read(parked.body(), parked.version)
                 .expect("it was read before it was parked");
             let bytes_max = parked.bytes_max;
             let is_provisional = bytes_max < usize::try_from(fetch.max_bytes).unwrap_or(0);
-            let reading = Reading { token, bytes_max, is_provisional, wait: false, again: true };
+            let reading =
+                ReadParams { token, bytes_max, is_provisional, wait: false, is_refresh: true };
             read_cached(&shard, &parked.image, &fetch, reading, &mut share)
         });
         let to = usize::from(token.shard);
@@ -372,21 +394,22 @@ pub(crate) async fn refresh_for_ever(shard: Rc<Shard>) {
             Some(true) => shard.mailbox.send(to, Message::Refreshed { token, share, at }),
             // The records are on disk or exceed the allowance, or another request has the slot.
             Some(false) | None => {
-                shard.give_back_shares([share]);
+                shard.recycle_parts([share]);
                 shard.mailbox.send(to, Message::Moved { token, at });
             }
         }
     }
 }
 
-/// What this shard read for a fetch, and what others did.
+/// The results of a fetch from this shard and from the others.
 struct Parts<'a> {
     own: (&'a [Entry], &'a [SharedBytes], &'a [AbortedTransaction]),
     others: &'a [Box<ShardPart>],
 }
 
 impl<'a> Parts<'a> {
-    /// The entry at a place: whose share, this shard's own being 0, and where in it.
+    /// The entry at a position, which is a part number (0 for this shard) and an index in that
+    /// part.
     fn at(
         &self,
         (number, at): (u32, u32),
@@ -403,9 +426,9 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Notes where each partition of the request was answered for.
+/// Records which part and entry hold the result of each requested partition.
 fn put_in_order(share: &mut ShardPart, partitions: usize) {
-    // A partition nobody answered for is being created or deleted just now.
+    // A partition without a result is being created or deleted.
     share.order.resize(partitions, (u32::MAX, 0));
     let ShardPart { entries, others, order, .. } = share;
     let mut place = |number: usize, entries: &[Entry]| {
@@ -445,7 +468,7 @@ fn respond(
     request: &Request,
     fetch: &FetchRequest<'_>,
     mut top: FetchHead<'_>,
-    part: Option<Part>,
+    part: Option<SessionRole>,
     share: &mut ShardPart,
 ) -> Outcome {
     let partitions = if top.error == ErrorCode::None { fetch.partitions().count() } else { 0 };
@@ -462,7 +485,7 @@ fn respond(
             &all[entry.aborted.0 as usize..entry.aborted.1 as usize]
         })
     };
-    let beside: usize = results.clone().map(|result| result.records_bytes).sum();
+    let records_bytes: usize = results.clone().map(|result| result.records_bytes).sum();
     let (mut pieces, mut files, image) = (shard.take_pieces(), Vec::new(), shard.image());
     count(shard, &image, fetch, top.error, results.clone());
     let mut write = |top: FetchHead<'_>| {
@@ -471,11 +494,11 @@ fn respond(
             let leaders = shard.node.leaders_now(request, &image);
             let cut = |at| cuts_of.push(at);
             put_response(out, request.version, fetch, top, results.clone(), aborted, leaders, cut);
-            header::finish_frame(out, 0, beside);
+            header::finish_frame(out, 0, records_bytes);
         });
-        let is_told = |index: usize| top.told.is_none_or(|told| told[index]);
+        let is_included = |index: usize| top.included.is_none_or(|told| told[index]);
         let mut from = 0;
-        let told = order.iter().enumerate().filter(|(index, _)| is_told(*index));
+        let told = order.iter().enumerate().filter(|(index, _)| is_included(*index));
         for ((_, place), cut) in told.zip(cuts_of.iter()) {
             let Some((entry, records, _)) = read.at(*place) else { continue };
             if entry.result.records_bytes > 0 {
@@ -489,24 +512,27 @@ fn respond(
         pieces.push(head.slice(from..head.len()));
     };
     match part {
-        Some(part @ (Part::Goes(id) | Part::Copies(id))) => {
+        Some(part @ (SessionRole::Consumer(id) | SessionRole::Replica(id))) => {
             let of_session = FetchHead { session_id: id, ..top };
-            let told = |told: &[bool]| write(FetchHead { told: Some(told), ..of_session });
-            let is_told = match part {
-                Part::Copies(_) => shard.replica_sessions.tell(id, results.clone(), told),
-                _ => shard.fetch_sessions.tell(id, results.clone(), told),
+            let told = |told: &[bool]| write(FetchHead { included: Some(told), ..of_session });
+            let has_session = match part {
+                SessionRole::Replica(_) => {
+                    shard.replica_sessions.filter_response(id, results.clone(), told)
+                }
+                _ => shard.fetch_sessions.filter_response(id, results.clone(), told),
             };
-            if !is_told {
-                // Thrown out meanwhile: all is told, and the client begins another.
+            if !has_session {
+                // The session was evicted meanwhile. The response lists all partitions, and the
+                // client starts a new session.
                 write(top);
             }
         }
-        Some(Part::New) => {
+        Some(SessionRole::New) => {
             let sessions = &shard.fetch_sessions;
             top.session_id = sessions.create(fetch, request.version, results.clone());
             write(top);
         }
-        Some(Part::Sessionless) | None => write(top),
+        Some(SessionRole::Sessionless) | None => write(top),
     }
     Outcome::of(pieces, files)
 }

@@ -19,26 +19,26 @@ use std::rc::Rc;
 use storage::{FetchRead, FileRecords, Read};
 use wire::fetch::{EpochEnd, FetchPartition, FetchRequest, FetchResult};
 
-/// What a fetch has read from disks may take so much more memory than twice what it may bring.
-const HELD_BEYOND_BYTES: usize = 1024 * 1024;
+/// The buffers of a fetch's disk reads may hold twice its byte limit plus this amount.
+const EXTRA_BUFFER_BYTES: usize = 1024 * 1024;
 
 /// The number of partitions that one fetch reads from disk in parallel on a shard.
 const READS_AT_A_TIME: usize = 12;
 
-/// How a share is to be read.
+/// The parameters of one shard's read for a fetch.
 #[derive(Clone, Copy)]
-pub(super) struct Reading {
+pub(super) struct ReadParams {
     pub(super) token: Token,
     pub(super) bytes_max: usize,
     /// See [`crate::fetch::allowance::Allowance::is_provisional`].
     pub(super) is_provisional: bool,
-    /// Leave the token with partitions that have nothing more.
+    /// Whether to register the token with partitions that have too little data.
     pub(super) wait: bool,
-    /// It is a request that waits, read once more.
-    pub(super) again: bool,
+    /// Whether this read refreshes a parked fetch.
+    pub(super) is_refresh: bool,
 }
 
-impl Reading {
+impl ReadParams {
     /// Lowers the allowance to the memory that the broker has available at the time of the read.
     pub(super) fn within_memory(self, shard: &Shard) -> Self {
         Self { bytes_max: self.bytes_max.min(shard.node.fetch_memory.available()), ..self }
@@ -60,7 +60,7 @@ pub(super) fn defer(
     shard: &Shard,
     image: &RoutedImage,
     fetch: &FetchRequest<'_>,
-    reading: Reading,
+    reading: ReadParams,
     share: &mut ShardPart,
 ) -> bool {
     let demand = reading.is_provisional.then(|| demand(shard, image, fetch));
@@ -74,7 +74,7 @@ pub(super) fn read_cached(
     shard: &Shard,
     image: &RoutedImage,
     fetch: &FetchRequest<'_>,
-    reading: Reading,
+    reading: ReadParams,
     share: &mut ShardPart,
 ) -> bool {
     let (before, reading) = (share.mark(), reading.within_memory(shard));
@@ -117,15 +117,19 @@ fn start_read(
     shard: &Shard,
     image: &RoutedImage,
     (fetch, asked, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
-    reading: Reading,
+    reading: ReadParams,
     share: &mut ShardPart,
 ) -> Started {
     let Some((id, hosted)) = owned(shard, image, fetch, asked) else { return Started::Finished };
     let Some(hosted) = hosted else {
-        share.push(index as u32, FetchResult::refused(shard.why_absent(id)), share.pieces.len());
+        share.push(
+            index as u32,
+            FetchResult::refused(shard.unavailable_error(id)),
+            share.pieces.len(),
+        );
         return Started::Finished;
     };
-    let (result, below) = begin(shard, &hosted, asked, fetch, reading, share);
+    let (result, below) = check_partition(shard, &hosted, asked, fetch, reading, share);
     let offset = Offset(asked.fetch_offset);
     if hosted.is_remote(offset) {
         if reading.is_provisional {
@@ -151,7 +155,7 @@ fn read_remote(
     hosted: &Hosted,
     (fetch, asked, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
     (mut result, below): (FetchResult, Offset),
-    reading: Reading,
+    reading: ReadParams,
     share: &mut ShardPart,
 ) {
     let (first_piece, offset) = (share.pieces.len(), Offset(asked.fetch_offset));
@@ -171,7 +175,7 @@ fn read_remote(
     }
     share.push(index as u32, result, first_piece);
     // More records exist, so the response does not wait for `min_bytes`.
-    share.is_news = true;
+    share.respond_now = true;
     if fetch.isolation_level == READ_COMMITTED {
         share.add_aborted(&aborted);
     }
@@ -204,7 +208,7 @@ impl PartitionRead {
         };
         if let Err(error) = read {
             let error = with_remedy(&error);
-            self.hosted.complain(&event!(
+            self.hosted.warn_limited(&event!(
                 "Failed to read the log.",
                 offset = offset,
                 error = error
@@ -213,12 +217,12 @@ impl PartitionRead {
         }
     }
 
-    /// Adds its result to the share, whose pieces from `first_piece` on are its records.
+    /// Adds the result to the shard's part, whose pieces from `first_piece` on are the records.
     fn finish(
         mut self,
         share: &mut ShardPart,
         fetch: &FetchRequest<'_>,
-        reading: Reading,
+        reading: ReadParams,
         first_piece: usize,
     ) {
         if self.hosted.is_remote(self.offset) {
@@ -226,14 +230,14 @@ impl PartitionRead {
             // response goes out at once, and the next fetch reads from the bucket.
             share.pieces.truncate(first_piece);
             self.found.file = None;
-            share.is_news = true;
+            share.respond_now = true;
         }
         // More records exist, so the response does not wait for `min_bytes`.
-        share.is_news |= self.found.is_cut_short;
+        share.respond_now |= self.found.is_cut_short;
         if share.pieces.len() > first_piece {
             share.keep_within(first_piece, self.bytes_max);
             if fetch.replica_id >= 0 {
-                share.keep_whole(first_piece, self.bytes_max);
+                share.drop_partial_batch(first_piece, self.bytes_max);
                 share.shorten_gap(first_piece, self.offset);
             }
         }
@@ -247,16 +251,16 @@ pub(super) async fn read_with_disk(
     shard: &Shard,
     image: &RoutedImage,
     (request, fetch): (&Request, &FetchRequest<'_>),
-    reading: Reading,
+    reading: ReadParams,
     share: &mut ShardPart,
 ) {
     let is_encrypted = shard.node.listeners[usize::from(request.listener)].protocol.has_tls();
     // The memory is reserved first, because other fetches read while this one waits for the disk.
     let (memory, reading) = (&shard.node.fetch_memory, reading.within_memory(shard));
-    let reading = Reading { is_provisional: false, ..reading };
+    let reading = ReadParams { is_provisional: false, ..reading };
     share.hold(memory, reading.bytes_max.min(demand(shard, image, fetch)));
-    // A few records keep all that was read to find them.
-    let mut may_hold = 2 * reading.bytes_max + HELD_BEYOND_BYTES;
+    // Even a few records pin the whole buffer that was read to find them.
+    let mut may_hold = 2 * reading.bytes_max + EXTRA_BUFFER_BYTES;
     let mut queued: Vec<PartitionRead> = Vec::new();
     for (index, asked) in fetch.partitions().enumerate() {
         let wanted = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
@@ -284,7 +288,7 @@ pub(super) async fn read_with_disk(
 async fn read_queued(
     queued: &mut Vec<PartitionRead>,
     (fetch, is_encrypted): (&FetchRequest<'_>, bool),
-    reading: Reading,
+    reading: ReadParams,
     share: &mut ShardPart,
     may_hold: &mut usize,
 ) {
@@ -314,17 +318,19 @@ fn owned(
     (image.owner(topic, id) == shard.id()).then(|| (id, hosted()))
 }
 
-/// Asks the replica: the error, or what may be read below.
-fn begin(
+/// Validates the fetch of one partition. Returns its result without records, and the exclusive
+/// upper bound of the offsets that may be read.
+fn check_partition(
     shard: &Shard,
     hosted: &Hosted,
     asked: &FetchPartition<'_>,
     fetch: &FetchRequest<'_>,
-    reading: Reading,
+    reading: ReadParams,
     share: &mut ShardPart,
 ) -> (FetchResult, Offset) {
-    let copied = (fetch.replica_id >= 0).then(|| begin_copy(shard, hosted, asked, fetch, reading));
-    if let Some(Err(error)) = copied {
+    let replica_check =
+        (fetch.replica_id >= 0).then(|| check_replica_fetch(shard, hosted, asked, fetch, reading));
+    if let Some(Err(error)) = replica_check {
         return (FetchResult::refused(error), Offset::ZERO);
     }
     let stable = hosted.last_stable_offset();
@@ -332,75 +338,85 @@ fn begin(
     if hosted.log.is_offline() {
         return (FetchResult::refused(ErrorCode::KafkaStorageError), Offset::ZERO);
     }
-    let diverging = copied.and_then(Result::ok).flatten();
-    // What is read unasked may be for a request that is gone.
-    share.is_news |= copied.is_some()
-        && !reading.again
-        && hosted.tell_high_watermark(shard, BrokerId(fetch.replica_id));
+    let diverging = replica_check.and_then(Result::ok).flatten();
+    // A refresh does not count as reporting the high watermark, because its request may have ended.
+    share.respond_now |= replica_check.is_some()
+        && !reading.is_refresh
+        && hosted.report_high_watermark(shard, BrokerId(fetch.replica_id));
     let (from, epoch) = (Offset(asked.fetch_offset), asked.current_leader_epoch);
     let sure_end = match fetch.isolation_level {
-        READ_COMMITTED => hosted.producers.borrow().sure_end(from, stable),
+        READ_COMMITTED => hosted.producers.borrow().read_committed_end(from, stable),
         _ => Ok(leader.high_watermark()),
     };
     let checked = match diverging {
-        // It does not know what was aborted.
-        None if fetch.isolation_level == READ_COMMITTED && hosted.is_in_doubt() => {
+        // This replica's producer state is incomplete, so it cannot list the aborted transactions.
+        None if fetch.isolation_level == READ_COMMITTED && hosted.awaits_repair() => {
             Err(ErrorCode::NotLeaderOrFollower)
         }
-        None if hosted.role() == Role::Follows => {
+        None if hosted.role() == Role::Follower => {
             replica_selector::check_follower(shard, hosted, from, epoch)
         }
-        // The leader hears of it only once the files are gone.
+        // During a deletion the log start offset rises at once, but `leader` is updated only after
+        // the files are removed.
         None if from < hosted.log_start() && leader.check_epoch(epoch).is_ok() => {
             Err(ErrorCode::OffsetOutOfRange)
         }
-        None if may_be_newer(shard, hosted, fetch, from) => Err(ErrorCode::NotLeaderOrFollower),
+        None if may_be_from_newer_leader(shard, hosted, fetch, from) => {
+            Err(ErrorCode::NotLeaderOrFollower)
+        }
         None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
         Some(_) => Ok(()),
     };
     let checked = checked.and(sure_end.map(drop));
-    let is_sent_on = checked.is_ok() && fetch.replica_id < 0 && !fetch.rack_id.is_empty();
+    let may_redirect = checked.is_ok() && fetch.replica_id < 0 && !fetch.rack_id.is_empty();
     let result = FetchResult {
         error: checked.err().unwrap_or(ErrorCode::None),
         high_watermark: leader.high_watermark().0,
         last_stable_offset: stable.0,
         log_start_offset: leader.log_start().0,
         diverging,
-        preferred_read_replica: is_sent_on
-            .then(|| replica_selector::nearer(shard, hosted, fetch.rack_id, from))
+        preferred_read_replica: may_redirect
+            .then(|| replica_selector::preferred_read_replica(shard, hosted, fetch.rack_id, from))
             .flatten(),
         records_bytes: 0,
     };
-    if replica_sessions::is_roll_call(fetch) && replica_sessions::is_idle(asked, &result) {
+    if replica_sessions::is_full_scan(fetch) && replica_sessions::is_idle(asked, &result) {
         let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
         let follower = IdleFollower { broker, shard: reading.token.shard, session_id };
         hosted.wait_idle(shard, follower, from);
     }
-    let below = match copied {
-        // Later: others need the way more.
-        Some(_) if leader_throttle::is_held_back(shard, hosted, from) => from,
-        // All that is never taken back.
+    let below = match replica_check {
+        // A throttled follower gets no records for now.
+        Some(_) if leader_throttle::is_throttled(shard, hosted, from) => from,
+        // A follower may read all written records, because a disk error never rolls them back.
         Some(_) => leader.written(),
         None => sure_end.unwrap_or(from),
     };
     (result, below)
 }
 
-/// Whether another broker may lead by now, and have given a consumer this offset: told that there is none, it would give it up.
-fn may_be_newer(shard: &Shard, hosted: &Hosted, fetch: &FetchRequest<'_>, from: Offset) -> bool {
+/// Whether a newer leader may have served this offset to the consumer. OFFSET_OUT_OF_RANGE from
+/// this possibly stale leader would make the consumer reset its position.
+fn may_be_from_newer_leader(
+    shard: &Shard,
+    hosted: &Hosted,
+    fetch: &FetchRequest<'_>,
+    from: Offset,
+) -> bool {
     fetch.replica_id < 0
         && from > hosted.log.log_end()
-        && hosted.has_others()
-        && shard.node.is_cut_off()
+        && hosted.has_followers()
+        && shard.node.is_session_expired()
 }
 
-/// A follower asks: where its log parts from the one here (KIP-595). Else it counts that it has all before.
-fn begin_copy(
+/// Validates a replica fetch. Returns the diverging epoch if the follower's log diverges (KIP-595).
+/// Otherwise it records that the follower has all records below the fetch offset.
+fn check_replica_fetch(
     shard: &Shard,
     hosted: &Hosted,
     asked: &FetchPartition<'_>,
     fetch: &FetchRequest<'_>,
-    reading: Reading,
+    reading: ReadParams,
 ) -> Result<Option<EpochEnd>, ErrorCode> {
     let from = Offset(asked.fetch_offset);
     let known = hosted.leader.borrow().check_epoch(asked.current_leader_epoch);
@@ -415,16 +431,17 @@ fn begin_copy(
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let replica = (BrokerId(fetch.replica_id), fetch.replica_epoch);
-    if !reading.again {
-        // It says nothing new, and who is woken by it may be looked at just now.
+    if !reading.is_refresh {
+        // A refresh carries no new follower position, and an update would wake parked fetches while
+        // one of them is borrowed.
         let has = Offset(asked.log_start_offset)..from;
         hosted.on_fetched(shard, replica, reading.token.number(), has)?;
     }
     Ok(None)
 }
 
-/// Bytes this partition may add; `None` once the response is full.
-fn budget(asked: &FetchPartition<'_>, reading: Reading, share: &ShardPart) -> Option<usize> {
+/// The number of bytes that this partition may add, or `None` once the response is full.
+fn budget(asked: &FetchPartition<'_>, reading: ReadParams, share: &ShardPart) -> Option<usize> {
     let left = reading.bytes_max.saturating_sub(share.bytes);
     (left > 0 || share.bytes == 0)
         .then(|| left.min(usize::try_from(asked.partition_max_bytes).unwrap_or(0)))
@@ -434,17 +451,17 @@ fn finish(
     share: &mut ShardPart,
     hosted: &Hosted,
     fetch: &FetchRequest<'_>,
-    reading: Reading,
+    reading: ReadParams,
     index: u32,
     result: FetchResult,
     (first_piece, file): (usize, Option<FileRecords>),
 ) {
     let is_empty = share.pieces.len() == first_piece && file.is_none();
-    share.let_go_of_slabs(&hosted.log, first_piece);
+    share.unpin_slabs(&hosted.log, first_piece);
     share.push(index, result, first_piece);
     file.into_iter().for_each(|file| share.add_file(file));
     if fetch.isolation_level == READ_COMMITTED && !is_empty {
-        share.tell_aborted(&hosted.producers.borrow());
+        share.collect_aborted(&hosted.producers.borrow());
     }
     if reading.wait && result.may_have_records() && (is_empty || fetch.min_bytes > 1) {
         match fetch.replica_id {

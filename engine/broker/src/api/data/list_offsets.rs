@@ -1,5 +1,6 @@
-//! ListOffsets 1-11: v2 isolation, v4 leader epochs, v7 largest timestamp, v8 and v9 tiered offsets,
-//! v10 timeout, v11 what is not tiered yet (KIP-1023), which Kafka's followers send unasked. Timestamps are found exactly, inside batches.
+//! ListOffsets 1-11: v2 isolation, v4 leader epochs, v7 largest timestamp, v8 and v9 tiered
+//! offsets, v10 timeout, v11 earliest offset pending upload (KIP-1023), which Kafka's followers use
+//! on their own initiative. A timestamp lookup finds the exact record within a batch.
 
 use crate::api::context::{Partitions, Tiers};
 use crate::metadata::named::repeated;
@@ -19,7 +20,7 @@ use wire::messages::{
     ListOffsetsTopic, ListOffsetsTopicResponse,
 };
 
-/// The isolation level that sees only what is committed.
+/// The isolation level `read_committed`.
 pub(crate) const READ_COMMITTED: i8 = 1;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -27,28 +28,28 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-/// From here on a client knows OFFSET_NOT_AVAILABLE (KIP-207).
+/// The first version whose clients understand OFFSET_NOT_AVAILABLE (KIP-207).
 const NOT_AVAILABLE_SINCE: i16 = 5;
 
 pub(crate) async fn handle(
     held: Partitions<'_>,
     request: &Request,
 ) -> Result<ListOffsetsResponse, WireError> {
-    let asked = read::<ListOffsetsRequest>(request)?;
+    let body = read::<ListOffsetsRequest>(request)?;
     let image = held.image();
     let deadline = clock::now() + held.node().config.remote.list_offsets_timeout;
     let authorizer = held.authorizer(request);
-    let may_copy =
-        || held.is_for_brokers(request) && authorizer.may_on_cluster(Operation::ClusterAction);
-    let reader = (asked.isolation_level == READ_COMMITTED, asked.replica_id >= 0 && may_copy());
-    let asks_any_replica = asked.replica_id == crate::cluster::peers::ANY_REPLICA;
-    let numbers = topic_numbers(&asked.topics);
-    let named = asked.topics.iter().zip(&numbers).flat_map(|(topic, number)| {
+    let may_replicate =
+        || held.is_inter_broker(request) && authorizer.may_on_cluster(Operation::ClusterAction);
+    let reader = (body.isolation_level == READ_COMMITTED, body.replica_id >= 0 && may_replicate());
+    let asks_any_replica = body.replica_id == crate::cluster::peers::ANY_REPLICA;
+    let numbers = topic_numbers(&body.topics);
+    let named = body.topics.iter().zip(&numbers).flat_map(|(topic, number)| {
         topic.partitions.iter().map(|asked| (*number, asked.partition_index))
     });
-    let (repeated, mut told) = (repeated(named).await, BTreeSet::new());
+    let (repeated, mut reported) = (repeated(named).await, BTreeSet::new());
     let mut topics = Vec::new();
-    for (topic, number) in asked.topics.into_iter().zip(numbers) {
+    for (topic, number) in body.topics.into_iter().zip(numbers) {
         if let Err(error) = authorizer.topic(Operation::Describe, &topic.name) {
             topics.push(topic_refused(topic, error));
             continue;
@@ -57,7 +58,7 @@ pub(crate) async fn handle(
         for asked in topic.partitions {
             let key = (number, asked.partition_index);
             if repeated.contains(&key) {
-                if told.insert(key) {
+                if reported.insert(key) {
                     let refused = refused(ErrorCode::InvalidRequest);
                     let partition_index = asked.partition_index;
                     partitions.push(ListOffsetsPartitionResponse { partition_index, ..refused });
@@ -74,7 +75,7 @@ pub(crate) async fn handle(
             let index = asked.partition_index;
             let mut answer = match known {
                 Some(id) if asks_any_replica && asked.timestamp == EARLIEST_LOCAL => {
-                    held.look_at_replica(id, local_start).await.unwrap_or_else(refused)
+                    held.inspect_replica(id, local_start).await.unwrap_or_else(refused)
                 }
                 Some(id) => {
                     let found = held.at_owner(id, move |tiers, hosted| async move {
@@ -85,9 +86,10 @@ pub(crate) async fn handle(
                 None => refused(ErrorCode::UnknownTopicOrPartition),
             };
             answer.partition_index = index;
-            partitions.push(as_known_in(request.version, answer));
+            partitions.push(downgrade_error(request.version, answer));
         }
-        // A topic of which nothing is asked, or all was told before, is not told.
+        // A topic is omitted if it lists no partitions, or only duplicates that were already
+        // reported.
         if !partitions.is_empty() {
             topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
         }
@@ -111,8 +113,8 @@ fn local_start(hosted: &HostedPartition) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse { offset: start.0, leader_epoch, ..Default::default() }
 }
 
-/// An answer, in words that a client of this version knows.
-fn as_known_in(
+/// Replaces an error code that clients of this version do not understand.
+fn downgrade_error(
     version: i16,
     mut answer: ListOffsetsPartitionResponse,
 ) -> ListOffsetsPartitionResponse {
@@ -122,7 +124,7 @@ fn as_known_in(
     answer
 }
 
-/// The same error for all that is asked of a topic.
+/// A response with the same error for every requested partition of a topic.
 fn topic_refused(topic: ListOffsetsTopic, error: ErrorCode) -> ListOffsetsTopicResponse {
     let partition = |asked: &ListOffsetsPartition| ListOffsetsPartitionResponse {
         partition_index: asked.partition_index,
@@ -132,7 +134,7 @@ fn topic_refused(topic: ListOffsetsTopic, error: ErrorCode) -> ListOffsetsTopicR
     ListOffsetsTopicResponse { name: topic.name, partitions }
 }
 
-/// The least timestamp that has a meaning in a version.
+/// The lowest special timestamp that a version defines.
 fn oldest_sentinel(version: i16) -> i64 {
     match version {
         ..7 => EARLIEST,
@@ -177,16 +179,18 @@ async fn look_up(
     let at = |offset: Offset, timestamp: Option<i64>| ListOffsetsPartitionResponse {
         offset: offset.0,
         timestamp,
-        // The epoch of the record there; for the end, of the leader.
+        // The epoch of the record at this offset, or the current leader epoch at the log end.
         leader_epoch: Some(hosted.log.epoch_of(offset).unwrap_or(epoch)),
         ..Default::default()
     };
     if is_replica && asked.timestamp == LATEST {
-        // One that is out of range asks so, and the HighWatermark may be waiting for it.
+        // A follower sends this after OFFSET_OUT_OF_RANGE. It must get a result even from a new
+        // leader, whose high watermark may be waiting for that follower.
         return at(hosted.leader.borrow().written(), None);
     }
     if hosted.is_catching_up() && asked.timestamp != EARLIEST {
-        // The leader before told more: nobody is to go back.
+        // The previous leader may have returned a higher offset, and offsets must not go backwards
+        // (KIP-207).
         return refused(ErrorCode::OffsetNotAvailable);
     }
     let wanted = match asked.timestamp {

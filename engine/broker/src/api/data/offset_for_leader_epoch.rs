@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch 2-4 (KIP-101, KIP-320): v3 replica id, v4 flexible. Answers the largest epoch
-//! at or below the asked one, and where it ended.
+//! OffsetForLeaderEpoch 2-4 (KIP-101, KIP-320): v3 replica id, v4 flexible. Returns the largest
+//! epoch at or below the requested one, and its end offset.
 
 use crate::api::context::Partitions;
 use crate::network::request::Request;
@@ -18,17 +18,21 @@ pub(crate) async fn handle(
     held: Partitions<'_>,
     request: &Request,
 ) -> Result<OffsetForLeaderEpochResponse, WireError> {
-    let asked = read::<OffsetForLeaderEpochRequest>(request)?;
+    let body = read::<OffsetForLeaderEpochRequest>(request)?;
     let image = held.image();
     let (mut topics, mut slice) = (Vec::new(), Slice::begin());
     let authorizer = held.authorizer(request);
-    // Also whoever copies partitions asks.
-    let copies = authorizer.may_on_cluster(Operation::ClusterAction);
-    let is_cut_off = held.is_cut_off();
-    for topic in asked.topics {
-        let may = if copies { Ok(()) } else { authorizer.topic(Operation::Describe, &topic.topic) };
-        // Nobody is asked about topics that there are not.
-        slice.rest().await;
+    // Followers also send this request, and need only ClusterAction.
+    let has_cluster_action = authorizer.may_on_cluster(Operation::ClusterAction);
+    let is_session_expired = held.is_session_expired();
+    for topic in body.topics {
+        let may = if has_cluster_action {
+            Ok(())
+        } else {
+            authorizer.topic(Operation::Describe, &topic.topic)
+        };
+        // Unknown topics never wait for another shard, so the loop must yield here.
+        slice.yield_if_over().await;
         let mut partitions = Vec::new();
         for asked in topic.partitions {
             let known = image.topic(&topic.topic).and_then(|t| t.partition(asked.partition));
@@ -37,7 +41,7 @@ pub(crate) async fn handle(
                 _ if may.is_err() => refused(may.unwrap_err()),
                 Some(id) => {
                     let found = held.at(id, move |hosted, _| async move {
-                        Ok(look_up(&hosted, asked, is_cut_off))
+                        Ok(look_up(&hosted, asked, is_session_expired))
                     });
                     found.await.unwrap_or_else(refused)
                 }
@@ -58,21 +62,22 @@ fn refused(error: ErrorCode) -> EpochEndOffset {
 fn look_up(
     hosted: &HostedPartition,
     asked: OffsetForLeaderPartition,
-    is_cut_off: bool,
+    is_session_expired: bool,
 ) -> EpochEndOffset {
     if let Err(error) = hosted.leader.borrow().check_epoch(asked.current_leader_epoch) {
         return refused(error.error_code());
     }
     let current = hosted.leader.borrow().epoch();
-    if is_cut_off && hosted.has_others() && asked.leader_epoch > Some(current) {
-        // It may be the next leader's. Told that there is no such epoch, a consumer gives up its offset.
+    if is_session_expired && hosted.has_followers() && asked.leader_epoch > Some(current) {
+        // The epoch may belong to a newer leader. If this broker reported it as unknown, the
+        // consumer would reset its position.
         return refused(ErrorCode::NotLeaderOrFollower);
     }
     let known = |epoch: &LeaderEpoch| (LeaderEpoch(0)..=current).contains(epoch);
     let Some(asked) = asked.leader_epoch.filter(known) else {
         return EpochEndOffset::default();
     };
-    // The current epoch ends where the log ends, also before it appended anything.
+    // The current epoch ends at the log end offset, even if it has no records yet.
     let (epoch, end) =
         if asked == current { (current, hosted.log.log_end()) } else { hosted.end_of_epoch(asked) };
     EpochEndOffset { leader_epoch: Some(epoch), end_offset: end.0, ..Default::default() }

@@ -1,10 +1,11 @@
 //! Path: hot. Produce 3-13: v7 zstd, v8 record errors, v9 flexible, v13 topic ids.
 //!
-//! The shard that reads the request appends what it owns and hands the frame, uncopied, to the
-//! shards that own the rest; each returns the results of its partitions.
+//! The shard that reads the request appends to the partitions that it owns. It passes the frame,
+//! without a copy, to the shards that own the others, and each returns the results of its
+//! partitions.
 
 use crate::api::authorizer::Authorizer;
-use crate::coordinators::transactions::{Target, prove};
+use crate::coordinators::transactions::{Target, verify};
 use crate::fetch::pending_requests::Token;
 use crate::network::request::Request;
 use crate::observe::stages::Stage;
@@ -22,7 +23,7 @@ use coordinator::ClientVersion;
 use metadata::image::{MetadataImage, TopicImage};
 use model::limits::DECOMPRESSED_BYTES_MAX;
 use model::{BatchRewriter, ErrorCode, RecordBatch, TopicPartition, try_at_once};
-use partition::{Acks, Demand};
+use partition::{AckRequirement, Acks};
 use runtime::clock::Nanos;
 use runtime::{Slice, clock, timer};
 use std::cell::Cell;
@@ -32,11 +33,12 @@ use std::time::Duration;
 use wire::produce::{ProducePartition, ProduceRequest, ProduceResult, put_response};
 use wire::{ApiKey, WireError, header};
 
-/// Most partitions of a request; each takes about 90 bytes while it is answered.
+/// The maximum number of partitions in a request. Each takes about 90 bytes until the response is
+/// sent.
 const PARTITIONS_PER_PRODUCE_MAX: usize = 100_000;
-/// From here on a partition joins the transaction by being written to (KIP-890).
+/// The first version in which a write adds the partition to the transaction (KIP-890).
 const JOINS_SINCE_VERSION: i16 = 12;
-/// From here on a client knows an error that tells it to abort (KIP-890).
+/// The first version whose clients understand TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_SINCE_VERSION: i16 = 11;
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
@@ -59,17 +61,18 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         return Ok(outcome(shard, request, &produce, &refused));
     }
     let turn = produce.transactional_id().map(|id| shard.turns.take(id.into_owned()));
-    let proofs = match &turn {
+    let verifications = match &turn {
         Some(turn) => {
-            turn.come().await;
-            prove_all(shard, &authorizer, &produce, request.version).await
+            turn.wait().await;
+            verify_all(shard, &authorizer, &produce, request.version).await
         }
         None => Verifications::default(),
     };
     let open = shard.requests.open(partitions);
     let all = shard.image();
     let topics = produce.partitions().map(|partition| partition.topic);
-    let image = shard.routed(authorizer.seen(Arc::clone(&all), Operation::Write, topics));
+    let image =
+        shard.routed(authorizer.authorized_image(Arc::clone(&all), Operation::Write, topics));
     let appends = clock::now();
     let appending = Appending {
         shard,
@@ -77,7 +80,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         produce: &produce,
         image: &image,
         token: open.token,
-        proofs: &proofs,
+        verifications: &verifications,
         others: Cell::new(0),
         authorizer: Some((&authorizer, &all)),
     };
@@ -87,15 +90,18 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
         if others & 1 << (to % 64) != 0 {
             let (frame, image) = (request.clone(), image.clone());
-            let proofs = proofs.clone();
+            let proofs = verifications.clone();
             let sent = clock::now();
-            let message = Message::Produce { frame, image, token: open.token, proofs, sent };
+            let message =
+                Message::Produce { frame, image, token: open.token, verifications: proofs, sent };
             shard.mailbox.send(to, message);
         }
     }
-    // All is appended, or on its way in order: the next request may.
+    // Every batch is appended or queued in order on its shard, so the next request of this
+    // transactional ID may proceed.
     drop(turn);
-    let produced = timer::before(time_to_wait(&image, &produce), open.until_produced()).await;
+    let produced =
+        timer::before(replication_deadline(&image, &produce), open.until_produced()).await;
     let mut results = open.take_produced();
     if produced.is_none() {
         let waits = |result: &&mut ProduceResult| result.error == ErrorCode::UnknownServerError;
@@ -108,7 +114,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     Ok(outcome)
 }
 
-/// Whether its sender may write in the transaction that its batches are part of. One that names none could be anybody's.
+/// Authorizes the request's transactional ID. With an authorizer, transactional batches without an
+/// ID are denied, because they could belong to any transaction.
 fn check_transactional(
     authorizer: &Authorizer,
     produce: &ProduceRequest<'_>,
@@ -119,20 +126,20 @@ fn check_transactional(
     };
     match produce.transactional_id() {
         Some(id) => authorizer.transactional_id(Operation::Write, &id),
-        None if authorizer.are_bounded() && produce.partitions().any(is_transactional) => {
+        None if authorizer.is_enforcing() && produce.partitions().any(is_transactional) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
         None => Ok(()),
     }
 }
 
-/// Until when a producer waits for others that are to have its records, too.
-fn time_to_wait(image: &MetadataImage, produce: &ProduceRequest<'_>) -> Option<Nanos> {
+/// The deadline for replication. A single broker has none.
+fn replication_deadline(image: &MetadataImage, produce: &ProduceRequest<'_>) -> Option<Nanos> {
     let ms = u64::try_from(produce.timeout_ms).unwrap_or(0);
     image.has_peers().then(|| clock::now() + Duration::from_millis(ms))
 }
 
-/// What the client is told, once all partitions have a result.
+/// Builds the response once all partitions have a result.
 fn outcome(
     shard: &Shard,
     request: &Request,
@@ -150,8 +157,8 @@ fn outcome(
         shard.node.apis.on_failure(ApiKey::Produce);
     }
     match (produce.acks, failed) {
-        (0, None) => Outcome::Silence,
-        // Nothing may be answered; a closed connection makes the client look again.
+        (0, None) => Outcome::NoResponse,
+        // `acks=0` has no response. Closing the connection makes the client refresh its metadata.
         (0, Some(failed)) => Outcome::Close(format!("acks=0 produce failed: {}", failed.name())),
         _ => {
             let head = shard.encode_head(|out| {
@@ -188,13 +195,13 @@ fn count(
     shard.traffic.on_request(image, Direction::Produce, transfers);
 }
 
-/// Appends the partitions of another shard's request that this shard owns.
+/// Appends this shard's partitions of another shard's request.
 pub(crate) fn append_owned(
     shard: &Rc<Shard>,
     request: Request,
     image: RoutedImage,
     token: Token,
-    proofs: Verifications,
+    verifications: Verifications,
 ) {
     let began = clock::now();
     let turn = shard.produces.turn_behind(request.peer);
@@ -202,14 +209,14 @@ pub(crate) fn append_owned(
     if turn.is_none() {
         let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let produce = read_again(&request);
-        let (request, image, proofs, others) = (&request, &image, &proofs, Cell::new(0));
+        let (request, image, proofs, others) = (&request, &image, &verifications, Cell::new(0));
         let appending = Appending {
             shard,
             request,
             produce: &produce,
             image,
             token,
-            proofs,
+            verifications: proofs,
             others,
             authorizer: None,
         };
@@ -221,13 +228,13 @@ pub(crate) fn append_owned(
             Some(index) => from = index,
         }
     }
-    // It takes long, or comes behind one that does.
+    // The request has exceeded its time slice, or follows one of the same connection that has.
     let turn = turn.unwrap_or_else(|| shard.produces.take(request.peer));
     let (shard, client) = (Rc::clone(shard), request.quotas.clone());
     let task = async move {
-        turn.come().await;
+        turn.wait().await;
         let produce = read_again(&request);
-        let (shard, request, image, proofs) = (&shard, &request, &image, &proofs);
+        let (shard, request, image, proofs) = (&shard, &request, &image, &verifications);
         let others = Cell::new(0);
         let appending = Appending {
             shard,
@@ -235,7 +242,7 @@ pub(crate) fn append_owned(
             produce: &produce,
             image,
             token,
-            proofs,
+            verifications: proofs,
             others,
             authorizer: None,
         };
@@ -246,34 +253,37 @@ pub(crate) fn append_owned(
 }
 
 fn read_again(request: &Request) -> ProduceRequest<'_> {
-    ProduceRequest::read(request.body(), request.version).expect("the sending shard has read it")
+    ProduceRequest::read(request.body(), request.version)
+        .expect("the sending shard has parsed the request")
 }
 
-/// So many bytes of batches, and so many for each partition, are appended between two looks at the clock.
-const BYTES_A_LOOK: usize = 128 * 1024;
-const BYTES_OF_PARTITION: usize = 2048;
+/// The handler checks its time slice after appending this many bytes. Each partition adds
+/// `PARTITION_COST_BYTES` to the count.
+const CLOCK_CHECK_BYTES: usize = 128 * 1024;
+const PARTITION_COST_BYTES: usize = 2048;
 
-/// The partitions of a request that are this shard's to append.
+/// The context for appending the partitions of a request that this shard owns.
 struct Appending<'a> {
     shard: &'a Rc<Shard>,
     request: &'a Request,
     produce: &'a ProduceRequest<'a>,
     image: &'a RoutedImage,
     token: Token,
-    proofs: &'a Verifications,
-    /// Other shards that own some, by number modulo 64.
+    verifications: &'a Verifications,
+    /// A bit set of the other shards that own partitions of the request, by shard number modulo 64.
     others: Cell<u64>,
-    /// Of its sender, and all topics; only where the request came.
+    /// The sender's authorizer and the unfiltered metadata image. Only the connection's shard has
+    /// them.
     authorizer: Option<(&'a Authorizer, &'a MetadataImage)>,
 }
 
 impl Appending<'_> {
-    /// Appends them behind what its connection sent before.
+    /// Appends all owned partitions, after the earlier requests of the same connection.
     async fn all(&self, began: Nanos) {
         let turn = self.shard.produces.turn_behind(self.request.peer);
         let from = match &turn {
             Some(turn) => {
-                turn.come().await;
+                turn.wait().await;
                 0
             }
             None => match self.at_once(began) {
@@ -282,13 +292,14 @@ impl Appending<'_> {
             },
         };
         let turn = turn.unwrap_or_else(|| self.shard.produces.take(self.request.peer));
-        turn.come().await;
+        turn.wait().await;
         self.in_slices(from).await;
     }
 
-    /// Appends them without rest, as far as one slice lasts: then says at which it stopped.
+    /// Appends without yielding, for at most one time slice. Returns the index of the first
+    /// unprocessed partition, or `None` if all are done.
     fn at_once(&self, began: Nanos) -> Option<usize> {
-        let slice = Slice::begun(began);
+        let slice = Slice::started_at(began);
         let mut rewriter = self.shard.take_rewriter();
         let (mut bytes, mut stopped) = (0, None);
         for (index, partition) in self.produce.partitions().enumerate() {
@@ -301,8 +312,8 @@ impl Appending<'_> {
                 stopped = Some(index);
                 break;
             }
-            bytes += partition.records.map_or(0, <[u8]>::len) + BYTES_OF_PARTITION;
-            if bytes >= BYTES_A_LOOK {
+            bytes += partition.records.map_or(0, <[u8]>::len) + PARTITION_COST_BYTES;
+            if bytes >= CLOCK_CHECK_BYTES {
                 bytes = 0;
                 if slice.is_over() {
                     stopped = Some(index + 1);
@@ -314,20 +325,22 @@ impl Appending<'_> {
         stopped
     }
 
-    /// Appends those from a place on in slices, of which only a few requests have one in a turn.
+    /// Appends the partitions from index `from` on, and yields between time slices. The
+    /// decompression budget limits how many requests do this concurrently.
     async fn in_slices(&self, from: usize) {
-        let _unpacked = self.shard.unpacked.take(DECOMPRESSED_BYTES_MAX).await;
+        let _unpacked = self.shard.decompression_budget.take(DECOMPRESSED_BYTES_MAX).await;
         let mut slice = Slice::begin();
         let mut rewriter = self.shard.take_rewriter();
         for (index, partition) in self.produce.partitions().enumerate().skip(from) {
-            let mut rest = async || slice.rest().await;
+            let mut rest = async || slice.yield_if_over().await;
             self.one(index, partition, &mut rewriter, &mut rest).await;
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         self.shard.give_back_rewriter(rewriter);
     }
 
-    /// Appends one of them, if it is this shard's. Nothing is done before the last rest.
+    /// Appends one partition if this shard owns it. The log does not change before the last call of
+    /// `rest`, so the future may be dropped there and started again.
     async fn one(
         &self,
         index: usize,
@@ -339,7 +352,7 @@ impl Appending<'_> {
         let result = match resolve(self.image, &asked) {
             Err(error) if is_here => {
                 let why = |(authorizer, all): (&Authorizer, &MetadataImage)| {
-                    authorizer.why_unseen(all, Operation::Write, asked.topic, error)
+                    authorizer.missing_topic_error(all, Operation::Write, asked.topic, error)
                 };
                 Some(ProduceResult::refused(self.authorizer.map_or(error, why), None))
             }
@@ -355,12 +368,12 @@ impl Appending<'_> {
             Err(_) => return,
         };
         if let Some(result) = result {
-            self.shard.answer_produce(self.token, index, result);
+            self.shard.complete_produce(self.token, index, result);
         }
     }
 
-    /// A refusal that concerns the batch's producer alone.
-    fn noted(
+    /// Records a rejection that affects only the batch's producer, and returns it.
+    fn note_rejection(
         &self,
         id: TopicPartition,
         asked: ProducePartition<'_>,
@@ -369,7 +382,7 @@ impl Appending<'_> {
         let first = RecordBatch::split_first(asked.records.unwrap_or_default()).ok();
         let producer = first.and_then(|(batch, _)| batch.producer());
         if let Some((hosted, producer)) = self.shard.hosted(id).zip(producer) {
-            hosted.refusals.note(Some(producer.id), refused.error);
+            hosted.rejections.note(Some(producer.id), refused.error);
         }
         refused
     }
@@ -383,53 +396,59 @@ impl Appending<'_> {
         rewriter: &mut BatchRewriter,
         rest: &mut impl AsyncFnMut(),
     ) -> Option<ProduceResult> {
-        let proof = match self.proofs.of(index) {
+        let guard = match self.verifications.of(index) {
             Ok(proof) => proof,
             Err(ErrorCode::InvalidTxnState) if self.request.version >= ABORTABLE_SINCE_VERSION => {
                 return Some(ProduceResult::refused(ErrorCode::TransactionAbortable, None));
             }
-            Err(error) => return Some(self.noted(id, asked, ProduceResult::refused(error, None))),
+            Err(error) => {
+                return Some(self.note_rejection(id, asked, ProduceResult::refused(error, None)));
+            }
         };
         if self.shard.hosted(id).is_none() {
-            return Some(ProduceResult::refused(self.shard.why_absent(id), None));
+            return Some(ProduceResult::refused(self.shard.unavailable_error(id), None));
         }
         let (acks, version) = (Acks::from_code(self.produce.acks), self.request.version);
         let batch = match checked(topic, asked, acks, version, rewriter, rest).await {
             Ok(batch) => batch,
-            Err(refused) => return Some(self.noted(id, asked, refused)),
+            Err(refused) => return Some(self.note_rejection(id, asked, refused)),
         };
-        // It may have gone meanwhile.
+        // The partition may have been removed while the validation yielded.
         let Some(hosted) = self.shard.hosted(id) else {
-            return Some(ProduceResult::refused(self.shard.why_absent(id), None));
+            return Some(ProduceResult::refused(self.shard.unavailable_error(id), None));
         };
         let demand = match (acks, topic.placed(id.partition.0)) {
             (Some(acks), Some(placed)) => {
-                let led = topic.replication(placed).check_leads(|| self.shard.node.is_cut_off());
-                led.and_then(|replication| Demand::of(acks, topic.flushing.durability, replication))
+                let led =
+                    topic.replication(placed).check_leads(|| self.shard.node.is_session_expired());
+                led.and_then(|replication| {
+                    AckRequirement::of(acks, topic.flushing.durability, replication)
+                })
             }
             _ => Err(ErrorCode::InvalidRequiredAcks),
         };
         match demand {
             Ok(demand) => HostedPartition::append(
-                &hosted, self.shard, batch, demand, proof, self.token, index,
+                &hosted, self.shard, batch, demand, guard, self.token, index,
             ),
             Err(error) => {
-                hosted.refusals.note(None, error);
+                hosted.rejections.note(None, error);
                 Some(ProduceResult::refused(error, None))
             }
         }
     }
 }
 
-/// The coordinator's word on the partitions of a transactional request that need it. What is wrong
-/// with a partition otherwise is found later.
-async fn prove_all(
+/// Verifies the partitions of a transactional request with the coordinator, where that is needed
+/// (KIP-890). The append reports other errors later.
+async fn verify_all(
     shard: &Rc<Shard>,
     authorizer: &Authorizer,
     produce: &ProduceRequest<'_>,
     version: i16,
 ) -> Verifications {
-    // By the time of the append they may be known, and would have no proof.
+    // Unknown partitions are rejected now. They may be known by the time of the append, but would
+    // be unverified.
     let mut unknown = Vec::new();
     let targets: Vec<Target> = {
         let image = shard.image();
@@ -445,12 +464,12 @@ async fn prove_all(
     };
     let joins = version >= JOINS_SINCE_VERSION;
     let client = if joins { ClientVersion::V2 } else { ClientVersion::V1 };
-    prove(shard, &produce.transactional_id().unwrap_or_default(), targets, client)
+    verify(shard, &produce.transactional_id().unwrap_or_default(), targets, client)
         .await
-        .refusing(&unknown)
+        .with_errors(&unknown)
 }
 
-/// Internal topics are the broker's own to write.
+/// Resolves a partition, and rejects internal topics because only the broker writes to them.
 fn resolve<'i>(
     image: &'i MetadataImage,
     asked: &ProducePartition<'_>,

@@ -1,8 +1,8 @@
-//! ConsumerGroupDescribe 0-1 (KIP-848): v1 which protocol each member speaks (KIP-1099).
+//! ConsumerGroupDescribe 0-1 (KIP-848): v1 each member's protocol type (KIP-1099).
 
 use crate::api::context::Groups;
-use crate::api::groups::described::{ShownGroup, describe_each};
-use crate::coordinators::state_log::Here;
+use crate::api::groups::described::{GroupDescription, describe_each};
+use crate::coordinators::state_log::StepContext;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use coordinator::GroupCoordinator;
@@ -18,7 +18,7 @@ pub(crate) async fn handle(
     size: &mut ResponseSize,
 ) -> Result<ConsumerGroupDescribeResponse, WireError> {
     let ConsumerGroupDescribeRequest { group_ids, include_authorized_operations } = read(request)?;
-    let show = |c: &GroupCoordinator, id: &str, here: Here<'_>| {
+    let show = |c: &GroupCoordinator, id: &str, here: StepContext<'_>| {
         c.describe_consumer_group(id, &here.topics())
     };
     let authorizer = groups.authorizer(request);
@@ -27,7 +27,7 @@ pub(crate) async fn handle(
     Ok(ConsumerGroupDescribeResponse { groups: groups.await?, ..Default::default() })
 }
 
-impl ShownGroup for DescribedConsumerGroup {
+impl GroupDescription for DescribedConsumerGroup {
     fn head(&mut self) -> (&mut i16, &mut String, &mut i32) {
         (&mut self.error_code, &mut self.group_id, &mut self.authorized_operations)
     }

@@ -2,7 +2,7 @@
 
 use crate::api::context::{Groups, Shares};
 use crate::api::request_log::admin_change;
-use crate::metadata::named::each_once;
+use crate::metadata::named::distinct;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use auth::acl::Operation;
@@ -15,17 +15,18 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
 ) -> Result<DeleteGroupsResponse, WireError> {
-    let asked = read::<DeleteGroupsRequest>(request)?;
+    let body = read::<DeleteGroupsRequest>(request)?;
     let mut results = Vec::new();
     let authorizer = groups.authorizer(request);
-    for group_id in each_once(asked.groups_names).await {
+    for group_id in distinct(body.groups_names).await {
         if let Err(error) = authorizer.group(Operation::Delete, &group_id) {
             results.push(DeletableGroupResult { group_id, error_code: error.code() });
             continue;
         }
-        // What a share group has done goes first: once the group is gone nobody knows of it.
+        // A share group's state is deleted first, because only the group lists its share
+        // partitions.
         if shares.check_empty(&group_id).await.is_ok()
-            && let Err(error) = shares.forget(&group_id, None).await
+            && let Err(error) = shares.delete_state(&group_id, None).await
         {
             results.push(DeletableGroupResult { group_id, error_code: error.code() });
             continue;

@@ -1,9 +1,9 @@
-//! DescribeGroups 0-6: v3 authorized operations, v4 static members, v5 flexible, v6 an error for groups
-//! that are not there (KIP-1043).
+//! DescribeGroups 0-6: v3 authorized operations, v4 static members, v5 flexible, v6 an error for
+//! unknown groups (KIP-1043).
 
-use crate::api::authorizer::if_asked;
+use crate::api::authorizer::operations_if_requested;
 use crate::api::context::Groups;
-use crate::metadata::named::each_once;
+use crate::metadata::named::distinct;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
@@ -17,10 +17,10 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeGroupsResponse, WireError> {
-    let asked = read::<DescribeGroupsRequest>(request)?;
+    let body = read::<DescribeGroupsRequest>(request)?;
     let (version, authorizer) = (request.version, groups.authorizer(request));
     let mut described_groups = Vec::new();
-    for id in each_once(asked.groups).await {
+    for id in distinct(body.groups).await {
         let group = id.clone();
         let step = groups.step(&id, move |_, c, _| c.describe(version, &group));
         let refused =
@@ -29,9 +29,9 @@ pub(crate) async fn handle(
         let described = match step.await {
             _ if may.is_err() => refused(may.unwrap_err().code()),
             Ok(shown) => DescribedGroup {
-                authorized_operations: if_asked(
-                    asked.include_authorized_operations && shown.error_code == 0,
-                    || authorizer.to_group(&id),
+                authorized_operations: operations_if_requested(
+                    body.include_authorized_operations && shown.error_code == 0,
+                    || authorizer.group_operations(&id),
                 ),
                 ..shown
             },
@@ -43,7 +43,7 @@ pub(crate) async fn handle(
     Ok(DescribeGroupsResponse { groups: described_groups, ..Default::default() })
 }
 
-/// What a group takes in the answer, about.
+/// The approximate size of a group in the response.
 fn bytes_of(group: &DescribedGroup) -> usize {
     let member = |member: &DescribedGroupMember| {
         let texts = member.member_id.len() + member.client_id.len() + member.client_host.len();

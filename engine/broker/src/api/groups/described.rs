@@ -1,36 +1,36 @@
-//! Groups that a request names, each once, as its coordinator shows it.
+//! The common logic of ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe.
 
-use crate::api::authorizer::{Authorizer, if_asked};
+use crate::api::authorizer::{Authorizer, operations_if_requested};
 use crate::api::context::Groups;
-use crate::coordinators::state_log::Here;
-use crate::metadata::named::each_once;
+use crate::coordinators::state_log::StepContext;
+use crate::metadata::named::distinct;
 use crate::shard::response::ResponseSize;
 use auth::acl::Operation;
 use coordinator::GroupCoordinator;
 use model::ErrorCode;
 use wire::WireError;
 
-/// A group as one of the APIs shows it.
-pub(crate) trait ShownGroup: Default + Send + 'static {
-    /// Its error, its id, and what the caller may do.
+/// A group's entry in one of the describe responses.
+pub(crate) trait GroupDescription: Default + Send + 'static {
+    /// The entry's error code, group ID and authorized operations.
     fn head(&mut self) -> (&mut i16, &mut String, &mut i32);
-    /// What it takes in the answer, about.
+    /// The approximate size of the entry in the response.
     fn bytes(&self) -> usize;
-    /// The topics that it tells of.
+    /// The topics that the entry reveals, each of which requires the Describe permission.
     fn topics(&self) -> impl Iterator<Item = &String>;
 }
 
-/// All of them, in the order asked for.
-pub(crate) async fn describe_each<G: ShownGroup>(
+/// Describes each distinct group, in request order.
+pub(crate) async fn describe_each<G: GroupDescription>(
     groups: Groups<'_>,
     authorizer: &Authorizer,
     ids: Vec<String>,
     wants_operations: bool,
     size: &mut ResponseSize,
-    show: fn(&GroupCoordinator, &str, Here<'_>) -> G,
+    show: fn(&GroupCoordinator, &str, StepContext<'_>) -> G,
 ) -> Result<Vec<G>, WireError> {
     let mut shown = Vec::new();
-    for id in each_once(ids).await {
+    for id in distinct(ids).await {
         let name = id.clone();
         let step = groups.step(&id, move |here, coordinator, _| show(coordinator, &name, here));
         let refused = |error: ErrorCode| {
@@ -43,12 +43,14 @@ pub(crate) async fn describe_each<G: ShownGroup>(
             _ if may.is_err() => refused(may.unwrap_err()),
             _ if id.is_empty() => refused(ErrorCode::InvalidGroupId),
             Ok(group) => {
-                authorizer.see_topics(group.topics()).map(|()| group).unwrap_or_else(refused)
+                authorizer.describe_topics(group.topics()).map(|()| group).unwrap_or_else(refused)
             }
             Err(error) => refused(error),
         };
         let (error_code, group_id, operations) = group.head();
-        *operations = if_asked(wants_operations && *error_code == 0, || authorizer.to_group(&id));
+        *operations = operations_if_requested(wants_operations && *error_code == 0, || {
+            authorizer.group_operations(&id)
+        });
         *group_id = id;
         size.add(group.bytes()).await?;
         shown.push(group);

@@ -1,5 +1,5 @@
-//! FindCoordinator 0-6: v1 key type, v3 flexible, v4 several keys (KIP-699). The
-//! coordinator is whoever leads the partition that the key lives in.
+//! FindCoordinator 0-6: v1 key type, v3 flexible, v4 several keys (KIP-699). The coordinator is the
+//! leader of the key's partition of the internal topic.
 
 use crate::api::context::{Groups, Shares, Transactions};
 use crate::network::request::Request;
@@ -10,32 +10,32 @@ use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 
-/// As long as a name of a machine may be.
+/// The maximum length of a host name.
 const HOST_BYTES: usize = 255;
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
 const KEY_TYPE_SHARE: i8 = 2;
 
-/// Where the keys of each type live.
+/// The coordinator context for each key type.
 type Contexts<'a> = (Groups<'a>, Transactions<'a>, Shares<'a>);
 
 pub(crate) async fn handle(
     node: &Node,
-    rooms: Contexts<'_>,
+    contexts: Contexts<'_>,
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<FindCoordinatorResponse, WireError> {
-    let asked = read::<FindCoordinatorRequest>(request)?;
+    let body = read::<FindCoordinatorRequest>(request)?;
     if request.version >= 4 {
         let mut coordinators = Vec::new();
-        for key in asked.coordinator_keys {
+        for key in body.coordinator_keys {
             size.add(60 + key.len() + HOST_BYTES).await?;
-            coordinators.push(find(node, rooms, request, key, asked.key_type).await);
+            coordinators.push(find(node, contexts, request, key, body.key_type).await);
         }
         let response = FindCoordinatorResponse { coordinators, ..Default::default() };
         return Ok(response);
     }
-    let found = find(node, rooms, request, asked.key, asked.key_type).await;
+    let found = find(node, contexts, request, body.key, body.key_type).await;
     let response = FindCoordinatorResponse {
         error_code: found.error_code,
         error_message: found.error_message,
@@ -80,11 +80,11 @@ async fn find(
     };
     match partition {
         Ok(partition) => match node.advertised_leader(request, &groups.image(), partition) {
-            Some(told) => Coordinator {
+            Some(broker) => Coordinator {
                 key,
-                node_id: told.id,
-                host: told.host.to_owned(),
-                port: i32::from(told.port),
+                node_id: broker.id,
+                host: broker.host.to_owned(),
+                port: i32::from(broker.port),
                 ..Default::default()
             },
             None => refused(

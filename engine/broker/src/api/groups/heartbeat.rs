@@ -12,14 +12,14 @@ pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
 ) -> Result<HeartbeatResponse, WireError> {
-    let asked = read::<HeartbeatRequest>(request)?;
-    if let Err(error) = groups.authorizer(request).group(Operation::Read, &asked.group_id) {
+    let body = read::<HeartbeatRequest>(request)?;
+    if let Err(error) = groups.authorizer(request).group(Operation::Read, &body.group_id) {
         return Ok(HeartbeatResponse { error_code: error.code(), ..Default::default() });
     }
-    let group = asked.group_id.clone();
-    let beat = groups.step(&group, move |_, c, now| c.heartbeat(now, &asked)).await;
+    let group = body.group_id.clone();
+    let beat = groups.step(&group, move |_, c, now| c.heartbeat(now, &body)).await;
     let error_code = match beat.unwrap_or_else(|error| error) {
-        // As Apache Kafka's: Java's consumer would throw.
+        // Kafka also reports success here, because the Java consumer would throw on this error.
         ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,
         other => other,
     };

@@ -5,32 +5,32 @@ use crate::api::context::Groups;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use auth::acl::Operation;
-use coordinator::Answer;
+use coordinator::DelayedResponse;
 use wire::WireError;
 use wire::messages::{JoinGroupRequest, JoinGroupResponse};
 
-/// Before this version the protocol's name may not be null.
+/// The first version in which the protocol name may be null.
 const NULL_PROTOCOL_SINCE: i16 = 7;
 
 pub(crate) async fn handle(
     groups: Groups<'_>,
     request: Request,
 ) -> Result<JoinGroupResponse, WireError> {
-    let asked = read::<JoinGroupRequest>(&request)?;
-    let may = groups.authorizer(&request).group(Operation::Read, &asked.group_id);
+    let body = read::<JoinGroupRequest>(&request)?;
+    let may = groups.authorizer(&request).group(Operation::Read, &body.group_id);
     let (client, version) = (request.client(), request.version);
     drop(request);
-    let (group, member_id) = (asked.group_id.clone(), asked.member_id.clone());
+    let (group, member_id) = (body.group_id.clone(), body.member_id.clone());
     let joined = async {
         may?;
         let step = groups.parked(&group, move |here, coordinator, now, ticket| {
-            coordinator.join(now, version, &asked, &client, &here.topics(), ticket);
+            coordinator.join(now, version, &body, &client, &here.topics(), ticket);
         });
         step.await
     };
     let mut response = match joined.await {
-        Ok(Answer::Join(response)) => response,
-        Ok(Answer::Sync(_)) => unreachable!("a join is answered as one"),
+        Ok(DelayedResponse::Join(response)) => response,
+        Ok(DelayedResponse::Sync(_)) => unreachable!("a JoinGroup gets a JoinGroup response"),
         Err(error) => {
             JoinGroupResponse { error_code: error.code(), member_id, ..Default::default() }
         }

@@ -11,14 +11,13 @@ pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
 ) -> Result<LeaveGroupResponse, WireError> {
-    let asked = read::<LeaveGroupRequest>(request)?;
-    if let Err(error) = groups.authorizer(request).group(Operation::Read, &asked.group_id) {
+    let body = read::<LeaveGroupRequest>(request)?;
+    if let Err(error) = groups.authorizer(request).group(Operation::Read, &body.group_id) {
         return Ok(LeaveGroupResponse { error_code: error.code(), ..Default::default() });
     }
-    let (group, version) = (asked.group_id.clone(), request.version);
-    let left = groups
-        .step(&group, move |here, c, now| c.leave(now, version, &asked, &here.topics()))
-        .await;
+    let (group, version) = (body.group_id.clone(), request.version);
+    let left =
+        groups.step(&group, move |here, c, now| c.leave(now, version, &body, &here.topics())).await;
     let response = left.unwrap_or_else(|error| LeaveGroupResponse {
         error_code: error.code(),
         ..Default::default()

@@ -12,9 +12,9 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<ListGroupsResponse, WireError> {
-    let asked = read::<ListGroupsRequest>(request)?;
+    let body = read::<ListGroupsRequest>(request)?;
     let mut response = ListGroupsResponse::default();
-    for listed in groups.step_all(move |_, coordinator, _| coordinator.list(&asked)).await {
+    for listed in groups.step_all(move |_, coordinator, _| coordinator.list(&body)).await {
         match listed {
             Ok(groups) => {
                 let bytes = groups.iter().map(|g| 40 + g.group_id.len() + g.protocol_type.len());

@@ -18,18 +18,19 @@ pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
 ) -> Result<OffsetDeleteResponse, WireError> {
-    let mut asked = read::<OffsetDeleteRequest>(request)?;
-    if let Err(error) = groups.authorizer(request).group(Operation::Delete, &asked.group_id) {
+    let mut body = read::<OffsetDeleteRequest>(request)?;
+    if let Err(error) = groups.authorizer(request).group(Operation::Delete, &body.group_id) {
         return Ok(OffsetDeleteResponse { error_code: error.code(), ..Default::default() });
     }
-    let not_read = groups.authorizer(request).take_out(&mut asked.topics, |authorizer, topic| {
-        authorizer.topic(Operation::Read, &topic.name)
-    });
-    let group = asked.group_id.clone();
+    let not_read =
+        groups.authorizer(request).remove_denied(&mut body.topics, |authorizer, topic| {
+            authorizer.topic(Operation::Read, &topic.name)
+        });
+    let group = body.group_id.clone();
     let deleted = groups
         .step(&group, move |here, coordinator, _| {
             let image = here.image();
-            coordinator.delete_offsets(&asked, |topic, partition| image.has(topic, partition))
+            coordinator.delete_offsets(&body, |topic, partition| image.has(topic, partition))
         })
         .await;
     let mut response = deleted.unwrap_or_else(|error| OffsetDeleteResponse {

@@ -4,7 +4,7 @@
 use crate::api::authorizer::Authorizer;
 use crate::api::context::Groups;
 use crate::api::groups::offset_commit::TOPIC_IDS_SINCE;
-use crate::metadata::named::{each_once, partitions_once};
+use crate::metadata::named::{distinct, distinct_partitions};
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
@@ -16,7 +16,8 @@ use wire::messages::{
     OffsetFetchResponse, OffsetFetchTopic, OffsetFetchTopicResponse,
 };
 
-/// Up to here a response has no error of its own: every partition carries it.
+/// The first version with a group-level error code. In earlier versions, every partition carries
+/// the error.
 const GROUP_ERROR_SINCE: i16 = 2;
 
 pub(crate) async fn handle(
@@ -24,26 +25,26 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<OffsetFetchResponse, WireError> {
-    let asked = read::<OffsetFetchRequest>(request)?;
+    let body = read::<OffsetFetchRequest>(request)?;
     let authorizer = groups.authorizer(request);
     if request.version >= 8 {
         let mut fetched = Vec::new();
-        let order = each_once(asked.groups.iter().map(|group| group.group_id.clone())).await;
+        let order = distinct(body.groups.iter().map(|group| group.group_id.clone())).await;
         let mut by_id: BTreeMap<String, OffsetFetchGroup> = BTreeMap::new();
-        for group in asked.groups {
+        for group in body.groups {
             by_id.entry(group.group_id.clone()).or_insert(group);
         }
         for mut group in order.iter().filter_map(|id| by_id.remove(id)) {
             let by_id = request.version >= TOPIC_IDS_SINCE;
             let unknown = if by_id { name_topics(groups, &mut group) } else { Vec::new() };
-            let mut found = fetch(groups, &authorizer, group, asked.require_stable).await;
+            let mut found = fetch(groups, &authorizer, group, body.require_stable).await;
             if by_id {
                 let image = groups.image();
                 for topic in &mut found.topics {
                     topic.topic_id =
                         image.topic(&topic.name).map_or(TopicId::ZERO, |known| known.id);
                 }
-                // Who asks for all is not told of what has no id: it is gone.
+                // A request for all topics omits those without an ID, which have been deleted.
                 found.topics.retain(|topic| topic.topic_id != TopicId::ZERO);
                 if found.error_code == 0 {
                     found.topics.extend(unknown);
@@ -54,10 +55,10 @@ pub(crate) async fn handle(
         }
         return Ok(OffsetFetchResponse { groups: fetched, ..Default::default() });
     }
-    let topics = asked.topics.clone();
+    let topics = body.topics.clone();
     let group =
-        OffsetFetchGroup { group_id: asked.group_id, topics: asked.topics, ..Default::default() };
-    let mut found = fetch(groups, &authorizer, group, asked.require_stable).await;
+        OffsetFetchGroup { group_id: body.group_id, topics: body.topics, ..Default::default() };
+    let mut found = fetch(groups, &authorizer, group, body.require_stable).await;
     if found.error_code != 0 && request.version < GROUP_ERROR_SINCE {
         found.topics = refused(topics.unwrap_or_default(), found.error_code);
     }
@@ -69,7 +70,8 @@ pub(crate) async fn handle(
     Ok(response)
 }
 
-/// Finds the names of topics that are named by id; returns the answers for those that are not there.
+/// Resolves topic IDs to names. Removes the unknown topics from `group`, and returns their error
+/// responses.
 fn name_topics(groups: Groups<'_>, group: &mut OffsetFetchGroup) -> Vec<OffsetFetchTopicResponse> {
     let (image, mut unknown) = (groups.image(), Vec::new());
     let Some(topics) = &mut group.topics else { return unknown };
@@ -87,7 +89,7 @@ fn name_topics(groups: Groups<'_>, group: &mut OffsetFetchGroup) -> Vec<OffsetFe
     unknown
 }
 
-/// What a group's offsets take in the answer, about.
+/// The approximate size of a group's offsets in the response.
 fn bytes_of(group: &OffsetFetchGroupResponse) -> usize {
     let partition = |partition: &OffsetFetchPartitionResponse| {
         24 + partition.metadata.as_ref().map_or(0, String::len)
@@ -112,7 +114,8 @@ async fn fetch(
     let sees = |authorizer: &Authorizer, name: &str| authorizer.topic(Operation::Describe, name);
     let wants_all = group.topics.is_none();
     let topics = group.topics.get_or_insert_default();
-    let hidden = authorizer.take_out(topics, |authorizer, topic| sees(authorizer, &topic.name));
+    let hidden =
+        authorizer.remove_denied(topics, |authorizer, topic| sees(authorizer, &topic.name));
     group.topics = group.topics.filter(|_| !wants_all);
     if let Some(topics) = group.topics {
         let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
@@ -121,7 +124,7 @@ async fn fetch(
             partition_indexes,
             ..Default::default()
         };
-        let once = partitions_once(topics.collect()).await;
+        let once = distinct_partitions(topics.collect()).await;
         group.topics = Some(once.into_iter().map(topic).collect());
     }
     let found = groups
@@ -134,7 +137,7 @@ async fn fetch(
         .flatten();
     match found {
         Ok(mut topics) => {
-            // Who asks for all is told of what it may see.
+            // A request for all topics gets only those that the principal may describe.
             topics.retain(|topic| authorizer.may_describe_topic(&topic.name));
             for (topic, error) in hidden {
                 topics.extend(refused(vec![topic], error.code()));

@@ -1,4 +1,5 @@
-//! DescribeAcls 1-3: v2 flexible. Who has no authorizer is told so, as by Kafka.
+//! DescribeAcls 1-3: v2 flexible. As in Kafka, a broker without an authorizer returns
+//! SECURITY_DISABLED.
 
 use crate::api::context::Topics;
 use crate::network::request::Request;
@@ -14,15 +15,15 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeAclsResponse, WireError> {
-    let asked = read::<DescribeAclsRequest>(request)?;
-    if topics.node().config.guard.is_none() {
+    let body = read::<DescribeAclsRequest>(request)?;
+    if topics.node().config.authorizer.is_none() {
         return Ok(DescribeAclsResponse {
             error_code: ErrorCode::SecurityDisabled.code(),
             error_message: Some(NO_AUTHORIZER.to_owned()),
             ..Default::default()
         });
     }
-    let response = describe_acls(&topics.image().secured, &asked);
+    let response = describe_acls(&topics.image().secured, &body);
     let bytes = |acl: &AclDescription| 20 + acl.principal.len() + acl.host.len();
     for resource in &response.resources {
         size.add(resource.resource_name.len() + resource.acls.iter().map(bytes).sum::<usize>())

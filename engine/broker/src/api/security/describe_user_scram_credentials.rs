@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials 0 (KIP-554): by which mechanisms users may log in.
+//! DescribeUserScramCredentials 0 (KIP-554): lists the SCRAM mechanisms of each user.
 
 use crate::api::context::Topics;
 use crate::network::request::Request;
@@ -12,8 +12,8 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeUserScramCredentialsResponse, WireError> {
-    let asked = read::<DescribeUserScramCredentialsRequest>(request)?;
-    let named = asked.users.iter().flatten().map(|user| 2 * user.name.len() + 80);
+    let body = read::<DescribeUserScramCredentialsRequest>(request)?;
+    let named = body.users.iter().flatten().map(|user| 2 * user.name.len() + 80);
     size.add(named.sum()).await?;
-    Ok(describe_users(&topics.image().secured, &asked))
+    Ok(describe_users(&topics.image().secured, &body))
 }

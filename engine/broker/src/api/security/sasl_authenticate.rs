@@ -1,4 +1,5 @@
-//! SaslAuthenticate 0-2: v1 session lifetime (KIP-368), v2 flexible. Where a listener has SASL its connection answers.
+//! SaslAuthenticate 0-2: v1 session lifetime (KIP-368), v2 flexible. On a SASL listener the
+//! connection handles the request, so this handler only rejects it.
 
 use crate::network::request::Request;
 use crate::shard::response::read;

@@ -1,4 +1,5 @@
-//! SaslHandshake 0-1. Where a listener has SASL its connection answers; of others a client is told as by Kafka.
+//! SaslHandshake 0-1. On a SASL listener the connection handles the request. On other listeners
+//! this handler returns ILLEGAL_SASL_STATE, as Kafka does.
 
 use crate::network::request::Request;
 use crate::shard::response::read;

@@ -1,5 +1,4 @@
-//! AlterShareGroupOffsets 0 (KIP-932): a group without members, or a new one, begins
-//! elsewhere.
+//! AlterShareGroupOffsets 0 (KIP-932): sets the start offsets of an empty or new share group.
 
 use crate::api::context::{Groups, Shares};
 use crate::api::request_log::admin_change;
@@ -21,11 +20,11 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
 ) -> Result<AlterShareGroupOffsetsResponse, WireError> {
-    let asked = read::<AlterShareGroupOffsetsRequest>(request)?;
+    let body = read::<AlterShareGroupOffsetsRequest>(request)?;
     let authorizer = groups.authorizer(request);
     let mut response = AlterShareGroupOffsetsResponse::default();
     let is_on = groups.image().check_feature(SHARE_GROUPS);
-    if let Err(error) = is_on.and(authorizer.group(Operation::Read, &asked.group_id)) {
+    if let Err(error) = is_on.and(authorizer.group(Operation::Read, &body.group_id)) {
         return Ok(AlterShareGroupOffsetsResponse { error_code: error.code(), ..response });
     }
     let image = groups.image();
@@ -34,16 +33,16 @@ pub(crate) async fn handle(
         indexes.any(|index| image.has(&topic.topic_name, index))
     };
     let (mut slice, mut any_is_there) = (Slice::begin(), false);
-    for topic in &asked.topics {
+    for topic in &body.topics {
         any_is_there |= is_there(topic);
-        slice.rest().await; // A request may name very many unknown topics.
+        slice.yield_if_over().await; // A request may name very many unknown topics.
     }
-    let made = match asked.group_id.as_str() {
+    let made = match body.group_id.as_str() {
         "" => Err(ErrorCode::InvalidGroupId),
-        group if any_is_there => shares.make_empty(group).await,
-        // Nothing will come of it: no group is made for that.
+        group if any_is_there => shares.ensure_empty_group(group).await,
+        // No requested partition exists, so the group is not created.
         group => match shares.check_empty(group).await {
-            Err(ErrorCode::GroupIdNotFound) if shares.may_be(group).await => Ok(()),
+            Err(ErrorCode::GroupIdNotFound) if shares.could_be_share_group(group).await => Ok(()),
             other => other,
         },
     };
@@ -52,10 +51,10 @@ pub(crate) async fn handle(
         response.error_message = Some(error.meaning().to_owned());
         return Ok(response);
     }
-    for topic in asked.topics {
-        slice.rest().await;
+    for topic in body.topics {
+        slice.yield_if_over().await;
         let known = image.topic(&topic.topic_name);
-        let mut told = Vec::new();
+        let mut results = Vec::new();
         for partition in topic.partitions {
             let (index, start) = (partition.partition_index, partition.start_offset);
             let place = known.and_then(|topic| topic.partition(index));
@@ -65,14 +64,14 @@ pub(crate) async fn handle(
                 None => Err(ErrorCode::UnknownTopicOrPartition),
                 Some(_) if start < 0 => Err(ErrorCode::InvalidRequest),
                 Some(place) => {
-                    shares.begin_at(&asked.group_id, &topic.topic_name, place, start).await
+                    shares.reset_start_offset(&body.group_id, &topic.topic_name, place, start).await
                 }
             };
             let error = altered.err();
             if error.is_none() {
-                log_reset(request, &asked.group_id, (&topic.topic_name, index), start);
+                log_reset(request, &body.group_id, (&topic.topic_name, index), start);
             }
-            told.push(AlterShareOffsetsPartitionResponse {
+            results.push(AlterShareOffsetsPartitionResponse {
                 partition_index: index,
                 error_code: error.unwrap_or(ErrorCode::None).code(),
                 error_message: error.map(|error| error.meaning().to_owned()),
@@ -81,7 +80,7 @@ pub(crate) async fn handle(
         response.responses.push(AlterShareOffsetsTopicResponse {
             topic_id: known.map_or(TopicId::ZERO, |topic| topic.id),
             topic_name: topic.topic_name,
-            partitions: told,
+            partitions: results,
         });
     }
     Ok(response)

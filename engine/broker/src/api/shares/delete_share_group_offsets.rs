@@ -1,4 +1,4 @@
-//! DeleteShareGroupOffsets 0 (KIP-932): a group without members forgets topics.
+//! DeleteShareGroupOffsets 0 (KIP-932): deletes an empty share group's state for some topics.
 
 use crate::api::context::{Groups, Shares};
 use crate::api::request_log::admin_change;
@@ -18,32 +18,32 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
 ) -> Result<DeleteShareGroupOffsetsResponse, WireError> {
-    let asked = read::<DeleteShareGroupOffsetsRequest>(request)?;
+    let body = read::<DeleteShareGroupOffsetsRequest>(request)?;
     let authorizer = groups.authorizer(request);
-    if let Err(error) = authorizer.group(Operation::Delete, &asked.group_id) {
+    if let Err(error) = authorizer.group(Operation::Delete, &body.group_id) {
         return Ok(DeleteShareGroupOffsetsResponse {
             error_code: error.code(),
             ..Default::default()
         });
     }
     let mut response = DeleteShareGroupOffsetsResponse::default();
-    if let Err(error) = shares.check_empty(&asked.group_id).await {
+    if let Err(error) = shares.check_empty(&body.group_id).await {
         response.error_code = error.code();
         response.error_message = Some(error.meaning().to_owned());
         return Ok(response);
     }
     let image = groups.image();
-    for topic in asked.topics {
+    for topic in body.topics {
         let known = image.topic(&topic.topic_name);
         let may = authorizer.topic(Operation::Read, &topic.topic_name);
         let deleted = match known {
             _ if may.is_err() => Err(may.unwrap_err()),
-            Some(known) => shares.forget(&asked.group_id, Some(known.id)).await,
+            Some(known) => shares.delete_state(&body.group_id, Some(known.id)).await,
             None => Err(ErrorCode::UnknownTopicOrPartition),
         };
         let error = deleted.err();
         if error.is_none() {
-            let (group, topic) = (&asked.group_id, &topic.topic_name);
+            let (group, topic) = (&body.group_id, &topic.topic_name);
             admin_change(
                 request,
                 event!("Deleted a share group's offsets.", group = group, topic = topic),

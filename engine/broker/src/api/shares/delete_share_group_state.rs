@@ -1,4 +1,4 @@
-//! DeleteShareGroupState 0 (KIP-932), of a group coordinator.
+//! DeleteShareGroupState 0 (KIP-932), which a group coordinator sends.
 
 use crate::api::context::Shares;
 use crate::network::request::Request;
@@ -14,12 +14,12 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
 ) -> Result<DeleteShareGroupStateResponse, WireError> {
-    let asked = read::<DeleteShareGroupStateRequest>(request)?;
+    let body = read::<DeleteShareGroupStateRequest>(request)?;
     let mut results = Vec::new();
-    for topic in asked.topics {
+    for topic in body.topics {
         let mut partitions = Vec::new();
         for one in topic.partitions {
-            let key = Shares::key(&asked.group_id, topic.topic_id, one.partition);
+            let key = Shares::key(&body.group_id, topic.topic_id, one.partition);
             let partition = one.partition;
             let done = shares.step(key, |states, key, _| states.delete(key)).await;
             let error = done.err();

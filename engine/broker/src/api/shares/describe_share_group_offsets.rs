@@ -1,4 +1,4 @@
-//! DescribeShareGroupOffsets 0-1 (KIP-932): v1 how many records are not done with (KIP-1226).
+//! DescribeShareGroupOffsets 0-1 (KIP-932): v1 lag (KIP-1226).
 
 use crate::api::authorizer::Authorizer;
 use crate::api::context::{Groups, Partitions, Shares};
@@ -20,16 +20,16 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeShareGroupOffsetsResponse, WireError> {
-    let asked = read::<DescribeShareGroupOffsetsRequest>(request)?;
+    let body = read::<DescribeShareGroupOffsetsRequest>(request)?;
     let mut response = DescribeShareGroupOffsetsResponse::default();
     let authorizer = groups.authorizer(request);
-    for group in asked.groups {
+    for group in body.groups {
         let id = group.group_id.clone();
         let mut described = match authorizer.group(Operation::Describe, &id) {
             Ok(()) => describe(groups, shares, partitions, &authorizer, group, size).await?,
             Err(error) => Err(error),
         };
-        if asked.with_counts
+        if body.with_counts
             && let Ok(group) = &mut described
         {
             add_counts(shares, group).await;
@@ -46,12 +46,12 @@ pub(crate) async fn handle(
 
 async fn add_counts(shares: Shares<'_>, group: &mut ShareOffsetsGroupResponse) {
     for ShareOffsetsTopicResponse { topic_id, partitions, .. } in &mut group.topics {
-        for told in partitions.iter_mut().filter(|told| told.start_offset >= 0) {
-            let partition = PartitionIndex(told.partition_index);
+        for result in partitions.iter_mut().filter(|told| told.start_offset >= 0) {
+            let partition = PartitionIndex(result.partition_index);
             let id = TopicPartition { topic_id: *topic_id, partition };
             if let Some((in_flight, counts)) = shares.counts(&group.group_id, id).await {
-                told.in_flight = in_flight;
-                (told.delivered, told.rejected) = (counts.delivered, counts.rejected);
+                result.in_flight = in_flight;
+                (result.delivered, result.rejected) = (counts.delivered, counts.rejected);
             }
         }
     }
@@ -70,7 +70,7 @@ async fn describe(
         Ok((known, _)) => known,
         Err(error) => return Ok(Err(error)),
     };
-    // What was asked for by name, also if the group knows nothing of it.
+    // Explicitly requested topics are reported even if the group has no state for them.
     let wanted: Vec<(String, TopicId, Vec<i32>)> = match topics {
         Some(topics) => topics
             .into_iter()
@@ -91,18 +91,18 @@ async fn describe(
         let may = authorizer.topic(Operation::Describe, &topic_name);
         let topic_id = may.map_or(TopicId::ZERO, |()| topic_id);
         size.add(40 + topic_name.len() + 40 * indexes.len()).await?;
-        let mut told = Vec::new();
+        let mut results = Vec::new();
         for index in indexes {
             let place = image.by_id.get(&topic_id).and_then(|topic| topic.partition(index));
             let is_known = known.get(&topic_id).is_some_and(|known| known.contains(&index));
-            // As Kafka has it, also of partitions that there are not: the group has no offset there.
-            told.push(match place.filter(|_| is_known) {
+            // As in Kafka, a nonexistent partition gets no error, only an unknown offset.
+            results.push(match place.filter(|_| is_known) {
                 _ if may.is_err() => refused(index, may.unwrap_err()),
                 Some(place) => offsets(shares, partitions, &shown.group_id, place).await,
                 None => ShareOffsetsPartition { partition_index: index, ..Default::default() },
             });
         }
-        shown.topics.push(ShareOffsetsTopicResponse { topic_name, topic_id, partitions: told });
+        shown.topics.push(ShareOffsetsTopicResponse { topic_name, topic_id, partitions: results });
     }
     Ok(Ok(shown))
 }

@@ -1,4 +1,4 @@
-//! InitializeShareGroupState 0 (KIP-932), of a group coordinator.
+//! InitializeShareGroupState 0 (KIP-932), which a group coordinator sends.
 
 use crate::api::context::Shares;
 use crate::network::request::Request;
@@ -14,14 +14,14 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
 ) -> Result<InitializeShareGroupStateResponse, WireError> {
-    let asked = read::<InitializeShareGroupStateRequest>(request)?;
+    let body = read::<InitializeShareGroupStateRequest>(request)?;
     let mut results = Vec::new();
-    for topic in asked.topics {
+    for topic in body.topics {
         let mut partitions = Vec::new();
         for one in topic.partitions {
-            let key = Shares::key(&asked.group_id, topic.topic_id, one.partition);
+            let key = Shares::key(&body.group_id, topic.topic_id, one.partition);
             let partition = one.partition;
-            let step = shares.keep(key, move |states, key, now| {
+            let step = shares.write_step(key, move |states, key, now| {
                 states.initialize(now, key, one.state_epoch, one.start_offset);
             });
             let done = step.await;

@@ -1,4 +1,4 @@
-//! ReadShareGroupState 0 (KIP-932), of who leads a partition.
+//! ReadShareGroupState 0 (KIP-932), which a partition leader sends.
 
 use crate::api::context::Shares;
 use crate::network::request::Request;
@@ -16,14 +16,16 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<ReadShareGroupStateResponse, WireError> {
-    let asked = read::<ReadShareGroupStateRequest>(request)?;
+    let body = read::<ReadShareGroupStateRequest>(request)?;
     let mut results = Vec::new();
-    for topic in asked.topics {
+    for topic in body.topics {
         let mut partitions = Vec::new();
         for one in topic.partitions {
-            let key = Shares::key(&asked.group_id, topic.topic_id, one.partition);
+            let key = Shares::key(&body.group_id, topic.topic_id, one.partition);
             let found = shares
-                .step(key, move |states, key, now| states.read_for(now, key, one.leader_epoch))
+                .step(key, move |states, key, now| {
+                    states.read_and_fence(now, key, one.leader_epoch)
+                })
                 .await;
             let shown = shown(one.partition, found);
             size.add(40 + 20 * shown.state_batches.len()).await?;

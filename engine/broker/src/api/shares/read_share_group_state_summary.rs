@@ -1,4 +1,5 @@
-//! ReadShareGroupStateSummary 0-1 (KIP-932), of a group coordinator: v1 how much is done with (KIP-1226).
+//! ReadShareGroupStateSummary 0-1 (KIP-932), which a group coordinator sends: v1 delivery complete
+//! count (KIP-1226).
 
 use crate::api::context::Shares;
 use crate::network::request::Request;
@@ -13,13 +14,13 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
 ) -> Result<ReadShareGroupStateSummaryResponse, WireError> {
-    let asked = read::<ReadShareGroupStateSummaryRequest>(request)?;
+    let body = read::<ReadShareGroupStateSummaryRequest>(request)?;
     let mut results = Vec::new();
-    for topic in asked.topics {
+    for topic in body.topics {
         let mut partitions = Vec::new();
         for one in topic.partitions {
             let partition = one.partition;
-            let key = Shares::key(&asked.group_id, topic.topic_id, partition);
+            let key = Shares::key(&body.group_id, topic.topic_id, partition);
             let nothing =
                 StateSummaryPartition { partition, start_offset: -1, ..Default::default() };
             let found = shares.step(key, |states, key, _| {

@@ -1,7 +1,8 @@
-//! Path: hot. ShareFetch 1-2 (KIP-932): v2 a strict limit of records (KIP-1206), and locks that are renewed (KIP-1222).
+//! Path: hot. ShareFetch 1-2 (KIP-932): v2 a strict record limit (KIP-1206) and lock renewal
+//! (KIP-1222).
 //!
-//! What was acknowledged is answered soon after it is safe, also if there are no records yet. `min_bytes` is not waited for:
-//! a member gets what there is.
+//! The broker responds soon after the acknowledgements are persisted, even if it has no records
+//! yet. It ignores `min_bytes` and returns any available records.
 
 use crate::api::authorizer::Authorizer;
 use crate::api::context::Shares;
@@ -11,8 +12,8 @@ use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::shard::response::{Outcome, read, respond};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
-use crate::shard::share_sessions::{Change, ENDS, Member, OPENS};
-use crate::share_groups::acquisition::{Ask, Given, Take};
+use crate::shard::share_sessions::{CLOSE_EPOCH, Change, Member, OPEN_EPOCH};
+use crate::share_groups::acquisition::{FetchAllowance, MemberRequest, SharePartitionResult};
 use auth::acl::Operation;
 use metadata::features::SHARE_GROUPS;
 use metadata::image::MetadataImage;
@@ -20,7 +21,7 @@ use model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition, TopicRef
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
-use share_partition::{AcknowledgeType, AcknowledgedRecords, Wanted};
+use share_partition::{AcknowledgeType, AcknowledgedRecords, AcquireLimits};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,26 +34,28 @@ use wire::share_fetch::put_share_fetch_response;
 use wire::{ApiKey, WireError, header};
 
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
-/// As long as a fetch waits for which there is no memory to wait in: it keeps others from theirs.
+/// The maximum wait of a fetch that got no memory from the waiting budget. Such a fetch holds
+/// memory that other requests need.
 const SHORT_WAIT_MS: i32 = 500;
-/// Acknowledgements that are safe wait so long for records to go with: an answer of their own costs a request more.
+/// The time for which persisted acknowledgements wait for records to share their response. A
+/// separate response costs the client another request.
 const ACKNOWLEDGED_WAIT: Duration = Duration::from_millis(5);
-/// `share_acquire_mode`: never more records than asked for.
+/// The `share_acquire_mode` that never acquires more than `max_records`.
 const RECORD_LIMIT: i8 = 1;
 
-/// Why a whole request is refused.
+/// The error code and message that reject a whole request.
 pub(super) type Refusal = (ErrorCode, &'static str);
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
-    let asked = read::<ShareFetchRequest>(request)?;
+    let body = read::<ShareFetchRequest>(request)?;
     let shares = Shares(shard);
-    let lock_ms = shares.rules_of(asked.group_id.as_deref().unwrap_or("")).lock_ms;
+    let lock_ms = shares.rules_of(body.group_id.as_deref().unwrap_or("")).lock_ms;
     let response = ShareFetchResponse {
         acquisition_lock_timeout_ms: i32::try_from(lock_ms).unwrap_or(i32::MAX),
         ..Default::default()
     };
     let mut woken_at = clock::now();
-    let outcome = match fetch(shard, request, &asked, &mut woken_at).await {
+    let outcome = match fetch(shard, request, &body, &mut woken_at).await {
         Ok(given) => put(shard, request, response, given),
         Err((error, why)) => {
             let (error_code, error_message) = (error.code(), Some(why.to_owned()));
@@ -68,37 +71,38 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
 async fn fetch(
     shard: &Rc<Shard>,
     request: &Request,
-    asked: &ShareFetchRequest,
+    body: &ShareFetchRequest,
     woken_at: &mut Nanos,
-) -> Result<Vec<Given>, Refusal> {
+) -> Result<Vec<SharePartitionResult>, Refusal> {
     let shares = Shares(shard);
-    let authorizer = reads_group(shares, request, asked.group_id.as_deref())?;
-    let member = member_of(asked.group_id.as_deref(), asked.member_id.as_deref())?;
-    let forgotten = &asked.forgotten_topics_data;
-    let mut named = Named::read(&authorizer, shares.image(), &asked.topics, forgotten);
-    let mut partitions = asked.topics.iter().flat_map(|topic| &topic.partitions);
-    let says = partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
-    if asked.share_session_epoch == OPENS && says {
+    let authorizer = authorize_group(shares, request, body.group_id.as_deref())?;
+    let member = member_of(body.group_id.as_deref(), body.member_id.as_deref())?;
+    let forgotten = &body.forgotten_topics_data;
+    let mut named = RequestedPartitions::read(&authorizer, shares.image(), &body.topics, forgotten);
+    let mut partitions = body.topics.iter().flat_map(|topic| &topic.partitions);
+    let has_acknowledgements =
+        partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
+    if body.share_session_epoch == OPEN_EPOCH && has_acknowledgements {
         let why = "A request that opens a share session must not contain acknowledgements.";
         return Err((ErrorCode::InvalidRequest, why));
     }
-    let epoch = asked.share_session_epoch;
+    let epoch = body.share_session_epoch;
     let mut adds = shares.image().has_peers()
-        && (epoch == OPENS || !shard.share_sessions.has_all(&member, &named.added));
+        && (epoch == OPEN_EPOCH || !shard.share_sessions.has_all(&member, &named.added));
     let mut partitions = session(shares, request, &member, epoch, &named)?;
-    if epoch != ENDS {
+    if epoch != CLOSE_EPOCH {
         named.refuse_unreadable(&authorizer, &shares.image(), &mut partitions);
     }
-    let (ends, only_says) = (epoch == ENDS, asked.is_renew_ack);
-    let wait_ms = wait_ms_of(request, asked.max_wait_ms);
+    let (ends, is_renew_only) = (epoch == CLOSE_EPOCH, body.is_renew_ack);
+    let wait_ms = wait_ms_of(request, body.max_wait_ms);
     let mut deadline = clock::now() + Duration::from_millis(wait_ms);
     let open = shard.requests.open(0);
-    let bytes_asked = usize::try_from(asked.max_bytes).unwrap_or(0);
-    // Of what was read; from the answer on it is the connection's.
+    let bytes_asked = usize::try_from(body.max_bytes).unwrap_or(0);
+    // Accounts for the records that were read, until the connection accounts for the response.
     let held = shard.node.fetch_memory.hold();
     let (mut acknowledged, mut moved) = (Vec::new(), partitions.clone());
     loop {
-        let quotas = request.quotas.as_deref().filter(|_| !ends && !only_says);
+        let quotas = request.quotas.as_deref().filter(|_| !ends && !is_renew_only);
         let reserved = match quotas {
             Some(quotas) => quotas.reserve_fetch(bytes_asked).await,
             None => None,
@@ -107,25 +111,30 @@ async fn fetch(
         let is_late = wait_ms == 0 || clock::now() >= deadline || is_throttled;
         let allowed = reserved.as_ref().map_or(bytes_asked, |reserved| reserved.bytes);
         let granted = shard.node.fetch_memory.grant(allowed);
-        let (wanted, token) = (wanted_by(asked), (!is_late).then_some(open.token));
-        let take = Take { wanted, bytes_max: granted.bytes(), token };
-        let said = std::mem::take(&mut named.said);
-        let mut ask = ask_of(&member, &moved, said, ends);
-        ask.adds = std::mem::take(&mut adds);
-        ask.take = (!ends && !only_says && !is_throttled).then_some(take);
+        let (wanted, token) = (wanted_by(body), (!is_late).then_some(open.token));
+        let take = FetchAllowance { wanted, bytes_max: granted.bytes(), token };
+        let acknowledgements = std::mem::take(&mut named.acknowledgements);
+        let mut ask = member_request(&member, &moved, acknowledgements, ends);
+        ask.revalidates = std::mem::take(&mut adds);
+        ask.take = (!ends && !is_renew_only && !is_throttled).then_some(take);
         let version = shard.routes.version();
-        let mut given = shares.ask(ask).await;
+        let mut given = shares.serve(ask).await;
         drop(granted);
-        given.retain(Given::is_news);
-        given.append(&mut named.unknown);
+        given.retain(SharePartitionResult::has_content);
+        given.append(&mut named.rejected);
         let bytes = given.iter().flat_map(|one| &one.records).map(|piece| piece.len()).sum();
         held.set(bytes);
         reserved.into_iter().for_each(|reserved| reserved.settle(bytes));
         if bytes > 0 {
             shard.share_sessions.on_delivery(&member);
         }
-        if bytes > 0 || given.iter().any(Given::is_refused) || is_late || ends || only_says {
-            return Ok(joined(given, acknowledged));
+        if bytes > 0
+            || given.iter().any(SharePartitionResult::is_refused)
+            || is_late
+            || ends
+            || is_renew_only
+        {
+            return Ok(merge_results(given, acknowledged));
         }
         if !given.is_empty() {
             (acknowledged, deadline) = (given, deadline.min(clock::now() + ACKNOWLEDGED_WAIT));
@@ -133,7 +142,7 @@ async fn fetch(
         let news = timer::before(Some(deadline), open.until_moved()).await;
         *woken_at = clock::now();
         let Some((_, stale)) = news else { return Ok(acknowledged) };
-        moved = with_news(shard, &partitions, stale, version).await;
+        moved = partitions_to_reread(shard, &partitions, stale, version).await;
     }
 }
 
@@ -141,17 +150,17 @@ fn wait_ms_of(request: &Request, max_wait_ms: i32) -> u64 {
     max_wait_ms.clamp(0, if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS }) as u64
 }
 
-fn wanted_by(asked: &ShareFetchRequest) -> Wanted {
-    Wanted {
-        records_max: i64::from(asked.max_records),
-        is_strict: asked.share_acquire_mode == RECORD_LIMIT,
-        batch_records: i64::from(asked.batch_size.max(1)),
+fn wanted_by(request: &ShareFetchRequest) -> AcquireLimits {
+    AcquireLimits {
+        records_max: i64::from(request.max_records),
+        is_strict: request.share_acquire_mode == RECORD_LIMIT,
+        batch_records: i64::from(request.batch_size.max(1)),
     }
 }
 
-/// The partitions to ask again. If the placement has changed since `version`, the shard that
-/// reported news may no longer own them, so all are asked.
-async fn with_news(
+/// The partitions to read again. If the placement has changed since `version`, the shard that
+/// reported an update may no longer own them, so all are read.
+async fn partitions_to_reread(
     shard: &Shard,
     partitions: &[TopicPartition],
     stale: Stale,
@@ -166,8 +175,11 @@ async fn with_news(
     partitions.iter().copied().filter(has_news).collect()
 }
 
-/// Each partition once, with what became of its acknowledgements earlier.
-fn joined(mut given: Vec<Given>, earlier: Vec<Given>) -> Vec<Given> {
+/// Merges earlier acknowledgement results into `given`, with one entry per partition.
+fn merge_results(
+    mut given: Vec<SharePartitionResult>,
+    earlier: Vec<SharePartitionResult>,
+) -> Vec<SharePartitionResult> {
     let mut earlier: BTreeMap<_, _> = earlier.into_iter().map(|one| (one.id, one)).collect();
     for one in &mut given {
         if let Some(before) = earlier.remove(&one.id) {
@@ -178,7 +190,7 @@ fn joined(mut given: Vec<Given>, earlier: Vec<Given>) -> Vec<Given> {
     given
 }
 
-/// Who asks.
+/// Validates the group ID and the member ID.
 pub(super) fn member_of(group: Option<&str>, id: Option<&str>) -> Result<Member, Refusal> {
     match (group, id) {
         (Some(group), Some(id)) if !group.is_empty() && !id.is_empty() => {
@@ -188,8 +200,9 @@ pub(super) fn member_of(group: Option<&str>, id: Option<&str>) -> Result<Member,
     }
 }
 
-/// What a member may do, which must be allowed to read with its group.
-pub(super) fn reads_group(
+/// Checks that share groups are enabled and that the principal has Read on the group. Returns the
+/// authorizer for further checks.
+pub(super) fn authorize_group(
     shares: Shares<'_>,
     request: &Request,
     group: Option<&str>,
@@ -200,33 +213,37 @@ pub(super) fn reads_group(
     may.map(|()| authorizer).map_err(|error| (error, error.meaning()))
 }
 
-/// The partitions that a request names.
+/// The partitions that a share request lists, sorted by their treatment.
 #[derive(Default)]
-pub(super) struct Named {
+pub(super) struct RequestedPartitions {
     pub(super) added: Vec<TopicPartition>,
     forgotten: Vec<TopicPartition>,
-    /// What is said of their records.
-    pub(super) said: BTreeMap<TopicPartition, Vec<AcknowledgedRecords>>,
-    /// Those that there are not, and acknowledgements that cannot be read.
-    pub(super) unknown: Vec<Given>,
+    /// The acknowledgements for each partition.
+    pub(super) acknowledgements: BTreeMap<TopicPartition, Vec<AcknowledgedRecords>>,
+    /// The error results for unknown or denied partitions and for invalid acknowledgements.
+    pub(super) rejected: Vec<SharePartitionResult>,
 }
 
-impl Named {
-    /// A session outlasts the right to read what is in it, and may be somebody else's.
+impl RequestedPartitions {
+    /// Authorizes the session's partitions again. The Read permission may have been revoked, or
+    /// another principal may have opened the session.
     fn refuse_unreadable(
         &mut self,
         authorizer: &Authorizer,
         image: &MetadataImage,
         of_session: &mut Vec<TopicPartition>,
     ) {
-        let mut refused = BTreeMap::from_iter(authorizer.take_out(of_session, |authorizer, id| {
-            let topic = image.by_id.get(&id.topic_id);
-            topic.map_or(Ok(()), |topic| authorizer.topic(Operation::Read, &topic.name))
-        }));
-        for named in &self.unknown {
+        let mut refused =
+            BTreeMap::from_iter(authorizer.remove_denied(of_session, |authorizer, id| {
+                let topic = image.by_id.get(&id.topic_id);
+                topic.map_or(Ok(()), |topic| authorizer.topic(Operation::Read, &topic.name))
+            }));
+        for named in &self.rejected {
             refused.remove(&named.id);
         }
-        self.unknown.extend(refused.into_iter().map(|(id, error)| Given::nothing(id, error)));
+        self.rejected.extend(
+            refused.into_iter().map(|(id, error)| SharePartitionResult::nothing(id, error)),
+        );
     }
 
     pub(super) fn read(
@@ -237,7 +254,7 @@ impl Named {
     ) -> Self {
         let mut named = Self::default();
         let ids = topics.iter().map(|topic| TopicRef::Id(topic.topic_id));
-        let image = authorizer.seen(Arc::clone(&all), Operation::Read, ids);
+        let image = authorizer.authorized_image(Arc::clone(&all), Operation::Read, ids);
         for topic in topics {
             for partition in &topic.partitions {
                 let index = partition.partition_index;
@@ -245,20 +262,23 @@ impl Named {
                 let batches = &partition.acknowledgement_batches;
                 let of = TopicRef::Id(topic.topic_id);
                 if let Err(error) = image.resolve(of, index) {
-                    let error = authorizer.why_unseen(&all, Operation::Read, of, error);
+                    let error = authorizer.missing_topic_error(&all, Operation::Read, of, error);
                     let acknowledged = (!batches.is_empty()).then_some(error);
-                    named.unknown.push(Given { acknowledged, ..Given::nothing(id, error) });
+                    named.rejected.push(SharePartitionResult {
+                        acknowledged,
+                        ..SharePartitionResult::nothing(id, error)
+                    });
                     continue;
                 }
                 named.added.push(id);
-                let said = batches.iter().map(said_by).collect::<Option<Vec<_>>>();
+                let said = batches.iter().map(decode_acknowledgements).collect::<Option<Vec<_>>>();
                 match said {
                     Some(said) if said.is_empty() => {}
-                    Some(said) => drop(named.said.insert(id, said)),
+                    Some(said) => drop(named.acknowledgements.insert(id, said)),
                     None => {
                         let acknowledged = Some(ErrorCode::InvalidRequest);
-                        let nothing = Given::nothing(id, ErrorCode::None);
-                        named.unknown.push(Given { acknowledged, ..nothing });
+                        let nothing = SharePartitionResult::nothing(id, ErrorCode::None);
+                        named.rejected.push(SharePartitionResult { acknowledged, ..nothing });
                     }
                 }
             }
@@ -275,47 +295,58 @@ fn place(topic_id: TopicId, index: i32) -> TopicPartition {
     TopicPartition { topic_id, partition: PartitionIndex(index) }
 }
 
-/// `None`: it says something that there is not.
-fn said_by(batch: &AcknowledgementBatch) -> Option<AcknowledgedRecords> {
+/// Decodes an acknowledgement batch. Returns `None` for an unknown acknowledgement type.
+fn decode_acknowledgements(batch: &AcknowledgementBatch) -> Option<AcknowledgedRecords> {
     let types = batch.acknowledge_types.iter().map(|code| AcknowledgeType::from_code(*code));
     let (first, last) = (Offset(batch.first_offset), Offset(batch.last_offset));
     Some(AcknowledgedRecords { first, last, types: types.collect::<Option<Vec<_>>>()? })
 }
 
-/// The partitions of the member's session.
+/// Applies the request to the member's session, and returns the session's partitions.
 pub(super) fn session(
     shares: Shares<'_>,
     request: &Request,
     member: &Member,
     epoch: i32,
-    named: &Named,
+    named: &RequestedPartitions,
 ) -> Result<Vec<TopicPartition>, Refusal> {
     let (added, forgotten) = (&named.added, &named.forgotten);
     let change = Change { epoch, peer: request.peer, added, forgotten };
     shares.session(member, &change).map_err(|error| (error, error.meaning()))
 }
 
-/// What to ask of a session's partitions; of those that it forgets what is said of them alone.
-pub(super) fn ask_of(
+/// Builds the request to the owning shards. Acknowledged partitions that are not in `partitions`
+/// are included, but acquire no records.
+pub(super) fn member_request(
     member: &Member,
     partitions: &[TopicPartition],
-    mut said: BTreeMap<TopicPartition, Vec<AcknowledgedRecords>>,
+    mut acknowledgements: BTreeMap<TopicPartition, Vec<AcknowledgedRecords>>,
     ends: bool,
-) -> Ask {
-    let mut all: Vec<_> =
-        partitions.iter().map(|id| (*id, said.remove(id).unwrap_or_default())).collect();
-    let left = said.keys().copied().collect();
-    all.extend(said);
+) -> MemberRequest {
+    let mut all: Vec<_> = partitions
+        .iter()
+        .map(|id| (*id, acknowledgements.remove(id).unwrap_or_default()))
+        .collect();
+    let left = acknowledgements.keys().copied().collect();
+    all.extend(acknowledgements);
     let (group, member) = (member.group.clone(), member.id.clone());
-    Ask { group, member, partitions: all, left, take: None, adds: false, ends }
+    MemberRequest {
+        group,
+        member,
+        partitions: all,
+        acknowledge_only: left,
+        take: None,
+        revalidates: false,
+        ends,
+    }
 }
 
-/// The response around the records, which stay where they are.
+/// Encodes the response around the records, which are not copied.
 fn put(
     shard: &Shard,
     request: &Request,
     mut response: ShareFetchResponse,
-    mut given: Vec<Given>,
+    mut given: Vec<SharePartitionResult>,
 ) -> Outcome {
     given.sort_by_key(|one| one.id);
     let transfers = given.iter().map(|one| Transfer {
@@ -350,13 +381,13 @@ fn put(
     }
     shard.node.apis.on_response(&response);
     let bytes = |pieces: &Vec<SharedBytes>| pieces.iter().map(|piece| piece.len()).sum::<usize>();
-    let beside = records.iter().map(bytes).sum();
+    let records_bytes = records.iter().map(bytes).sum();
     let (version, mut cuts) = (request.version, Vec::with_capacity(records.len()));
     let head = shard.encode_head(|out| {
         header::begin_response(out, ApiKey::ShareFetch, version, request.correlation_id);
         let sizes = records.iter().map(bytes);
         put_share_fetch_response(out, version, &response, sizes, |at| cuts.push(at));
-        header::finish_frame(out, 0, beside);
+        header::finish_frame(out, 0, records_bytes);
     });
     let (mut pieces, mut from) = (shard.take_pieces(), 0);
     for (cut, records) in cuts.into_iter().zip(records).filter(|(_, records)| !records.is_empty()) {

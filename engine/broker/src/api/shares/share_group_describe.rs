@@ -1,8 +1,8 @@
 //! ShareGroupDescribe 1 (KIP-932).
 
 use crate::api::context::Groups;
-use crate::api::groups::described::{ShownGroup, describe_each};
-use crate::coordinators::state_log::Here;
+use crate::api::groups::described::{GroupDescription, describe_each};
+use crate::coordinators::state_log::StepContext;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use coordinator::GroupCoordinator;
@@ -18,15 +18,16 @@ pub(crate) async fn handle(
     size: &mut ResponseSize,
 ) -> Result<ShareGroupDescribeResponse, WireError> {
     let ShareGroupDescribeRequest { group_ids, include_authorized_operations } = read(request)?;
-    let show =
-        |c: &GroupCoordinator, id: &str, here: Here<'_>| c.describe_share_group(id, &here.topics());
+    let show = |c: &GroupCoordinator, id: &str, here: StepContext<'_>| {
+        c.describe_share_group(id, &here.topics())
+    };
     let authorizer = groups.authorizer(request);
     let groups =
         describe_each(groups, &authorizer, group_ids, include_authorized_operations, size, show);
     Ok(ShareGroupDescribeResponse { groups: groups.await?, ..Default::default() })
 }
 
-impl ShownGroup for DescribedShareGroup {
+impl GroupDescription for DescribedShareGroup {
     fn head(&mut self) -> (&mut i16, &mut String, &mut i32) {
         (&mut self.error_code, &mut self.group_id, &mut self.authorized_operations)
     }

@@ -12,16 +12,15 @@ pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
 ) -> Result<ShareGroupHeartbeatResponse, WireError> {
-    let asked = read::<ShareGroupHeartbeatRequest>(request)?;
+    let body = read::<ShareGroupHeartbeatRequest>(request)?;
     let authorizer = groups.authorizer(request);
-    let mut wanted = asked.subscribed_topic_names.iter().flatten();
+    let mut wanted = body.subscribed_topic_names.iter().flatten();
     let sees_all = wanted.try_for_each(|name| authorizer.topic(Operation::Describe, name));
     let is_on = groups.image().check_feature(SHARE_GROUPS);
-    if let Err(error) = is_on.and(authorizer.group(Operation::Read, &asked.group_id)).and(sees_all)
-    {
+    if let Err(error) = is_on.and(authorizer.group(Operation::Read, &body.group_id)).and(sees_all) {
         return Ok(ShareGroupHeartbeatResponse { error_code: error.code(), ..Default::default() });
     }
-    let answer = groups.share_heartbeat(asked, request.client());
+    let answer = groups.share_heartbeat(body, request.client());
     let response = answer.await.unwrap_or_else(|error| ShareGroupHeartbeatResponse {
         error_code: error.code(),
         ..Default::default()

@@ -1,4 +1,5 @@
-//! WriteShareGroupState 0-1 (KIP-932), of who leads a partition: v1 how much is done with (KIP-1226).
+//! WriteShareGroupState 0-1 (KIP-932), which a partition leader sends: v1 delivery complete count
+//! (KIP-1226).
 
 use crate::api::context::Shares;
 use crate::network::request::Request;
@@ -16,12 +17,12 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
 ) -> Result<WriteShareGroupStateResponse, WireError> {
-    let asked = read::<WriteShareGroupStateRequest>(request)?;
+    let body = read::<WriteShareGroupStateRequest>(request)?;
     let mut results = Vec::new();
-    for topic in asked.topics {
+    for topic in body.topics {
         let mut failed = BTreeMap::new();
         for one in &topic.partitions {
-            let key = Shares::key(&asked.group_id, topic.topic_id, one.partition);
+            let key = Shares::key(&body.group_id, topic.topic_id, one.partition);
             let batches = one.state_batches.iter().map(|batch| DeliveryBatch {
                 first_offset: batch.first_offset,
                 last_offset: batch.last_offset,
@@ -35,10 +36,12 @@ pub(crate) async fn handle(
                 completed: one.delivery_complete_count,
                 batches: batches.collect(),
             };
-            let step = shares.keep(key, move |states, key, now| states.write(now, key, &update));
+            let step =
+                shares.write_step(key, move |states, key, now| states.write(now, key, &update));
             failed.extend(step.await.flatten().err().map(|error| (one.partition, error)));
         }
-        // Apache Kafka's leaders name a partition once for each change, and take its first result for that of all.
+        // Kafka's leaders list a partition once per change, and apply its first result to all
+        // changes. Every entry therefore reports any failure of its partition.
         let result = |partition| {
             let error = failed.get(&partition);
             ShareStatePartitionResult {

@@ -1,8 +1,8 @@
 //! StreamsGroupDescribe 0 (KIP-1071).
 
 use crate::api::context::Groups;
-use crate::api::groups::described::{ShownGroup, describe_each};
-use crate::coordinators::state_log::Here;
+use crate::api::groups::described::{GroupDescription, describe_each};
+use crate::coordinators::state_log::StepContext;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use coordinator::GroupCoordinator;
@@ -18,14 +18,14 @@ pub(crate) async fn handle(
     size: &mut ResponseSize,
 ) -> Result<StreamsGroupDescribeResponse, WireError> {
     let StreamsGroupDescribeRequest { group_ids, include_authorized_operations } = read(request)?;
-    let show = |c: &GroupCoordinator, id: &str, _: Here<'_>| c.describe_streams_group(id);
+    let show = |c: &GroupCoordinator, id: &str, _: StepContext<'_>| c.describe_streams_group(id);
     let authorizer = groups.authorizer(request);
     let groups =
         describe_each(groups, &authorizer, group_ids, include_authorized_operations, size, show);
     Ok(StreamsGroupDescribeResponse { groups: groups.await?, ..Default::default() })
 }
 
-impl ShownGroup for DescribedStreamsGroup {
+impl GroupDescription for DescribedStreamsGroup {
     fn head(&mut self) -> (&mut i16, &mut String, &mut i32) {
         (&mut self.error_code, &mut self.group_id, &mut self.authorized_operations)
     }

@@ -1,4 +1,5 @@
-//! StreamsGroupHeartbeat 0-1: v1 the acceptable lag in 64 bits (KIP-1071). Makes the topics that the application lacks.
+//! StreamsGroupHeartbeat 0-1 (KIP-1071): v1 a 64-bit acceptable lag. The handler creates the
+//! application's missing internal topics.
 
 use crate::api::context::{Groups, Topics};
 use crate::network::request::Request;
@@ -12,21 +13,21 @@ use wire::messages::{
     StreamsGroupHeartbeatResponse, Subtopology,
 };
 
-/// When a member comes again whose topics were made just now.
-const SOON_MS: i32 = 100;
+/// The heartbeat interval for a member whose internal topics were just created.
+const QUICK_HEARTBEAT_MS: i32 = 100;
 
 pub(crate) async fn handle(
     groups: Groups<'_>,
     topics: Topics<'_>,
     request: &Request,
 ) -> Result<StreamsGroupHeartbeatResponse, WireError> {
-    let asked = read::<StreamsGroupHeartbeatRequest>(request)?;
+    let body = read::<StreamsGroupHeartbeatRequest>(request)?;
     let authorizer = groups.authorizer(request);
-    let parts = asked.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let parts = body.topology.iter().flat_map(|topology| &topology.subtopologies);
     let is_on = groups.check_protocol(STREAMS_GROUPS);
-    let may = is_on.and(authorizer.group(Operation::Read, &asked.group_id));
+    let may = is_on.and(authorizer.group(Operation::Read, &body.group_id));
     if let Err(error) =
-        may.and_then(|()| authorizer.see_topics(parts.flat_map(Subtopology::topics)))
+        may.and_then(|()| authorizer.describe_topics(parts.flat_map(Subtopology::topics)))
     {
         return Ok(StreamsGroupHeartbeatResponse {
             error_code: error.code(),
@@ -34,9 +35,9 @@ pub(crate) async fn handle(
             ..Default::default()
         });
     }
-    let (client, group) = (request.client(), asked.group_id.clone());
+    let (client, group) = (request.client(), body.group_id.clone());
     let step = groups.step(&group, move |here, coordinator, now| {
-        coordinator.streams_heartbeat(now, &asked, &client, &here.topics())
+        coordinator.streams_heartbeat(now, &body, &client, &here.topics())
     });
     let refused = |error: ErrorCode| {
         let error_code = error.code();
@@ -47,14 +48,14 @@ pub(crate) async fn handle(
         return Ok(response);
     }
     let mut missing: Vec<_> = missing.into_iter().map(wanted).collect();
-    let may_not =
-        authorizer.take_out(&mut missing, |authorizer, new| authorizer.create_topic(&new.name));
+    let may_not = authorizer
+        .remove_denied(&mut missing, |authorizer, new| authorizer.create_topic(&new.name));
     let mut not_made = topics.create_for_client(missing, request).await;
     let refused =
         |(new, error): (CreatableTopic, ErrorCode)| (new.name, (error, error.meaning().to_owned()));
     not_made.extend(may_not.into_iter().map(refused));
     if not_made.is_empty() {
-        response.heartbeat_interval_ms = response.heartbeat_interval_ms.min(SOON_MS);
+        response.heartbeat_interval_ms = response.heartbeat_interval_ms.min(QUICK_HEARTBEAT_MS);
         return Ok(response);
     }
     let why = not_made.iter().map(|(name, (_, why))| format!("; {name}: {why}"));

@@ -1,4 +1,5 @@
-//! DescribeTopicPartitions 0 (KIP-966): topics by name, in pages of so many partitions.
+//! DescribeTopicPartitions 0 (KIP-966): describes topics in name order, in pages with a limited
+//! number of partitions.
 
 use crate::api::authorizer::Authorizer;
 use crate::api::context::Topics;
@@ -17,23 +18,23 @@ pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
 ) -> Result<DescribeTopicPartitionsResponse, WireError> {
-    let asked = read::<DescribeTopicPartitionsRequest>(request)?;
+    let body = read::<DescribeTopicPartitionsRequest>(request)?;
     let (node, image, authorizer) = (topics.node(), topics.image(), topics.authorizer(request));
     let sees = |name: &str| authorizer.topic(Operation::Describe, name);
-    let mut names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let mut names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name.as_str()).collect();
     if names.is_empty() {
         let all = image.by_name.keys().map(|name| &**name);
         names = all.filter(|name| authorizer.may_describe_topic(name)).collect();
     }
-    if asked.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
-        let refused = |name: &str| unknown(&authorizer, name, ErrorCode::InvalidRequest);
-        let topics = asked.topics.iter().map(|topic| refused(&topic.name)).collect();
+    if body.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
+        let refused = |name: &str| bare_topic(&authorizer, name, ErrorCode::InvalidRequest);
+        let topics = body.topics.iter().map(|topic| refused(&topic.name)).collect();
         let response = DescribeTopicPartitionsResponse { topics, ..Default::default() };
         return Ok(response);
     }
-    let from = asked.cursor.as_ref().map(|c| (c.topic_name.as_str(), c.partition_index.max(0)));
+    let from = body.cursor.as_ref().map(|c| (c.topic_name.as_str(), c.partition_index.max(0)));
     let mut left =
-        asked.response_partition_limit.clamp(1, topics.node().config.described_partitions_max);
+        body.response_partition_limit.clamp(1, topics.node().config.described_partitions_max);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names.into_iter().filter(|name| from.is_none_or(|(first, _)| *name >= first)) {
         let cursor = |partition_index| {
@@ -51,11 +52,11 @@ pub(crate) async fn handle(
         let topic = match found {
             Ok(topic) => topic,
             Err(error) => {
-                response.topics.push(unknown(&authorizer, name, error));
+                response.topics.push(bare_topic(&authorizer, name, error));
                 continue;
             }
         };
-        let mut shown = unknown(&authorizer, name, ErrorCode::None);
+        let mut shown = bare_topic(&authorizer, name, ErrorCode::None);
         (shown.topic_id, shown.is_internal) = (topic.id, topic.is_internal());
         let first = from.filter(|(first, _)| *first == name).map_or(0, |(_, index)| index);
         let last = topic.count().min(first.saturating_add(left));
@@ -83,15 +84,19 @@ pub(crate) async fn handle(
     Ok(response)
 }
 
-/// A topic of which nothing is told but its name, why, and what one may do to it.
-fn unknown(authorizer: &Authorizer, name: &str, error: ErrorCode) -> TopicPartitionsTopicResponse {
+/// A topic entry with only its name, error code and authorized operations.
+fn bare_topic(
+    authorizer: &Authorizer,
+    name: &str,
+    error: ErrorCode,
+) -> TopicPartitionsTopicResponse {
     let mut unknown = TopicPartitionsTopicResponse {
         error_code: error.code(),
         name: Some(name.to_owned()),
         ..Default::default()
     };
     if authorizer.may_describe_topic(name) && error != ErrorCode::InvalidRequest {
-        unknown.topic_authorized_operations = authorizer.to_topic(name);
+        unknown.topic_authorized_operations = authorizer.topic_operations(name);
     }
     unknown
 }

@@ -1,10 +1,10 @@
 //! Metadata 0-13: v1 controller and null for all, v4 auto-create flag, v7 leader epochs, v10 topic
 //! ids, v12 lookup by id, v13 top-level error.
 
-use crate::api::authorizer::{Authorizer, if_asked};
+use crate::api::authorizer::{Authorizer, operations_if_requested};
 use crate::api::context::Topics;
 use crate::api::request_log::admin_change;
-use crate::metadata::named::each_once;
+use crate::metadata::named::distinct;
 use crate::network::request::Request;
 use crate::shard::advertised_brokers::AdvertisedBroker;
 use crate::shard::node::Node;
@@ -13,7 +13,7 @@ use auth::acl::Operation;
 use config::logging::event;
 use metadata::changes::NewTopic;
 use metadata::effective_config::SettingValues;
-use metadata::image::{MetadataImage, NOBODY, PartitionImage, TopicImage};
+use metadata::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use metadata::topic_settings::is_internal;
 use model::limits::PARTITIONS_PER_REQUEST_MAX;
 use model::{ErrorCode, PartitionIndex, TopicId, TopicName, TopicPartition, ids};
@@ -24,7 +24,7 @@ use wire::messages::{
     MetadataTopic,
 };
 
-/// From here on a topic may be named by its id.
+/// The first version that can look up a topic by ID.
 const BY_ID_SINCE: i16 = 12;
 
 pub(crate) async fn handle(
@@ -32,17 +32,18 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<MetadataResponse, WireError> {
-    let asked = read::<MetadataRequest>(request)?;
+    let body = read::<MetadataRequest>(request)?;
     let (node, authorizer) = (topics.node(), topics.authorizer(request));
     let may_see = |name: &str| authorizer.topic(Operation::Describe, name);
-    // Version 0 has no null: an empty list asks for all.
-    let named = asked.topics.filter(|topics| request.version > 0 || !topics.is_empty());
+    // Version 0 has no null, so an empty list requests all topics.
+    let named = body.topics.filter(|topics| request.version > 0 || !topics.is_empty());
     let mut found = match named {
         None => all(node, &topics.image(), &authorizer, size).await?,
         Some(named) if request.version < BY_ID_SINCE && named.iter().any(names_by_id) => {
             named.into_iter().map(refused).collect()
         }
-        // As soon as one has an id, ids count alone: Java's admin sends an empty name beside it.
+        // If any topic has an ID, all names are ignored. The Java admin client sends an empty name
+        // with an ID.
         Some(named) if named.iter().any(|topic| topic.topic_id != TopicId::ZERO) => {
             let mut found = by_id(node, &topics.image(), named, size).await?;
             for topic in &mut found {
@@ -53,46 +54,49 @@ pub(crate) async fn handle(
             found
         }
         Some(named) => {
-            let names = each_once(named.into_iter().map(|topic| topic.name)).await;
-            let creates = asked.allow_auto_topic_creation && node.config.auto_create_topics;
-            by_name_or_made(topics, request, &authorizer, names, creates, size).await?
+            let names = distinct(named.into_iter().map(|topic| topic.name)).await;
+            let creates = body.allow_auto_topic_creation && node.config.auto_create_topics;
+            by_name_with_auto_create(topics, request, &authorizer, names, creates, size).await?
         }
     };
     for topic in &mut found {
-        // Also of one that is not there, if whoever asks might see it.
+        // An unknown topic also gets its authorized operations, if the principal may describe it.
         let is_named = topic.error_code != ErrorCode::InvalidRequest.code();
         let name =
             topic.name.as_deref().filter(|name| is_named && authorizer.may_describe_topic(name));
         if let Some(name) = name {
             topic.topic_authorized_operations =
-                if_asked(asked.include_topic_authorized_operations, || authorizer.to_topic(name));
+                operations_if_requested(body.include_topic_authorized_operations, || {
+                    authorizer.topic_operations(name)
+                });
         }
         if request.version < BY_ID_SINCE {
-            // Only from there on may a topic be without name.
+            // The topic name is not nullable in earlier versions.
             topic.name.get_or_insert_default();
         }
     }
-    let broker = |told: AdvertisedBroker<'_>| MetadataBroker {
-        node_id: told.id,
-        host: told.host.to_owned(),
-        port: i32::from(told.port),
-        rack: told.rack.map(str::to_owned),
+    let broker = |advertised: AdvertisedBroker<'_>| MetadataBroker {
+        node_id: advertised.id,
+        host: advertised.host.to_owned(),
+        port: i32::from(advertised.port),
+        rack: advertised.rack.map(str::to_owned),
     };
     let image = topics.image();
-    let there = node.advertised_brokers(request, &image).filter(|told| !told.is_fenced);
+    let there = node.advertised_brokers(request, &image).filter(|advertised| !advertised.is_fenced);
     let mut brokers: Vec<MetadataBroker> = there.map(broker).collect();
-    // Never none, as when all have just started: librdkafka would drop all brokers that it knows, for good (its issue 5301).
+    // The list must never be empty, as it would be just after a cluster restart. librdkafka would
+    // permanently drop all known brokers (librdkafka issue 5301).
     if brokers.is_empty() {
-        brokers.push(broker(node.told(request, 0)));
+        brokers.push(broker(node.advertised_shard(request, 0)));
     }
     Ok(MetadataResponse {
         brokers,
         cluster_id: Some(node.cluster_id().to_owned()),
         controller_id: node.id().0,
         topics: found,
-        cluster_authorized_operations: if_asked(
-            asked.include_cluster_authorized_operations,
-            || authorizer.to_cluster(),
+        cluster_authorized_operations: operations_if_requested(
+            body.include_cluster_authorized_operations,
+            || authorizer.cluster_operations(),
         ),
         ..Default::default()
     })
@@ -105,7 +109,7 @@ async fn all(
     size: &mut ResponseSize,
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let mut found = Vec::new();
-    // Who may not see one is not told of it.
+    // Topics that the principal may not describe are omitted.
     let seen = |topic: &&Arc<TopicImage>| authorizer.may_describe_topic(&topic.name);
     for topic in image.by_name.values().filter(seen) {
         found.push(describe(node, image, topic, size).await?);
@@ -113,8 +117,8 @@ async fn all(
     Ok(found)
 }
 
-/// Those of these names; what is not there is made first, if that is wanted.
-async fn by_name_or_made(
+/// Describes topics by name. With `creates`, it first creates the missing ones.
+async fn by_name_with_auto_create(
     topics: Topics<'_>,
     request: &Request,
     authorizer: &Authorizer,
@@ -123,7 +127,7 @@ async fn by_name_or_made(
     size: &mut ResponseSize,
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let image = topics.image();
-    let refused = authorizer.take_out(&mut names, |authorizer, name| {
+    let refused = authorizer.remove_denied(&mut names, |authorizer, name| {
         let Some(name) = name else { return Ok(()) };
         authorizer.topic(Operation::Describe, name)?;
         let is_new = creates && image.topic(name).is_none();
@@ -146,7 +150,7 @@ async fn by_id(
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let ids = named.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO);
     let mut found = Vec::new();
-    for id in each_once(ids).await {
+    for id in distinct(ids).await {
         found.push(match image.by_id.get(&id) {
             Some(topic) => describe(node, image, topic, size).await?,
             None => unknown(None, id, ErrorCode::UnknownTopicId),
@@ -178,11 +182,12 @@ async fn by_name(
     Ok(found)
 }
 
-/// Makes those of these topics that are not there; who asks for more at once than can be made asks again.
+/// Auto-creates the missing topics, up to the partition limit of one request. The client's retry
+/// creates the rest.
 async fn create_missing(topics: Topics<'_>, request: &Request, names: &[Option<String>]) {
     let (node, image) = (topics.node(), topics.image());
     let new = |name: &String| {
-        // Internal topics are made by what uses them.
+        // Only the coordinators create internal topics.
         (image.topic(name).is_none() && !is_internal(name)).then_some(())?;
         Some(NewTopic {
             name: TopicName::new(name)?,
@@ -210,12 +215,12 @@ fn refused(topic: MetadataRequestTopic) -> MetadataTopic {
     unknown(Some(topic.name.unwrap_or_default()), topic.topic_id, ErrorCode::InvalidRequest)
 }
 
-/// Whether a topic is named by its id, or by nothing.
+/// Whether a topic entry has an ID or lacks a name.
 fn names_by_id(topic: &MetadataRequestTopic) -> bool {
     topic.name.is_none() || topic.topic_id != TopicId::ZERO
 }
 
-/// What a partition takes in the answer, in the version in which it takes most.
+/// The estimated size of a partition in the largest response version.
 const PARTITION_BYTES: usize = 34;
 
 async fn describe(
@@ -227,7 +232,7 @@ async fn describe(
     size.add(topic.partitions.len() * PARTITION_BYTES + topic.name.len() + 40).await?;
     let partition = |(index, placed): (usize, &PartitionImage)| {
         let id = TopicPartition { topic_id: topic.id, partition: PartitionIndex(index as i32) };
-        let has_leader = placed.leader != NOBODY;
+        let has_leader = placed.leader != NO_LEADER;
         let error = if has_leader { ErrorCode::None } else { ErrorCode::LeaderNotAvailable };
         MetadataPartition {
             error_code: error.code(),

@@ -19,13 +19,13 @@ pub(crate) async fn handle(
     transactions: Transactions<'_>,
     request: &Request,
 ) -> Result<AddOffsetsToTxnResponse, WireError> {
-    let asked = read::<AddOffsetsToTxnRequest>(request)?;
+    let body = read::<AddOffsetsToTxnRequest>(request)?;
     let authorizer = groups.authorizer(request);
     let may = authorizer
-        .transactional_id(Operation::Write, &asked.transactional_id)
-        .and_then(|()| authorizer.group(Operation::Read, &asked.group_id));
+        .transactional_id(Operation::Write, &body.transactional_id)
+        .and_then(|()| authorizer.group(Operation::Read, &body.group_id));
     let added = match may {
-        Ok(()) => add(groups, transactions, asked).await,
+        Ok(()) => add(groups, transactions, body).await,
         Err(error) => Err(error),
     };
     let error = added.err().unwrap_or(ErrorCode::None);
@@ -36,16 +36,16 @@ pub(crate) async fn handle(
 async fn add(
     groups: Groups<'_>,
     transactions: Transactions<'_>,
-    asked: AddOffsetsToTxnRequest,
+    request: AddOffsetsToTxnRequest,
 ) -> Result<(), ErrorCode> {
-    if asked.transactional_id.is_empty() {
+    if request.transactional_id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let id = groups.partition_for(&asked.group_id).await?;
+    let id = groups.partition_for(&request.group_id).await?;
     let partitions = [(OFFSETS_TOPIC.to_owned(), id.partition.0)];
-    let producer = Producer { id: ProducerId(asked.producer_id), epoch: asked.producer_epoch };
-    let id = asked.transactional_id.clone();
-    let added = transactions.step(&asked.transactional_id, move |_, coordinator, now| {
+    let producer = Producer { id: ProducerId(request.producer_id), epoch: request.producer_epoch };
+    let id = request.transactional_id.clone();
+    let added = transactions.step(&request.transactional_id, move |_, coordinator, now| {
         coordinator.add_partitions(now, &id, producer, &partitions, ClientVersion::V1)
     });
     added.await?

@@ -2,7 +2,7 @@
 
 use crate::api::context::Transactions;
 use crate::coordinators::transactions::fenced_since;
-use crate::metadata::named::partitions_once;
+use crate::metadata::named::distinct_partitions;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use auth::acl::Operation;
@@ -17,26 +17,27 @@ use wire::messages::{
 };
 
 const PRODUCER_FENCED_SINCE: i16 = 2;
-/// From here on the leaders of partitions ask: for producers that write to them.
+/// The first version that partition leaders send on behalf of producers.
 const BETWEEN_BROKERS_SINCE: i16 = 4;
-/// So many transactions of a request wait for their commits together: Apache Kafka's leaders ask for all their producers at once.
-const AT_A_TIME: usize = 64;
+/// The number of a request's transactions that wait for their commits concurrently. Kafka's leaders
+/// batch all their producers into one request.
+const CONCURRENT_TRANSACTIONS: usize = 64;
 
 async fn for_leaders(
     transactions: Transactions<'_>,
-    asked: Vec<AddPartitionsToTxnTransaction>,
+    requested: Vec<AddPartitionsToTxnTransaction>,
 ) -> AddPartitionsToTxnResponse {
-    let mut told = vec![AddPartitionsToTxnResult::default(); asked.len()];
+    let mut results = vec![AddPartitionsToTxnResult::default(); requested.len()];
     let (mut begun, mut slice) = (Vec::new(), Slice::begin());
-    for (one, told) in asked.into_iter().zip(&mut told) {
-        begun.push(async move { *told = for_leader(transactions, one).await });
-        if begun.len() == AT_A_TIME {
+    for (one, result) in requested.into_iter().zip(&mut results) {
+        begun.push(async move { *result = for_leader(transactions, one).await });
+        if begun.len() == CONCURRENT_TRANSACTIONS {
             runtime::all(std::mem::take(&mut begun)).await;
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
     }
     runtime::all(begun).await;
-    AddPartitionsToTxnResponse { transactions: told, ..Default::default() }
+    AddPartitionsToTxnResponse { transactions: results, ..Default::default() }
 }
 
 async fn for_leader(
@@ -48,9 +49,10 @@ async fn for_leader(
     let mut partitions: Vec<(String, i32)> = Vec::new();
     for topic in &one.topics {
         partitions.extend(topic.partitions.iter().map(|index| (topic.name.clone(), *index)));
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
-    // What this broker has not heard of yet it could not end: no marker would come there.
+    // A partition that this broker does not know yet is rejected, because the coordinator would
+    // never send it a marker.
     let is_known = partitions.iter().all(|(topic, index)| image.has(topic, *index));
     let (count, id) = (partitions.len(), one.transactional_id.clone());
     let step = transactions.step(&one.transactional_id, move |_, coordinator, now| {
@@ -71,7 +73,7 @@ async fn for_leader(
     for topic in &one.topics {
         let errors = topic.partitions.iter().copied().zip(&mut results);
         topics.push(TopicErrors::new(&topic.name, errors));
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     AddPartitionsToTxnResult { transactional_id: one.transactional_id.clone(), topics }
 }
@@ -80,40 +82,40 @@ pub(crate) async fn handle(
     transactions: Transactions<'_>,
     request: &Request,
 ) -> Result<AddPartitionsToTxnResponse, WireError> {
-    let asked = read::<AddPartitionsToTxnRequest>(request)?;
+    let body = read::<AddPartitionsToTxnRequest>(request)?;
     let authorizer = transactions.authorizer(request);
     if request.version >= BETWEEN_BROKERS_SINCE {
         if let Err(error) = authorizer.cluster(Operation::ClusterAction) {
             let error_code = error.code();
             return Ok(AddPartitionsToTxnResponse { error_code, ..Default::default() });
         }
-        return Ok(for_leaders(transactions, asked.transactions).await);
+        return Ok(for_leaders(transactions, body.transactions).await);
     }
     let image = transactions.image();
     let is_there = |topic: &str, index: i32| {
         image.has(topic, index) && !metadata::topic_settings::is_internal(topic)
     };
-    let may = authorizer.transactional_id(Operation::Write, &asked.transactional_id);
+    let may = authorizer.transactional_id(Operation::Write, &body.transactional_id);
     let writes = |topic: &str| may.and_then(|()| authorizer.topic(Operation::Write, topic));
-    // Of topics that there are not a request may name very many.
+    // The loop yields, because a request may list very many unknown topics.
     let (mut slice, mut all_there) = (Slice::begin(), may.is_ok());
-    for topic in &asked.topics {
+    for topic in &body.topics {
         all_there &= writes(&topic.name).is_ok();
         all_there &= topic.partitions.iter().all(|index| is_there(&topic.name, *index));
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     let error = if all_there {
-        // Names of their own only for partitions that are there.
-        let each = asked
+        // Names are copied only after all partitions are known to exist.
+        let each = body
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.as_str(), *index)));
         let named: BTreeSet<(&str, i32)> = each.collect();
         let own = |(topic, index): (&str, i32)| (topic.to_owned(), index);
         let partitions: Vec<(String, i32)> = named.into_iter().map(own).collect();
-        let producer = Producer { id: ProducerId(asked.producer_id), epoch: asked.producer_epoch };
-        let id = asked.transactional_id.clone();
-        let added = transactions.step(&asked.transactional_id, move |_, coordinator, now| {
+        let producer = Producer { id: ProducerId(body.producer_id), epoch: body.producer_epoch };
+        let id = body.transactional_id.clone();
+        let added = transactions.step(&body.transactional_id, move |_, coordinator, now| {
             coordinator.add_partitions(now, &id, producer, &partitions, ClientVersion::V1)
         });
         added.await.and_then(|added| added).err().unwrap_or(ErrorCode::None)
@@ -133,14 +135,14 @@ pub(crate) async fn handle(
         };
         (index, error)
     };
-    let asked = asked.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let asked = body.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     let mut results = Vec::new();
-    for (topic, partitions) in partitions_once(asked.collect()).await {
+    for (topic, partitions) in distinct_partitions(asked.collect()).await {
         if !partitions.is_empty() {
             let errors = partitions.iter().map(|index| one(&topic, *index));
             results.push(TopicErrors::new(&topic, errors));
         }
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     Ok(AddPartitionsToTxnResponse { results, ..Default::default() })
 }

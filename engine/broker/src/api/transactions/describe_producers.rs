@@ -1,13 +1,13 @@
 //! DescribeProducers 0 (KIP-664).
 
 use crate::api::context::Partitions;
-use crate::metadata::named::partitions_once;
+use crate::metadata::named::distinct_partitions;
 use crate::network::request::Request;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
 use model::{ErrorCode, ids};
-use partition::ShownProducer;
+use partition::ProducerDescription;
 use wire::WireError;
 use wire::messages::{
     DescribeProducersPartition, DescribeProducersRequest, DescribeProducersResponse,
@@ -19,12 +19,12 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeProducersResponse, WireError> {
-    let asked = read::<DescribeProducersRequest>(request)?;
+    let body = read::<DescribeProducersRequest>(request)?;
     let image = partitions_of.image();
     let mut topics = Vec::new();
-    let topics_asked = asked.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+    let topics_asked = body.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
     let authorizer = partitions_of.authorizer(request);
-    for (name, indexes) in partitions_once(topics_asked.collect()).await {
+    for (name, indexes) in distinct_partitions(topics_asked.collect()).await {
         let may = authorizer.topic(Operation::Read, &name);
         let mut partitions = Vec::new();
         for index in indexes {
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
             let found = match known {
                 _ if !ids::topic_name_is_valid(&name) => Err(ErrorCode::InvalidTopicException),
                 _ if may.is_err() => Err(may.unwrap_err()),
-                Some(id) => partitions_of.look_at_replica(id, look).await,
+                Some(id) => partitions_of.inspect_replica(id, producer_states).await,
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
             let producers = found.as_ref().map_or(0, Vec::len);
@@ -50,8 +50,8 @@ pub(crate) async fn handle(
     Ok(DescribeProducersResponse { topics, ..Default::default() })
 }
 
-fn look(hosted: &HostedPartition) -> Vec<ProducerState> {
-    let shown = |shown: ShownProducer| ProducerState {
+fn producer_states(hosted: &HostedPartition) -> Vec<ProducerState> {
+    let shown = |shown: ProducerDescription| ProducerState {
         producer_id: shown.producer.id.0,
         producer_epoch: i32::from(shown.producer.epoch),
         last_sequence: shown.last_sequence,

@@ -1,7 +1,7 @@
 //! DescribeTransactions 0 (KIP-664).
 
 use crate::api::context::Transactions;
-use crate::metadata::named::each_once;
+use crate::metadata::named::distinct;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
@@ -15,10 +15,10 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<DescribeTransactionsResponse, WireError> {
-    let asked = read::<DescribeTransactionsRequest>(request)?;
+    let body = read::<DescribeTransactionsRequest>(request)?;
     let mut transaction_states = Vec::new();
     let authorizer = transactions.authorizer(request);
-    for id in each_once(asked.transactional_ids).await {
+    for id in distinct(body.transactional_ids).await {
         if let Err(error) = authorizer.transactional_id(Operation::Describe, &id) {
             let (error_code, transactional_id) = (error.code(), id);
             transaction_states.push(DescribedTransaction {
@@ -35,7 +35,7 @@ pub(crate) async fn handle(
             transactional_id: id,
             ..Default::default()
         });
-        // Who may not see a topic is not told of it.
+        // Topics that the principal may not describe are omitted.
         described.topics.retain(|one| authorizer.may_describe_topic(&one.topic));
         let topics = described
             .topics

@@ -1,7 +1,7 @@
-//! EndTxn 0-5: v2 PRODUCER_FENCED, v3 flexible, v5 another epoch with each transaction (KIP-890).
+//! EndTxn 0-5: v2 PRODUCER_FENCED, v3 flexible, v5 an epoch bump with each transaction (KIP-890).
 //!
-//! The outcome is durable when this is answered; usually the markers are too, so that what the
-//! client does next finds them.
+//! The outcome is durable before the broker responds. The markers usually are too, so that the
+//! client's next request finds them.
 
 use crate::api::context::Transactions;
 use crate::coordinators::transactions::fenced_since;
@@ -20,12 +20,12 @@ pub(crate) async fn handle(
     transactions: Transactions<'_>,
     request: &Request,
 ) -> Result<EndTxnResponse, WireError> {
-    let asked = read::<EndTxnRequest>(request)?;
+    let body = read::<EndTxnRequest>(request)?;
     let bumps = request.version >= EPOCH_BUMPED_SINCE;
     let version = if bumps { ClientVersion::V2 } else { ClientVersion::V1 };
     let authorizer = transactions.authorizer(request);
-    let ended = match authorizer.transactional_id(Operation::Write, &asked.transactional_id) {
-        Ok(()) => end(transactions, asked, version).await,
+    let ended = match authorizer.transactional_id(Operation::Write, &body.transactional_id) {
+        Ok(()) => end(transactions, body, version).await,
         Err(error) => Err(error),
     };
     let response = match ended {
@@ -44,13 +44,13 @@ pub(crate) async fn handle(
 
 async fn end(
     transactions: Transactions<'_>,
-    asked: EndTxnRequest,
+    request: EndTxnRequest,
     version: ClientVersion,
 ) -> Result<Producer, ErrorCode> {
-    let id = asked.transactional_id;
+    let id = request.transactional_id;
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let producer = Producer { id: ProducerId(asked.producer_id), epoch: asked.producer_epoch };
-    transactions.end(&id, producer, asked.committed, version).await
+    let producer = Producer { id: ProducerId(request.producer_id), epoch: request.producer_epoch };
+    transactions.end(&id, producer, request.committed, version).await
 }

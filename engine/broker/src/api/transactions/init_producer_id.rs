@@ -1,4 +1,4 @@
-//! InitProducerId 0-5: v2 flexible, v3 another epoch of an id that one has (KIP-360), v4
+//! InitProducerId 0-5: v2 flexible, v3 an epoch bump for an existing producer ID (KIP-360), v4
 //! PRODUCER_FENCED, v5 KIP-890.
 
 use crate::api::context::Transactions;
@@ -16,14 +16,14 @@ pub(crate) async fn handle(
     transactions: Transactions<'_>,
     request: &Request,
 ) -> Result<InitProducerIdResponse, WireError> {
-    let asked = read::<InitProducerIdRequest>(request)?;
+    let body = read::<InitProducerIdRequest>(request)?;
     let authorizer = transactions.authorizer(request);
-    let may = match &asked.transactional_id {
+    let may = match &body.transactional_id {
         Some(id) => authorizer.transactional_id(Operation::Write, id),
-        None => authorizer.write_anywhere(),
+        None => authorizer.idempotent_write(),
     };
     let begun = match may {
-        Ok(()) => init(transactions, asked).await,
+        Ok(()) => init(transactions, body).await,
         Err(error) => Err(error),
     };
     let response = match begun {
@@ -42,21 +42,22 @@ pub(crate) async fn handle(
 
 async fn init(
     transactions: Transactions<'_>,
-    asked: InitProducerIdRequest,
+    request: InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
-    if asked.producer_id.is_some() != asked.producer_epoch.is_some() {
+    if request.producer_id.is_some() != request.producer_epoch.is_some() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let Some(id) = asked.transactional_id else {
-        // Nobody else can have the id: there is nothing to bump or fence.
+    let Some(id) = request.transactional_id else {
+        // An idempotent producer always gets a new ID, so there is no epoch to bump and no producer
+        // to fence.
         return Ok(Producer { id: transactions.take_producer_id()?, epoch: 0 });
     };
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let stated = asked.producer_id.zip(asked.producer_epoch);
+    let stated = request.producer_id.zip(request.producer_epoch);
     let has = stated.map(|(id, epoch)| Producer { id: ProducerId(id), epoch });
-    let (name, timeout_ms) = (id.clone(), asked.transaction_timeout_ms);
+    let (name, timeout_ms) = (id.clone(), request.transaction_timeout_ms);
     let step = transactions.step(&id, move |here, coordinator, now| {
         let fresh = here.take_producer_id()?;
         coordinator.init_producer_id(now, &name, timeout_ms, has, fresh)

@@ -1,7 +1,7 @@
 //! ListTransactions 0-2 (KIP-664): v1 by duration (KIP-994), v2 by pattern (KIP-1152).
 
 use crate::api::context::Transactions;
-use crate::metadata::named::each_once;
+use crate::metadata::named::distinct;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Kind;
@@ -16,26 +16,26 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<ListTransactionsResponse, WireError> {
-    let asked = read::<ListTransactionsRequest>(request)?;
+    let body = read::<ListTransactionsRequest>(request)?;
     let mut response = ListTransactionsResponse::default();
-    let pattern = asked.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
+    let pattern = body.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
     let Ok(pattern) = pattern.map(|p| regex_lite::Regex::new(&format!("^(?:{p})$"))).transpose()
     else {
         response.error_code = ErrorCode::InvalidRegularExpression.code();
         return Ok(response);
     };
     let mut states = Vec::new();
-    for name in each_once(asked.state_filters).await {
+    for name in distinct(body.state_filters).await {
         match TransactionState::ALL.iter().find(|state| state.name() == name) {
             Some(state) if states.contains(state) => {}
             Some(state) => states.push(*state),
             None => response.unknown_state_filters.push(name),
         }
     }
-    // Only states that do not exist were asked for: nothing can be in one.
+    // If the filter has only unknown states, no transaction matches.
     if !states.is_empty() || response.unknown_state_filters.is_empty() {
         let (producers, running_ms) =
-            (asked.producer_id_filters.into_iter().collect::<BTreeSet<_>>(), asked.duration_filter);
+            (body.producer_id_filters.into_iter().collect::<BTreeSet<_>>(), body.duration_filter);
         let found = transactions.step_all(move |_, coordinator, now| {
             coordinator.list(now, &states, &producers, running_ms)
         });

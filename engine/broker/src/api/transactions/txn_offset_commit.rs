@@ -1,9 +1,9 @@
-//! TxnOffsetCommit 0-5: v2 leader epochs, v3 flexible and who in the group commits (KIP-447), v5 the
-//! offsets join the transaction by this (KIP-890).
+//! TxnOffsetCommit 0-5: v2 leader epochs, v3 flexible and group membership (KIP-447), v5 implicitly
+//! adds the offsets to the transaction (KIP-890).
 
 use crate::api::context::{Groups, Transactions};
 use crate::api::groups::offset_commit::{COMMIT_BYTES_MAX, RECORD_BYTES};
-use crate::coordinators::state_log::Here;
+use crate::coordinators::state_log::StepContext;
 use crate::coordinators::transactions::Target;
 use crate::network::request::Request;
 use crate::shard::response::read;
@@ -19,7 +19,7 @@ use wire::messages::{
 };
 
 const JOINS_SINCE: i16 = 5;
-/// From here on a client knows an error that tells it to abort (KIP-890).
+/// The first version whose clients understand TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_SINCE: i16 = 4;
 
 pub(crate) async fn handle(
@@ -27,29 +27,29 @@ pub(crate) async fn handle(
     transactions: Transactions<'_>,
     request: &Request,
 ) -> Result<TxnOffsetCommitResponse, WireError> {
-    let mut asked = read::<TxnOffsetCommitRequest>(request)?;
+    let mut body = read::<TxnOffsetCommitRequest>(request)?;
     let authorizer = transactions.authorizer(request);
     let may = authorizer
-        .transactional_id(Operation::Write, &asked.transactional_id)
-        .and_then(|()| authorizer.group(Operation::Read, &asked.group_id));
+        .transactional_id(Operation::Write, &body.transactional_id)
+        .and_then(|()| authorizer.group(Operation::Read, &body.group_id));
     if let Err(error) = may {
-        return Ok(refused(&asked, error));
+        return Ok(refused(&body, error));
     }
-    let not_read = authorizer.take_out(&mut asked.topics, |authorizer, topic| {
+    let not_read = authorizer.remove_denied(&mut body.topics, |authorizer, topic| {
         authorizer.topic(Operation::Read, &topic.name)
     });
     let not_read: Vec<_> = not_read.iter().map(|(topic, error)| errors_of(topic, *error)).collect();
-    let (asked, image) = (Rc::new(asked), transactions.image());
+    let (asked, image) = (Rc::new(body), transactions.image());
     let is_there = |topic: &TxnOffsetCommitTopic| {
         topic.partitions.iter().any(|p| image.has(&topic.name, p.partition_index))
     };
     let (mut any_is_there, mut slice) = (false, Slice::begin());
     for topic in &asked.topics {
         any_is_there |= is_there(topic);
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     if !any_is_there {
-        // Nothing can be kept: nothing joins the transaction.
+        // No partition exists, so the offsets partition is not added to the transaction.
         let mut response = refused(&asked, ErrorCode::UnknownTopicOrPartition);
         response.topics.extend(not_read);
         return Ok(response);
@@ -58,7 +58,7 @@ pub(crate) async fn handle(
     let version = if joins { ClientVersion::V2 } else { ClientVersion::V1 };
     let committed = commit(groups, transactions, &asked, version, request.version).await;
     let mut response = committed.unwrap_or_else(|error| refused(&asked, error));
-    // What is not there is told whatever else is wrong.
+    // An unknown partition gets this error, regardless of any other.
     for topic in &mut response.topics {
         for partition in &mut topic.partitions {
             if !image.has(&topic.name, partition.partition_index) {
@@ -73,34 +73,34 @@ pub(crate) async fn handle(
 async fn commit(
     groups: Groups<'_>,
     transactions: Transactions<'_>,
-    asked: &Rc<TxnOffsetCommitRequest>,
+    request: &Rc<TxnOffsetCommitRequest>,
     version: ClientVersion,
     api_version: i16,
 ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
-    if asked.group_id.is_empty() {
+    if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
     let of = |topic: &TxnOffsetCommitTopic| {
-        let beside = asked.group_id.len() + topic.name.len() + RECORD_BYTES;
+        let fixed_bytes = request.group_id.len() + topic.name.len() + RECORD_BYTES;
         let metadata =
             |p: &TxnOffsetCommitPartition| p.committed_metadata.as_ref().map_or(0, String::len);
-        topic.partitions.iter().map(|p| beside + metadata(p)).sum::<usize>()
+        topic.partitions.iter().map(|p| fixed_bytes + metadata(p)).sum::<usize>()
     };
-    if asked.topics.iter().map(of).sum::<usize>() > COMMIT_BYTES_MAX {
+    if request.topics.iter().map(of).sum::<usize>() > COMMIT_BYTES_MAX {
         return Err(ErrorCode::InvalidCommitOffsetSize);
     }
-    if asked.transactional_id.is_empty() {
+    if request.transactional_id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let producer = Producer { id: ProducerId(asked.producer_id), epoch: asked.producer_epoch };
-    let id = groups.partition_for(&asked.group_id).await?;
+    let producer = Producer { id: ProducerId(request.producer_id), epoch: request.producer_epoch };
+    let id = groups.partition_for(&request.group_id).await?;
     let target = Target { index: 0, id, producer };
-    let proofs = transactions.prove(&asked.transactional_id, vec![target], version).await;
+    let verifications = transactions.verify(&request.transactional_id, vec![target], version).await;
     let for_client = |error| match error {
         ErrorCode::InvalidTxnState if api_version >= ABORTABLE_SINCE => {
             ErrorCode::TransactionAbortable
         }
-        // This client knows a coordinator here, and no partition.
+        // The client addresses a coordinator, so partition errors are mapped to coordinator errors.
         ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
         ErrorCode::ConcurrentTransactions => ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::KafkaStorageError
@@ -108,16 +108,16 @@ async fn commit(
         | ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
         other => other,
     };
-    let proof = proofs.of(0).map_err(for_client)?;
-    let for_coordinator = TxnOffsetCommitRequest::clone(asked);
-    let step = move |here: Here<'_>, coordinator: &mut GroupCoordinator, now| {
+    let guard = verifications.of(0).map_err(for_client)?;
+    let for_coordinator = TxnOffsetCommitRequest::clone(request);
+    let step = move |here: StepContext<'_>, coordinator: &mut GroupCoordinator, now| {
         coordinator.commit_in_transaction(now, &for_coordinator, &here.topics())
     };
-    groups.step_in_transaction(&asked.group_id, producer, proof, step).await
+    groups.step_in_transaction(&request.group_id, producer, guard, step).await
 }
 
-fn refused(asked: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
-    let topics = asked.topics.iter().map(|topic| errors_of(topic, error));
+fn refused(request: &TxnOffsetCommitRequest, error: ErrorCode) -> TxnOffsetCommitResponse {
+    let topics = request.topics.iter().map(|topic| errors_of(topic, error));
     TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
 }
 

@@ -1,4 +1,5 @@
-//! WriteTxnMarkers 1-2: how a coordinator elsewhere ends a transaction here, and an operator one that hangs (KIP-664).
+//! WriteTxnMarkers 1-2: another broker's coordinator ends a transaction here, or an operator aborts
+//! a hanging one (KIP-664).
 
 use crate::api::context::Partitions;
 use crate::network::request::Request;
@@ -13,34 +14,35 @@ use wire::messages::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-/// So many topics of a request wait for their commits together: Apache Kafka's coordinators send the markers of all
-/// producers in one request, and the next one when that is answered.
-const AT_A_TIME: usize = 64;
+/// The number of a request's topics that wait for their commits concurrently. Kafka's coordinators
+/// send the markers of all producers in one request, and send the next only after its response.
+const CONCURRENT_TOPICS: usize = 64;
 
 pub(crate) async fn handle(
     partitions: Partitions<'_>,
     request: &Request,
 ) -> Result<WriteTxnMarkersResponse, WireError> {
-    let asked = read::<WriteTxnMarkersRequest>(request)?;
+    let body = read::<WriteTxnMarkersRequest>(request)?;
     let image = &partitions.image();
     let unanswered = |marker: &WritableTxnMarker| vec![TopicErrors::default(); marker.topics.len()];
-    let mut markers: Vec<_> = asked.markers.iter().map(unanswered).collect();
+    let mut markers: Vec<_> = body.markers.iter().map(unanswered).collect();
     let (mut begun, mut slice) = (Vec::new(), Slice::begin());
-    for (marker, told) in asked.markers.iter().zip(&mut markers) {
-        for (topic, told) in marker.topics.iter().zip(told) {
+    for (marker, results) in body.markers.iter().zip(&mut markers) {
+        for (topic, told) in marker.topics.iter().zip(results) {
             begun.push(async move { *told = mark(partitions, image, marker, topic).await });
-            if begun.len() == AT_A_TIME {
+            if begun.len() == CONCURRENT_TOPICS {
                 runtime::all(std::mem::take(&mut begun)).await;
-                slice.rest().await;
+                slice.yield_if_over().await;
             }
         }
     }
     runtime::all(begun).await;
-    // Apache Kafka's coordinator may name a producer twice, and reads only the last result of each.
+    // Kafka's coordinator may list a producer twice, but reads only its last result. The results
+    // are therefore merged by producer.
     let mut by_producer: BTreeMap<i64, Vec<TopicErrors>> = BTreeMap::new();
-    for (marker, told) in asked.markers.iter().zip(markers) {
-        by_producer.entry(marker.producer_id).or_default().extend(told);
-        slice.rest().await;
+    for (marker, results) in body.markers.iter().zip(markers) {
+        by_producer.entry(marker.producer_id).or_default().extend(results);
+        slice.yield_if_over().await;
     }
     let result = |(producer_id, topics)| WritableTxnMarkerResult { producer_id, topics };
     Ok(WriteTxnMarkersResponse { markers: by_producer.into_iter().map(result).collect() })
@@ -49,22 +51,26 @@ pub(crate) async fn handle(
 async fn mark(
     partitions: Partitions<'_>,
     image: &MetadataImage,
-    asked: &WritableTxnMarker,
+    requested: &WritableTxnMarker,
     topic: &WritableTxnMarkerTopic,
 ) -> TopicErrors {
     let marker = Marker {
-        producer: Producer { id: ProducerId(asked.producer_id), epoch: asked.producer_epoch },
-        commit: asked.transaction_result,
-        coordinator_epoch: asked.coordinator_epoch,
+        producer: Producer {
+            id: ProducerId(requested.producer_id),
+            epoch: requested.producer_epoch,
+        },
+        commit: requested.transaction_result,
+        coordinator_epoch: requested.coordinator_epoch,
     };
-    let decided_ms = Some(asked.decided_ms).filter(|ms| *ms >= 0);
+    let decided_ms = Some(requested.decided_ms).filter(|ms| *ms >= 0);
     let marker = (marker, decided_ms.unwrap_or_else(runtime::clock::unix_ms));
     let known = |index: &i32| image.topic(&topic.name)?.partition(*index);
     let found: Vec<_> = topic.partition_indexes.iter().filter_map(known).collect();
-    let mut results = partitions.mark(marker, asked.transaction_version, found).await.into_iter();
+    let mut results =
+        partitions.write_markers(marker, requested.transaction_version, found).await.into_iter();
     let one = |index: &i32| {
         let result = match known(index) {
-            Some(_) => results.next().expect("a result for each that is known"),
+            Some(_) => results.next().expect("each known partition has a result"),
             None => Err(ErrorCode::UnknownTopicOrPartition),
         };
         (*index, result.err().unwrap_or(ErrorCode::None))

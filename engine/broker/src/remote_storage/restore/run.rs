@@ -273,7 +273,7 @@ fn add_general_losses(
         message,
         survey.undeleted.into_values().collect(),
     ));
-    if report.acls > 0 && config.guard.is_none() {
+    if report.acls > 0 && config.authorizer.is_none() {
         let message = "The cluster has ACLs, so the broker starts only with \
                        authorizer.class.name=StandardAuthorizer.";
         report.changed.push(Loss::general("authorizer", message));

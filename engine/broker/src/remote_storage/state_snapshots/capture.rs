@@ -30,11 +30,11 @@ pub(super) struct Captured {
 /// Copies the metadata that shard 0 sees.
 pub(super) async fn metadata(shard: &Shard) -> Captured {
     let (node, image) = (&shard.node, shard.image());
-    let (epoch, offset) = match node.is_member() {
+    let (epoch, offset) = match node.is_in_cluster() {
         true => (node.cluster.metadata_epoch.load(Ordering::Relaxed), image.features.1),
         false => (node.epoch.0, 0),
     };
-    let stamp = Stamp { generation: 0, is_cluster: node.is_member(), epoch, offset };
+    let stamp = Stamp { generation: 0, is_cluster: node.is_in_cluster(), epoch, offset };
     let (mut content, mut slice, mut leader_epoch) = (Vec::new(), Slice::begin(), 0);
     for topic in image.by_name.values() {
         // The epochs of `__transaction_state` can be coordinator epochs, which are far higher.
@@ -43,12 +43,12 @@ pub(super) async fn metadata(shard: &Shard) -> Captured {
             leader_epoch = epochs.fold(leader_epoch, i32::max);
         }
         put_entry(&mut content, &MetadataEntry::Topic(TopicEntry::of(topic)));
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     for (id, settings) in image.groups.iter().filter(|(_, settings)| !settings.is_empty()) {
         let (id, settings) = (id.clone(), settings.clone());
         put_entry(&mut content, &MetadataEntry::Group { id, settings });
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     let mut omitted_users = BTreeSet::new();
     for record in image.secured.records() {
@@ -60,12 +60,12 @@ pub(super) async fn metadata(shard: &Shard) -> Captured {
             }
             _ => put_entry(&mut content, &MetadataEntry::Record(STANDARD.encode(record.encode()))),
         }
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     let cluster = ClusterEntry {
         leader_epoch,
         producer_id_mark: producer_id_mark(shard),
-        dynamic_defaults: dynamic_defaults(&image, node.is_member()),
+        dynamic_defaults: dynamic_defaults(&image, node.is_in_cluster()),
         static_defaults: static_defaults(&node.config.set),
         omitted_users: omitted_users.into_iter().collect(),
     };
@@ -76,7 +76,7 @@ pub(super) async fn metadata(shard: &Shard) -> Captured {
 /// The mark is rounded up to the ids of one start of a standalone broker, so it rarely changes.
 fn producer_id_mark(shard: &Shard) -> i64 {
     let ids_per_start = first_of(LeaderEpoch(1));
-    let issued = match shard.node.is_member() {
+    let issued = match shard.node.is_in_cluster() {
         true => shard.producer_ids.end_of_blocks(),
         false => first_of(shard.node.epoch),
     };
@@ -102,12 +102,12 @@ fn static_defaults(configured: &SettingValues) -> SettingValues {
 /// Copies the offsets of a partition of `__consumer_offsets`, on the shard that owns it. Returns
 /// `None` unless this broker leads the partition, has loaded it, and has committed all it copied.
 pub(super) async fn offsets(shard: Rc<Shard>, id: TopicPartition) -> Option<Captured> {
-    let log = shard.follower::<GroupLog>(id)?;
+    let log = shard.coordinator::<GroupLog>(id)?;
     log.until_loaded(&shard).await.ok()?;
     let (failures, stamp) = {
         let leader = log.hosted().leader.borrow();
         let (epoch, offset) = (leader.epoch().0, leader.log_end().0);
-        let stamp = Stamp { generation: 0, is_cluster: shard.node.is_member(), epoch, offset };
+        let stamp = Stamp { generation: 0, is_cluster: shard.node.is_in_cluster(), epoch, offset };
         (log.hosted().failures(), stamp)
     };
     let (mut content, mut slice) = (Vec::new(), Slice::begin());
@@ -117,7 +117,7 @@ pub(super) async fn offsets(shard: Rc<Shard>, id: TopicPartition) -> Option<Capt
         } else {
             log.peek(|groups| put_group(&mut content, groups, &listed.group_id, &shard.image()));
         }
-        slice.rest().await;
+        slice.yield_if_over().await;
     }
     // The coordinator's state includes commits that are not durable yet. An empty step waits for them.
     log.run(&shard, |_, _, _| ()).await.ok()?;

@@ -75,7 +75,7 @@ impl Commits {
         if (history.is_dirty || is_forced && self.uploads > 0)
             && (is_forced || now >= self.store_at)
         {
-            let (generation, is_cluster) = (archive.generation, shard.node.is_member());
+            let (generation, is_cluster) = (archive.generation, shard.node.is_in_cluster());
             let stamp = Stamp { generation, is_cluster, epoch: epoch.0, offset: history.next };
             let content = content_of(history.entries_to_store());
             self.slot.write(&archive.bucket, &key, (stamp, clock::unix_ms()), &content).await?;

@@ -165,7 +165,7 @@ async fn advance_cut(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
 }
 
 fn skew_ms(shard: &Shard) -> i64 {
-    if shard.node.is_member() { CLOCK_SKEW_MS_MAX } else { 0 }
+    if shard.node.is_in_cluster() { CLOCK_SKEW_MS_MAX } else { 0 }
 }
 
 /// Every transaction whose records this leader has not appended yet is decided after this time. A
@@ -190,8 +190,8 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
     let image = shard.image();
     let has_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
     for hosted in shard.all_hosted().iter().map(Rc::downgrade).collect::<Vec<_>>() {
-        slice.rest().await;
-        let Some(hosted) = hosted.upgrade().filter(|hosted| hosted.role() == Role::Leads) else {
+        slice.yield_if_over().await;
+        let Some(hosted) = hosted.upgrade().filter(|hosted| hosted.role() == Role::Leader) else {
             continue;
         };
         let Some(topic) = image.by_id.get(&hosted.id.topic_id).filter(|topic| is_in_cut(topic))
@@ -272,5 +272,5 @@ async fn earliest_decision(shard: &Shard, hosted: &HostedPartition, from: Offset
         producer.open_since.filter(|first| *first >= own_from)?;
         ms = ms.min(producer.last_ms - skew_ms(shard));
     }
-    Some(ms).filter(|_| hosted.role() == Role::Leads && hosted.leader.borrow().epoch() == epoch)
+    Some(ms).filter(|_| hosted.role() == Role::Leader && hosted.leader.borrow().epoch() == epoch)
 }

@@ -13,7 +13,7 @@ use crate::cluster::peers;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::partitions::replicated::now_ms;
 use crate::replication::remote_ranges::Lane;
-use crate::replication::session::{Session, Wanted};
+use crate::replication::session::{FetchTarget, Session};
 use crate::replication::source_view::{self, View};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
@@ -21,7 +21,7 @@ use client::{ClientError, ErrorKind};
 use client::{Connection, Settings};
 use config::logging::{event, info, warning_of};
 use model::{ErrorCode, Offset, TopicName, TopicPartition};
-use partition::{Follower, Manner};
+use partition::{FetchMode, Follower};
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
@@ -33,22 +33,24 @@ use wire::ApiKey;
 use wire::fetch::{self, BY_ID};
 use wire::header::read_response_header;
 
-/// That a broker cannot be reached is told so often.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+/// The interval at which an unreachable broker is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Fetched records that were appended but are not yet known to be durable.
-pub(super) struct Taken {
+pub(super) struct UnsyncedAppend {
     id: TopicPartition,
     hosted: Weak<HostedPartition>,
     end: Offset,
     failures: u64,
-    /// Where the source begins. It may not tell that again, and only what is committed here can be deleted.
+    /// The leader's log start offset. It is applied again after the fsync, because only committed
+    /// records can be deleted and the leader may not repeat the value.
     start: Offset,
 }
 
-impl Taken {
-    /// The end of a copy, if it is not durable: it is synced soon.
-    pub(super) fn unsynced(Wanted { id, hosted, .. }: &Wanted) -> Option<Self> {
+impl UnsyncedAppend {
+    /// Requests an fsync of the replica's log, and returns its end, unless the log is already
+    /// durable.
+    pub(super) fn unsynced(FetchTarget { id, hosted, .. }: &FetchTarget) -> Option<Self> {
         let (end, failures) = (hosted.log.log_end(), hosted.failures());
         (hosted.log.flushed().durable < end).then(|| {
             hosted.sync_soon(end);
@@ -58,10 +60,10 @@ impl Taken {
 }
 
 /// The outcome of one fetch request.
-pub(super) enum Answer {
-    Came(SharedBytes),
-    /// There are partitions to copy that it did not name.
-    GivenUp,
+pub(super) enum FetchOutcome {
+    Response(SharedBytes),
+    /// The fetch was cancelled, because the leader has gained partitions that it omits.
+    Cancelled,
 }
 
 /// Replicates this shard's partitions from one source broker over one connection.
@@ -69,34 +71,35 @@ pub(crate) struct ReplicaFetcher {
     shard: Rc<Shard>,
     view: Rc<View>,
     broker: i32,
-    manner: Manner,
+    manner: FetchMode,
     lane: Lane,
     connection: Connection,
-    /// Where the broker is, and how it is reached.
+    /// The source broker's address, and the settings for connections to it.
     address: String,
     settings: Settings,
     session: Session,
-    /// Answers without records since the last one with some.
+    /// The number of consecutive responses without records.
     quiet: u32,
-    given_up_at: Nanos,
+    cancelled_at: Nanos,
     follower: Follower,
-    /// Synced while the next answer comes.
-    taken: Vec<Taken>,
-    /// The partition that got records last.
+    /// The appends whose fsync is pending. Only for a lagging replica or a shadow may it overlap
+    /// the next fetch.
+    unsynced: Vec<UnsyncedAppend>,
+    /// The partition that last received records.
     last: Option<TopicPartition>,
 }
 
 impl ReplicaFetcher {
-    /// Copies from a broker until the source has no such broker any more.
+    /// Replicates from a broker until it leaves the source's metadata or this broker stops.
     pub(crate) async fn run(
         shard: Rc<Shard>,
         view: Rc<View>,
         settings: Settings,
         broker: i32,
-        manner: Manner,
+        manner: FetchMode,
     ) {
         Self::run_lane(shard, Rc::clone(&view), settings, broker, manner, Lane::default()).await;
-        view.copied.borrow_mut().remove(&broker);
+        view.fetchers.borrow_mut().remove(&broker);
     }
 
     async fn run_lane(
@@ -104,22 +107,22 @@ impl ReplicaFetcher {
         view: Rc<View>,
         settings: Settings,
         broker: i32,
-        manner: Manner,
+        manner: FetchMode,
         lane: Lane,
     ) {
-        let mut tell_at = Nanos(0);
+        let mut log_at = Nanos(0);
         loop {
             timer::next_turn().await;
             let address = view.source.borrow().brokers.get(&broker).cloned();
             let Some(address) = address.filter(|_| !shard.stopping.get()) else { break };
-            // How much it lacks is not known before it has asked.
+            // The lag is unknown until the first response.
             forget_lags(&shard, &view, broker);
             let opened = Connection::open(&address, &settings).await;
-            let was_there = opened.is_ok();
+            let was_connected = opened.is_ok();
             let why = match opened {
                 Ok(connection) => {
                     let (shard, view) = (Rc::clone(&shard), Rc::clone(&view));
-                    let mut copier = Self {
+                    let mut fetcher = Self {
                         shard,
                         view,
                         broker,
@@ -130,24 +133,25 @@ impl ReplicaFetcher {
                         settings: settings.clone(),
                         session: Session::default(),
                         quiet: 0,
-                        given_up_at: Nanos(0),
+                        cancelled_at: Nanos(0),
                         follower: Follower::new(manner),
-                        taken: Vec::new(),
+                        unsynced: Vec::new(),
                         last: None,
                     };
-                    copier.copy().await
+                    fetcher.fetch_until_error().await
                 }
                 Err(why) => why,
             };
             if is_finished(&lane, &shard, &view, broker) {
                 break;
             }
-            view.look_again();
-            // Who leads may have changed: that is nothing to tell.
+            view.request_refresh();
+            // A broker that is no longer a source, for example after a leader change, needs no
+            // warning.
             let is_over = !view.source.borrow().brokers.contains_key(&broker);
-            // A broker that is away is told of now and then.
-            if !is_over && !shard.stopping.get() && (was_there || clock::now() >= tell_at) {
-                tell_at = clock::now() + TELL_EVERY;
+            // An unreachable broker is logged only once per `LOG_INTERVAL`.
+            if !is_over && !shard.stopping.get() && (was_connected || clock::now() >= log_at) {
+                log_at = clock::now() + LOG_INTERVAL;
                 warning_of!(
                     None,
                     "The replica fetcher is reconnecting.",
@@ -155,15 +159,16 @@ impl ReplicaFetcher {
                     reason = why
                 );
             }
-            timer::sleep(Duration::from_millis(manner.rests_ms())).await;
+            timer::sleep(Duration::from_millis(manner.backoff_ms())).await;
         }
         lane.on_end();
     }
 
-    /// Copies until something is wrong with the connection, and says what.
-    async fn copy(&mut self) -> ClientError {
-        // Older sources are fetched from by name, and a shadow that has taken a leader's address has the same topic ids.
-        if let Err(why) = self.still_there(&[]).await {
+    /// Fetches until the connection fails or is no longer needed, and returns the reason.
+    async fn fetch_until_error(&mut self) -> ClientError {
+        // The cluster ID is checked first. Older sources are fetched by topic name, and a shadow at
+        // a leader's former address has the same topic IDs.
+        if let Err(why) = self.verify_source(&[]).await {
             return why;
         }
         let (shard, view, broker) = (Rc::clone(&self.shard), Rc::clone(&self.view), self.broker);
@@ -184,27 +189,31 @@ impl ReplicaFetcher {
                 return why;
             }
             let on_silence = || forget_lags(&shard, &view, broker);
-            if let Err(why) = source_view::or_silence(&shard, pin!(self.fetch()), on_silence).await
+            if let Err(why) =
+                source_view::await_source(&shard, pin!(self.fetch()), on_silence).await
             {
                 return why;
             }
         }
     }
 
-    /// Those of these partitions whose names still mean their topics at a shadow's source. To be asked after an answer that
-    /// goes by name, and before anything is given up for it: the topic may have been made anew, or the whole cluster.
-    /// With no partitions it checks a new connection, also a replica's.
+    /// Returns the partitions whose topic names still have the same IDs at a shadow's source. It
+    /// must run between a name-based response and any truncation, because the topic or the whole
+    /// cluster may have been recreated.
+    ///
+    /// With no partitions it checks only the cluster ID, which a replica also does on each new
+    /// connection.
     ///
     /// # Errors
-    /// Another cluster is there, or nobody.
-    pub(super) async fn still_there<'w>(
+    /// The source belongs to another cluster, or does not respond.
+    pub(super) async fn verify_source<'w>(
         &mut self,
-        all: &[&'w Wanted],
-    ) -> Result<Vec<&'w Wanted>, ClientError> {
+        all: &[&'w FetchTarget],
+    ) -> Result<Vec<&'w FetchTarget>, ClientError> {
         let cluster_id = match self.manner {
-            Manner::Replica if !all.is_empty() => return Ok(all.to_vec()),
-            Manner::Replica => self.shard.node.cluster_id().to_owned(),
-            Manner::Client => self.view.source.borrow().cluster_id.clone(),
+            FetchMode::Replica if !all.is_empty() => return Ok(all.to_vec()),
+            FetchMode::Replica => self.shard.node.cluster_id().to_owned(),
+            FetchMode::Client => self.view.source.borrow().cluster_id.clone(),
         };
         let names: BTreeSet<&TopicName> = all.iter().map(|one| &one.topic).collect();
         let ids =
@@ -215,40 +224,42 @@ impl ReplicaFetcher {
         Ok(there)
     }
 
-    pub(super) fn rest(&mut self, id: TopicPartition) {
+    pub(super) fn back_off(&mut self, id: TopicPartition) {
         self.view.on_lag_unknown(&self.shard, id);
-        self.follower.rest(id, now_ms());
+        self.follower.back_off(id, now_ms());
     }
 
-    pub(super) fn on_error(&mut self, one: &Wanted, error: ErrorCode) {
-        self.rest(one.id);
-        self.view.look_again();
+    pub(super) fn on_error(&mut self, one: &FetchTarget, error: ErrorCode) {
+        self.back_off(one.id);
+        self.view.request_refresh();
         if !error.is_retriable() {
-            one.hosted
-                .complain(&event!("The leader rejected a replica fetch.", error = error.name()));
+            one.hosted.warn_limited(&event!(
+                "The leader rejected a replica fetch.",
+                error = error.name()
+            ));
         }
     }
 
     pub(super) async fn fetch(&mut self) -> Result<(), ClientError> {
         let version = self.connection.version(ApiKey::Fetch, ApiKey::Fetch.api().version_max)?;
-        if self.is_awaited() {
+        if self.must_sync_first() {
             self.until_durable().await;
         }
         let changes = self.changes().await?;
-        if self.is_awaited() {
-            self.session.begin_anew();
+        if self.must_sync_first() {
+            self.session.reset();
             return Ok(());
         }
-        if self.session.asked.is_empty() {
-            self.session.begin_anew();
+        if self.session.partitions.is_empty() {
+            self.session.reset();
             timer::sleep(Duration::from_millis(100)).await;
             return Ok(());
         }
-        let Answer::Came(frame) = self.ask_for(&changes, version).await? else {
-            self.session.begin_anew();
-            // What is on its way would come first.
+        let FetchOutcome::Response(frame) = self.send_fetch(&changes, version).await? else {
+            self.session.reset();
+            // The cancelled fetch's response would arrive first, so a new connection is needed.
             self.connection = Connection::open(&self.address, &self.settings).await?;
-            return self.still_there(&[]).await.map(drop);
+            return self.verify_source(&[]).await.map(drop);
         };
         let malformed = |error: wire::WireError| {
             ErrorKind::Malformed.with(format!("malformed Fetch response: {error}"))
@@ -259,44 +270,45 @@ impl ReplicaFetcher {
             fetch::read_response(body, version, |part| got.push(part)).map_err(malformed)?;
         match error {
             ErrorCode::None => {}
-            // A leader may throw a session out.
+            // The leader may evict a session.
             ErrorCode::FetchSessionIdNotFound if self.session.epoch > 0 => {
-                self.session.begin_anew();
+                self.session.reset();
                 return Ok(());
             }
             error => return Err(error.into()),
         }
         if self.has_sessions(version) {
-            self.session.on_answer(fetch::read_session_id(body, version).map_err(malformed)?);
+            self.session.on_response(fetch::read_session_id(body, version).map_err(malformed)?);
         }
-        let by_name = changes.asked.iter().filter(|_| version < BY_ID);
+        let by_name = changes.updated.iter().filter(|_| version < BY_ID);
         let names = by_name.map(|asked| (&*asked.topic, asked.at.id.topic_id)).collect();
         let shard = Rc::clone(&self.shard);
         let body = frame.slice(frame.len() - body_bytes..frame.len());
         let _route = shard.routes.enter(Traffic::Fetch, Scope::FetchResponse(body, version)).await;
-        self.take_all(&got, &names).await
+        self.process_response(&got, &names).await
     }
 
-    /// Whether a sync must come before the next fetch.
-    fn is_awaited(&self) -> bool {
-        self.taken.iter().any(|one| self.follower.syncs_first(one.id))
+    /// Whether an fsync must finish before the next fetch, whose offset the leader counts as
+    /// durable.
+    fn must_sync_first(&self) -> bool {
+        self.unsynced.iter().any(|one| self.follower.syncs_first(one.id))
     }
 
     pub(super) fn has_sessions(&self, version: i16) -> bool {
-        self.manner == Manner::Replica && !self.lane.is_consumer() && version >= BY_ID
+        self.manner == FetchMode::Replica && !self.lane.is_consumer() && version >= BY_ID
     }
 
     /// Hands a partition to the fetcher that reads the leader's remote storage as a consumer.
-    pub(super) fn on_moved(&mut self, one: &Wanted) {
+    pub(super) fn on_moved(&mut self, one: &FetchTarget) {
         info!(
             "The leader has the next records only in remote storage; fetching them as a consumer.",
             partition = one.name(),
-            offset = self.follower.from(one.position())
+            offset = self.follower.fetch_offset(one.position())
         );
         // When the partition returns, it continues at its log end, and is synced before the next fetch.
         self.follower.on_records(one.id);
-        self.follower.doubt_behind(|id, _| id != one.id);
-        self.rest(one.id);
+        self.follower.retain_behind(|id, _| id != one.id);
+        self.back_off(one.id);
         if let Some(lane) = self.lane.on_moved(one.id) {
             let (shard, view) = (Rc::clone(&self.shard), Rc::clone(&self.view));
             let settings = self.settings.clone();
@@ -306,17 +318,21 @@ impl ReplicaFetcher {
 }
 
 fn is_finished(lane: &Lane, shard: &Shard, view: &View, broker: i32) -> bool {
-    lane.is_finished(|id| Wanted::of(shard, &view.source.borrow(), broker, id).is_some())
+    lane.is_finished(|id| FetchTarget::of(shard, &view.source.borrow(), broker, id).is_some())
 }
 
-/// How much is lacked of what a broker leads is not known.
+/// Marks the lag of all partitions that this source broker leads as unknown.
 pub(super) fn forget_lags(shard: &Rc<Shard>, view: &View, broker: i32) {
     led_by(shard, view, broker).for_each(|one| view.on_lag_unknown(shard, one.id));
 }
 
-/// What a broker leads, as far as this shard has it.
-pub(super) fn led_by(shard: &Rc<Shard>, view: &View, broker: i32) -> impl Iterator<Item = Wanted> {
+/// This shard's fetchable partitions that a source broker leads.
+pub(super) fn led_by(
+    shard: &Rc<Shard>,
+    view: &View,
+    broker: i32,
+) -> impl Iterator<Item = FetchTarget> {
     let source = Rc::clone(&view.source.borrow());
     let ids = source.partitions.keys();
-    Vec::from_iter(ids.filter_map(|id| Wanted::of(shard, &source, broker, *id))).into_iter()
+    Vec::from_iter(ids.filter_map(|id| FetchTarget::of(shard, &source, broker, *id))).into_iter()
 }

@@ -1,17 +1,17 @@
 //! Appends the records of a fetch response, and waits until they are durable.
 
 use super::ReplicaFetcher;
-use super::Taken;
+use super::UnsyncedAppend;
 use super::forget_lags;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
-use crate::replication::session::{Asked, Wanted};
+use crate::replication::session::{FetchTarget, SessionPartition};
 use client::ClientError;
 use config::logging::event;
 use model::{
     BatchBuilder, ErrorCode, LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId,
     TopicPartition, TopicRef,
 };
-use partition::{GAP_MAX, Manner, Take};
+use partition::{BatchAction, FetchMode, GAP_MAX};
 use runtime::Slice;
 use runtime::clock::{self};
 use runtime::timer;
@@ -20,8 +20,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use wire::fetch::{EpochEnd, Fetched};
 
-/// What the source does not keep the copy does not, either.
-async fn begin_at(hosted: &HostedPartition, start: Offset) {
+/// Raises the log start offset to the source's, but not above the local high watermark.
+async fn follow_log_start(hosted: &HostedPartition, start: Offset) {
     let start = start.min(hosted.leader.borrow().high_watermark());
     if start > hosted.log_start() {
         let _ = hosted.delete_records(Some(start)).await;
@@ -29,17 +29,17 @@ async fn begin_at(hosted: &HostedPartition, start: Offset) {
 }
 
 impl ReplicaFetcher {
-    /// Does what an answer says of each partition.
-    pub(super) async fn take_all(
+    /// Processes each partition of a fetch response.
+    pub(super) async fn process_response(
         &mut self,
         got: &[Fetched<'_>],
         names: &BTreeMap<&str, TopicId>,
     ) -> Result<(), ClientError> {
-        let is_replica = self.manner == Manner::Replica;
+        let is_replica = self.manner == FetchMode::Replica;
         let has_records = got.iter().any(|part| !part.records.is_empty());
         self.quiet = if has_records { 0 } else { self.quiet.saturating_add(1) };
         if !is_replica && got.is_empty() {
-            // So Apache Kafka answers a client that is over its quota.
+            // Kafka sends an empty response to a client that is over its quota.
             forget_lags(&self.shard, &self.view, self.broker);
         }
         self.until_durable().await;
@@ -53,20 +53,25 @@ impl ReplicaFetcher {
                 topic_id,
                 partition: PartitionIndex(part.partition),
             });
-            let asked = id.and_then(|id| self.session.asked.get(&id)).cloned();
-            let Some(asked @ Asked { at, .. }) = asked.as_deref() else { continue };
+            let asked = id.and_then(|id| self.session.partitions.get(&id)).cloned();
+            let Some(asked @ SessionPartition { at, .. }) = asked.as_deref() else { continue };
             self.session.touched.insert(at.id);
-            let Some(one) = &asked.wanted() else { continue };
-            let is_copy = one.hosted.role() != Role::Leads && !one.hosted.is_closing();
+            let Some(one) = &asked.target() else { continue };
+            let is_following = one.hosted.role() != Role::Leader && !one.hosted.is_closing();
             let now = one.position();
-            if !is_copy || !self.follower.is_answer_for(*at, now, self.is_still_led(one)) {
+            if !is_following || !self.follower.is_response_current(*at, now, self.is_still_led(one))
+            {
                 continue;
             }
             let parts = part.diverging.filter(|_| is_replica && part.error == ErrorCode::None);
             if let Some(EpochEnd { epoch, end_offset }) = parts {
-                let told = (LeaderEpoch(epoch), Offset(end_offset));
-                self.mend(one, self.follower.on_diverging(now, told, |of| one.end_of(of))).await;
-                slice.rest().await;
+                let epoch_end = (LeaderEpoch(epoch), Offset(end_offset));
+                self.correct_log(
+                    one,
+                    self.follower.on_diverging(now, epoch_end, |of| one.end_of(of)),
+                )
+                .await;
+                slice.yield_if_over().await;
                 continue;
             }
             match part.error {
@@ -74,77 +79,87 @@ impl ReplicaFetcher {
                     self.on_error(one, ErrorCode::UnsupportedForMessageFormat);
                 }
                 ErrorCode::None => {
-                    let taken = self.take(one, part).await;
-                    self.on_copied(one, part);
-                    self.taken.extend(taken);
+                    let taken = self.append_fetched(one, part).await;
+                    self.on_appended(one, part);
+                    self.unsynced.extend(taken);
                 }
-                // To begin anew takes syncs: partitions that are in sync do not wait for many.
+                // Recreating a replica takes several fsyncs. After 100 ms the rest are postponed,
+                // so that they do not delay the in-sync partitions.
                 ErrorCode::OffsetOutOfRange if is_replica && clock::now() >= long_at => {
-                    self.rest(one.id)
+                    self.back_off(one.id)
                 }
-                ErrorCode::OffsetOutOfRange => self.go_where_it_begins(one).await?,
+                ErrorCode::OffsetOutOfRange => self.on_out_of_range(one).await?,
                 ErrorCode::OffsetMovedToTieredStorage if is_replica && !self.lane.is_consumer() => {
                     self.on_moved(one);
                 }
                 error => self.on_error(one, error),
             }
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
         Ok(())
     }
 
-    fn is_still_led(&self, one: &Wanted) -> bool {
+    fn is_still_led(&self, one: &FetchTarget) -> bool {
         let source = self.view.source.borrow();
         let led = source.partitions.get(&one.id);
         led.is_some_and(|led| led.leader == self.broker && led.leader_epoch == one.leader_epoch)
     }
 
-    /// Notes whether it is still behind what is committed, and what it cost to get here.
-    fn on_copied(&mut self, one: &Wanted, part: &Fetched<'_>) {
-        self.follower.on_copied(one.position(), Offset(part.high_watermark));
+    /// Records whether the replica still lags the high watermark, and charges the records to the
+    /// follower throttle.
+    fn on_appended(&mut self, one: &FetchTarget, part: &Fetched<'_>) {
+        self.follower.on_response_appended(one.position(), Offset(part.high_watermark));
         if self.lane.is_consumer() {
             self.lane.on_copied(one.id, one.hosted.log.log_end(), Offset(part.high_watermark));
             if part.records.is_empty() {
                 // The leader's read from remote storage has timed out, or has to wait for a quota.
-                self.rest(one.id);
+                self.back_off(one.id);
             }
         }
-        let throttle = &self.shard.node.throttles.taken;
-        if throttle.is_on() && self.is_making_up(one.id) {
-            throttle.on_copied(part.records.len(), clock::now());
+        let throttle = &self.shard.node.throttles.follower;
+        if throttle.is_on() && self.is_subject_to_throttle(one.id) {
+            throttle.charge(part.records.len(), clock::now());
         }
     }
 
-    /// Waits for what was taken last: no more than that is ever not durable.
+    /// Waits for the fsync of the previous response's records, so that at most one response is ever
+    /// unsynced.
     pub(super) async fn until_durable(&mut self) {
-        for Taken { id, hosted, end, failures, start } in std::mem::take(&mut self.taken) {
+        for UnsyncedAppend { id, hosted, end, failures, start } in
+            std::mem::take(&mut self.unsynced)
+        {
             // A partition that was handed over or truncated was fsynced first.
             let Some(hosted) = hosted.upgrade() else { continue };
             if hosted.until_durable(end, failures).await.is_err() {
-                // The disk is full or failed: the log tells.
-                self.rest(id);
+                // The disk is full or has failed, which the partition logs itself.
+                self.back_off(id);
             } else if start > hosted.log_start() {
-                // Whoever flushes moves the HighWatermark.
+                // The flush task must first advance the high watermark, which limits the deletion.
                 timer::next_turn().await;
-                begin_at(&hosted, start).await;
+                follow_log_start(&hosted, start).await;
             }
         }
     }
 
-    /// Appends what came.
-    pub(super) async fn take(&mut self, one: &Wanted, part: &Fetched<'_>) -> Option<Taken> {
+    /// Appends one partition's fetched batches, and applies the leader's high watermark and log
+    /// start offset. Returns the append if the log has grown.
+    pub(super) async fn append_fetched(
+        &mut self,
+        one: &FetchTarget,
+        part: &Fetched<'_>,
+    ) -> Option<UnsyncedAppend> {
         let hosted = &one.hosted;
         let (before, failures) = (hosted.log.log_end(), hosted.failures());
-        let is_replica = self.manner == Manner::Replica;
+        let is_replica = self.manner == FetchMode::Replica;
         let mut rest = part.records;
-        // The first batch that is left may begin before the first record that is: only if there is none, the copy goes on
-        // right there.
+        // After a jump to the source's log start offset, the first batch may begin below that
+        // offset. The log is therefore filled up to it only if the source has no committed records.
         if let Some(begins) = self.follower.on_records(one.id)
             && rest.is_empty()
         {
             let latest = hosted.log.latest_epoch().unwrap_or(LeaderEpoch(0));
             if begins.0 < part.high_watermark || self.fill(hosted, begins, latest).is_err() {
-                self.rest(one.id);
+                self.back_off(one.id);
                 return None;
             }
         }
@@ -153,24 +168,24 @@ impl ReplicaFetcher {
             let (base, epoch) = (batch.base_offset(), batch.leader_epoch());
             let taken =
                 match self.follower.on_batch(one.position(), batch, Offset(part.high_watermark)) {
-                    Take::Known => Ok(()),
-                    Take::Damaged => {
-                        hosted.complain(&event!("Fetched a corrupt batch.", offset = base));
+                    BatchAction::Known => Ok(()),
+                    BatchAction::Damaged => {
+                        hosted.warn_limited(&event!("Fetched a corrupt batch.", offset = base));
                         Err(ErrorCode::CorruptMessage)
                     }
-                    Take::Later => Err(ErrorCode::FencedLeaderEpoch),
-                    Take::Fill(to) => self.fill(hosted, to, epoch),
-                    Take::After(mend) => {
-                        self.mend(one, mend).await;
+                    BatchAction::Later => Err(ErrorCode::FencedLeaderEpoch),
+                    BatchAction::Fill(to) => self.fill(hosted, to, epoch),
+                    BatchAction::After(action) => {
+                        self.correct_log(one, action).await;
                         return None;
                     }
-                    Take::Append => {
+                    BatchAction::Append => {
                         let filled = self.fill(hosted, base, epoch);
-                        filled.and_then(|()| hosted.append_copied(&self.shard, batch, epoch))
+                        filled.and_then(|()| hosted.append_as_follower(&self.shard, batch, epoch))
                     }
                 };
             if taken.is_err() {
-                self.rest(one.id);
+                self.back_off(one.id);
                 break;
             }
         }
@@ -183,12 +198,12 @@ impl ReplicaFetcher {
         } else {
             self.shard.node.shadow.copied(end.since(before), part.records.len() - rest.len());
         }
-        // What has just come is not durable yet: the next answer says that nothing is lacking.
-        let lacks = (part.high_watermark - end.0).max(i64::from(end > before));
-        self.view.on_lag(&self.shard, one.id, lacks);
+        // New records are not durable yet, so the lag stays at least 1 until the next response.
+        let lag = (part.high_watermark - end.0).max(i64::from(end > before));
+        self.view.on_lag(&self.shard, one.id, lag);
         let start = Offset(part.log_start_offset);
-        begin_at(hosted, start).await;
-        (end > before).then(|| Taken {
+        follow_log_start(hosted, start).await;
+        (end > before).then(|| UnsyncedAppend {
             id: one.id,
             hosted: Rc::downgrade(hosted),
             end,
@@ -197,7 +212,7 @@ impl ReplicaFetcher {
         })
     }
 
-    /// Brings the copy's end to an offset where nothing is left before it at the source.
+    /// Appends empty batches up to `to`, for offsets at which the source has no records.
     fn fill(
         &self,
         hosted: &Rc<HostedPartition>,
@@ -212,7 +227,7 @@ impl ReplicaFetcher {
             }
             let bytes = builder.gap(missing.min(GAP_MAX) as i32);
             let (batch, _) = RecordBatch::split_first(bytes).expect("a whole batch");
-            hosted.append_copied(&self.shard, batch, epoch)?;
+            hosted.append_as_follower(&self.shard, batch, epoch)?;
         }
     }
 }

@@ -7,12 +7,12 @@ use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::replicated::now_ms;
 use crate::replication::checkpoint;
 use crate::replication::resync;
-use crate::replication::session::Wanted;
+use crate::replication::session::FetchTarget;
 use client::ClientError;
 use client::{end_offsets, start_offsets};
 use config::logging::{error, warning};
 use model::{ErrorCode, Offset, TopicName};
-use partition::{Jump, Manner, Mend, Position};
+use partition::{Correction, FetchMode, Position, SkipAhead};
 use runtime::Slice;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -21,8 +21,8 @@ use wire::messages::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 
-/// Deletes a shadow's records, and what it knows of their producers. False: the disk refuses.
-async fn forget_all(hosted: &HostedPartition) -> bool {
+/// Deletes a shadow's records and its producer state. Returns false after a disk error.
+async fn delete_all_records(hosted: &HostedPartition) -> bool {
     if hosted.delete_records(None).await.is_err() {
         return false;
     }
@@ -32,12 +32,15 @@ async fn forget_all(hosted: &HostedPartition) -> bool {
 
 impl ReplicaFetcher {
     /// Makes sure that the source has what the copy has (KIP-101): where it does not, the copy's end goes.
-    pub(super) async fn agree(&mut self, wanted: &[Wanted]) -> Result<(), ClientError> {
+    pub(super) async fn validate_epochs(
+        &mut self,
+        wanted: &[FetchTarget],
+    ) -> Result<(), ClientError> {
         let mut by_topic: BTreeMap<&TopicName, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         for one in wanted {
-            if let Some(latest) = self.follower.epoch_to_compare(one.position()) {
-                asked.push(one);
+            if let Some(latest) = self.follower.epoch_to_validate(one.position()) {
+                requested.push(one);
                 by_topic.entry(&one.topic).or_default().push(OffsetForLeaderPartition {
                     partition: one.id.partition.0,
                     current_leader_epoch: one.leader_epoch,
@@ -53,48 +56,50 @@ impl ReplicaFetcher {
             partitions,
         };
         let topics = by_topic.into_iter().map(topic).collect();
-        // -1: a consumer; -2 would be a broker that tests.
+        // The replica ID -1 denotes a consumer; -2 would denote a debugging tool.
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let answer: OffsetForLeaderEpochResponse = self.connection.ask(&request).await?;
-        let asked = self.still_there(&asked).await?;
-        let by_name: BTreeMap<(&str, i32), &Wanted> =
-            asked.into_iter().map(|one| ((&*one.topic, one.id.partition.0), one)).collect();
+        let response: OffsetForLeaderEpochResponse = self.connection.request(&request).await?;
+        let verified = self.verify_source(&requested).await?;
+        let by_name: BTreeMap<(&str, i32), &FetchTarget> =
+            verified.into_iter().map(|one| ((&*one.topic, one.id.partition.0), one)).collect();
         let mut slice = Slice::begin();
-        for topic in answer.topics {
-            for told in topic.partitions {
-                if let Some(one) = by_name.get(&(&*topic.topic, told.partition)) {
-                    self.compare(one, &told).await;
+        for topic in response.topics {
+            for result in topic.partitions {
+                if let Some(one) = by_name.get(&(&*topic.topic, result.partition)) {
+                    self.compare(one, &result).await;
                 }
-                slice.rest().await;
+                slice.yield_if_over().await;
             }
         }
         Ok(())
     }
 
-    /// What the source says of the copy's last epoch.
-    async fn compare(&mut self, one: &Wanted, told: &EpochEndOffset) {
-        let error = ErrorCode::from_code(told.error_code);
+    /// Compares the source's end offset for the shadow's last epoch with the local log.
+    async fn compare(&mut self, one: &FetchTarget, result: &EpochEndOffset) {
+        let error = ErrorCode::from_code(result.error_code);
         if error != ErrorCode::None {
             self.on_error(one, error);
             return;
         }
-        let told = (told.leader_epoch, Offset(told.end_offset));
-        if let Some(mend) = self.follower.on_epoch_end(one.position(), told, |of| one.end_of(of)) {
-            self.mend(one, mend).await;
+        let epoch_end = (result.leader_epoch, Offset(result.end_offset));
+        if let Some(action) =
+            self.follower.on_epoch_end(one.position(), epoch_end, |of| one.end_of(of))
+        {
+            self.correct_log(one, action).await;
         }
     }
 
-    pub(super) async fn mend(&mut self, one: &Wanted, mend: Mend) {
+    pub(super) async fn correct_log(&mut self, one: &FetchTarget, mend: Correction) {
         let (name, Position { start, end, .. }) = (one.name(), one.position());
         self.view.on_lag_unknown(&self.shard, one.id);
         let done = match mend {
-            Mend::Cut(common) => self.cut(one, common).await,
-            Mend::Keep(common) => Err(BrokerError::Corrupt(format!(
+            Correction::Cut(common) => self.truncate(one, common).await,
+            Correction::Keep(common) => Err(BrokerError::Corrupt(format!(
                 "the source has no records from offset {common} on, but the shadow has records up \
                  to {end} and keeps them; to replicate from scratch, give the broker an empty \
                  directory"
             ))),
-            Mend::BeginAnew => {
+            Correction::BeginAnew => {
                 warning!(
                     "The leader has none of this replica's records; replicating from scratch.",
                     partition = name,
@@ -103,21 +108,22 @@ impl ReplicaFetcher {
                 );
                 let precondition =
                     resync::Precondition { epoch: one.leader_epoch, log_end_max: end };
-                let renewed = resync::renew(&self.shard, one.id, Some(precondition)).await;
+                let renewed = resync::recreate(&self.shard, one.id, Some(precondition)).await;
                 renewed.map_err(|why| why.context("the replica cannot be recreated"))
             }
-            Mend::Rest => Ok(()),
+            Correction::Rest => Ok(()),
         };
         if let Err(why) = &done {
             error!("Replication of the partition is paused.", partition = name, error = why);
         }
-        self.follower.on_mended(one.id, mend, done.is_err(), now_ms());
+        self.follower.on_corrected(one.id, mend, done.is_err(), now_ms());
     }
 
-    /// Gives up what the source does not have.
-    async fn cut(&self, one: &Wanted, common: Offset) -> Result<(), BrokerError> {
+    /// Truncates the log to `common`, where it diverges from the source. If that lowers a replica's
+    /// high watermark, the checkpoint is rewritten before new records arrive.
+    async fn truncate(&self, one: &FetchTarget, common: Offset) -> Result<(), BrokerError> {
         let (name, committed) = (one.name(), one.hosted.leader.borrow().high_watermark());
-        if self.manner == Manner::Client {
+        if self.manner == FetchMode::Client {
             let lost = one.hosted.log.log_end().since(common);
             warning!(
                 "The source's leader lost records; truncating the shadow to match.",
@@ -136,38 +142,45 @@ impl ReplicaFetcher {
             );
             self.shard.node.cluster.given_up_records.fetch_add(lost as usize, Ordering::Relaxed);
         }
-        let cut = self.shard.cut(&one.hosted, common).await;
-        if cut.is_err() {
-            // What has rotted there no other replica may have.
-            let hosted = self.shard.replica(one.id).filter(|now| now.role() == Role::Follows);
-            hosted.inspect(|hosted| hosted.producers.in_doubt.set(hosted.log.is_rotten()));
+        let truncated = self.shard.truncate(&one.hosted, common).await;
+        if truncated.is_err() {
+            // Corruption may have caused the failure. The corrupt records may exist on no other
+            // replica, so `repair` takes over.
+            let hosted = self.shard.replica(one.id).filter(|now| now.role() == Role::Follower);
+            hosted.inspect(|hosted| hosted.producers.in_doubt.set(hosted.log.is_corrupt()));
         }
-        if self.manner == Manner::Replica && common < committed {
-            let noted = self.shard.call(0, async |shard| checkpoint::note(&shard).await).await;
+        if self.manner == FetchMode::Replica && common < committed {
+            let noted = self.shard.call(0, async |shard| checkpoint::write(&shard).await).await;
             noted.unwrap_or_else(|why| {
                 error!("Failed to checkpoint high watermarks.", partition = name, error = why)
             });
         }
-        cut.map(drop).map_err(|why| BrokerError::from(why).context("the log cannot be truncated"))
+        truncated
+            .map(drop)
+            .map_err(|why| BrokerError::from(why).context("the log cannot be truncated"))
     }
 
-    /// The copy's end is not in the source's log: it was deleted there meanwhile, or was never there.
-    pub(super) async fn go_where_it_begins(&mut self, one: &Wanted) -> Result<(), ClientError> {
+    /// Handles OFFSET_OUT_OF_RANGE. The local log end offset is below the source's log start
+    /// offset, or beyond the source's log.
+    pub(super) async fn on_out_of_range(&mut self, one: &FetchTarget) -> Result<(), ClientError> {
         let index = one.id.partition.0;
         let start = start_offsets(&mut self.connection, &one.topic, &[index]).await?;
         let start = start.get(&index).copied().map(Offset);
-        // Before the end is asked for: a new leader tells none until its followers have made up.
+        // The start offset is checked first, because a new leader reports no end offset until its
+        // followers have caught up.
         match self.follower.on_source_start(one.position(), start).zip(start) {
-            Some((Jump::BeginAnew, _)) => self.mend(one, Mend::BeginAnew).await,
-            Some((Jump::AfterDeleting, _)) if !forget_all(&one.hosted).await => self.rest(one.id),
-            Some((Jump::AtOnce | Jump::AfterDeleting, start)) => {
-                self.follower.jump_to(one.id, start)
+            Some((SkipAhead::BeginAnew, _)) => self.correct_log(one, Correction::BeginAnew).await,
+            Some((SkipAhead::AfterDeleting, _)) if !delete_all_records(&one.hosted).await => {
+                self.back_off(one.id)
+            }
+            Some((SkipAhead::AtOnce | SkipAhead::AfterDeleting, start)) => {
+                self.follower.skip_to(one.id, start)
             }
             None => {
                 let end = end_offsets(&mut self.connection, &one.topic, &[index]).await?;
                 let end = end.get(&index).copied().map(Offset);
-                if !self.still_there(&[one]).await?.is_empty() {
-                    self.mend(one, self.follower.on_source_end(one.position(), end)).await;
+                if !self.verify_source(&[one]).await?.is_empty() {
+                    self.correct_log(one, self.follower.on_source_end(one.position(), end)).await;
                 }
             }
         }

@@ -12,7 +12,7 @@ use crate::server::monitor::status::Status;
 use crate::shard::node::Node;
 use crate::shard::shard::Shard;
 use coordinator::TransactionCoordinator;
-use metadata::image::{MetadataImage, NOBODY, PartitionImage};
+use metadata::image::{MetadataImage, NO_LEADER, PartitionImage};
 use model::{BrokerId, TopicId};
 use runtime::clock;
 use std::cell::RefCell;
@@ -39,7 +39,7 @@ pub(super) struct BrokerPage {
 }
 
 fn figures_of(shard: &Shard) -> ShardFigures {
-    let (hosted, logs) = (shard.all_hosted(), shard.followers::<TransactionLog>());
+    let (hosted, logs) = (shard.all_hosted(), shard.coordinators::<TransactionLog>());
     let loaded = logs.iter().filter(|log| log.is_loaded());
     let offline = hosted.iter().filter(|one| one.log.is_offline()).count();
     ShardFigures {
@@ -107,7 +107,7 @@ impl BrokerPage {
         put_partitions(&first.image, node.id(), out);
         let unavailable: usize = all().map(|one| one.unavailable).sum();
         put_metric(out, "weir_partitions_refused", unavailable);
-        if !node.is_member() {
+        if !node.is_in_cluster() {
             put_metric(out, "weir_cluster_partitions_offline", unavailable);
         }
         let lag = all().map(|one| one.follower_lag).max().unwrap_or(0);
@@ -139,7 +139,7 @@ fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
         here.iter().filter(|(min, one)| one.leader == me && is_counted(*min, one)).count()
     };
     let fsyncs = |id: &BrokerId| {
-        *id == me || image.brokers.get(id).is_some_and(|broker| broker.speaks_of_durable)
+        *id == me || image.brokers.get(id).is_some_and(|broker| broker.reports_durable_offsets)
     };
     for (name, count) in [
         ("weir_partitions", here.len()),
@@ -148,7 +148,10 @@ fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
         ("weir_partitions_under_min_in_sync", led(&|min, one| one.in_sync.len() < min)),
         ("weir_partitions_at_min_in_sync", led(&|min, one| one.in_sync.len() == min)),
         ("weir_partitions_with_unsynced_copies", led(&|_, one| !one.in_sync.iter().all(fsyncs))),
-        ("weir_partitions_leaderless", here.iter().filter(|(_, one)| one.leader == NOBODY).count()),
+        (
+            "weir_partitions_leaderless",
+            here.iter().filter(|(_, one)| one.leader == NO_LEADER).count(),
+        ),
     ] {
         put_metric(out, name, count);
     }

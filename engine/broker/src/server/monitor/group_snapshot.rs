@@ -74,15 +74,15 @@ impl Snapshot {
         for hosted in shard.all_hosted() {
             self.replicas.push(Replica {
                 id: hosted.id,
-                is_leader: hosted.role() != Role::Follows,
+                is_leader: hosted.role() != Role::Follower,
                 start: hosted.log_start().0,
                 high_watermark: hosted.visible_end(false).0,
                 bytes: hosted.log.size_bytes(),
             });
-            slice.rest().await;
+            slice.yield_if_over().await;
         }
-        for shared in shard.shared.loaded() {
-            slice.rest().await;
+        for shared in shard.share_partitions.loaded() {
+            slice.yield_if_over().await;
             let window = shared.window.borrow();
             self.shares.push(Share {
                 group: shared.group.to_string(),
@@ -97,17 +97,17 @@ impl Snapshot {
 
     async fn with_groups(mut self, shard: &Shard) -> Self {
         let (image, mut slice) = (shard.image(), Slice::begin());
-        for log in shard.followers::<GroupLog>().iter().filter(|log| log.is_loaded()) {
+        for log in shard.coordinators::<GroupLog>().iter().filter(|log| log.is_loaded()) {
             for listed in log.peek(|groups| groups.list(&ListGroupsRequest::default())) {
                 log.peek(|groups| {
-                    let Some(figures) = groups.figures(&listed.group_id) else { return };
+                    let Some(figures) = groups.group_stats(&listed.group_id) else { return };
                     let offsets = figures.offsets.iter().filter_map(|(topic, index, offset)| {
                         Some((image.topic(topic)?.partition(*index)?, *offset))
                     });
                     let (members, epoch) = (figures.members, figures.epoch);
                     self.add(Group { listed, members, epoch, offsets: offsets.collect() });
                 });
-                slice.rest().await;
+                slice.yield_if_over().await;
             }
         }
         self

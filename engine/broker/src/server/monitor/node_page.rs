@@ -54,7 +54,7 @@ fn put_space<'a>(dirs: impl Iterator<Item = &'a Path>, out: &mut String) {
 /// A standalone broker is its own active controller.
 fn put_controller(status: &Status, out: &mut String) {
     let (broker, controller) = (status.broker.get(), status.controller());
-    let is_standalone = broker.is_some_and(|node| !node.is_member());
+    let is_standalone = broker.is_some_and(|node| !node.is_in_cluster());
     let is_active = is_standalone || controller.is_some_and(quorum::Handle::is_active);
     let is_known = match controller {
         Some(handle) => handle.leader_id().is_some(),

@@ -2,7 +2,7 @@
 
 use crate::cluster::peers;
 use crate::shard::shard::Shard;
-use metadata::image::NOBODY;
+use metadata::image::NO_LEADER;
 use model::{BrokerId, Offset, RecordBatch, TopicPartition};
 use runtime::{clock, timer};
 use std::cell::RefCell;
@@ -30,8 +30,8 @@ pub(super) async fn high_watermarks(
     for ids in wanted.chunk_by(|a, b| a.topic_id == b.topic_id) {
         let Some(topic) = image.by_id.get(&ids[0].topic_id) else { continue };
         for index in ids.iter().map(|id| id.partition.0) {
-            let leader = topic.placed(index).map_or(NOBODY, |placed| placed.leader);
-            if !shard.node.is_member() || leader == NOBODY || leader == shard.node.id() {
+            let leader = topic.placed(index).map_or(NO_LEADER, |placed| placed.leader);
+            if !shard.node.is_in_cluster() || leader == NO_LEADER || leader == shard.node.id() {
                 continue;
             }
             let topics = requests.entry(leader).or_default();
@@ -53,7 +53,7 @@ pub(super) async fn high_watermarks(
     let request = async |(leader, topics): (BrokerId, Vec<ListOffsetsTopic>)| {
         let request = ListOffsetsRequest { topics, ..Default::default() };
         let response: Result<ListOffsetsResponse, _> =
-            peers::ask(&shard, leader, &request, LIST_OFFSETS_VERSION).await;
+            peers::send(&shard, leader, &request, LIST_OFFSETS_VERSION).await;
         for listed in response.map(|response| response.topics).unwrap_or_default() {
             let Some(topic) = image.topic(&listed.name) else { continue };
             let valid =
@@ -99,7 +99,7 @@ async fn timestamp(shard: &Rc<Shard>, id: TopicPartition, offset: Offset) -> Opt
     if let Some(timestamp) = shard.call_owner(id, read_here).await {
         return Some(timestamp);
     }
-    let leader = peers::leader_elsewhere(shard, id)?;
+    let leader = peers::remote_leader(shard, id)?;
     timestamp_of(&peers::fetch(shard, leader, id, offset).await.ok()?)
 }
 

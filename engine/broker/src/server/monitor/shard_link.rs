@@ -15,11 +15,11 @@ pub(super) struct ShardLink {
 
 impl ShardLink {
     pub(super) fn open(seat: MeshSeat<Message>) -> Rc<Self> {
-        let link = Rc::new(Self { mailbox: seat.sit(), calls: Answers::default() });
+        let link = Rc::new(Self { mailbox: seat.attach(), calls: Answers::default() });
         let receiver = Rc::clone(&link);
         spawn(async move {
             while let Message::Inspected(id, output) = receiver.mailbox.receive().await {
-                receiver.calls.give(id, output);
+                receiver.calls.deliver(id, output);
             }
         });
         link

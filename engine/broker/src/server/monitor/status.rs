@@ -70,7 +70,7 @@ impl Status {
     /// The time since the broker last had all committed metadata. Zero on a standalone broker.
     pub(super) fn metadata_age(&self, node: &Node) -> Duration {
         let as_of = Nanos(node.cluster.metadata_as_of_ns.load(Relaxed)).max(self.started_at);
-        Duration::from_nanos(if node.is_member() { clock::now().since(as_of) } else { 0 })
+        Duration::from_nanos(if node.is_in_cluster() { clock::now().since(as_of) } else { 0 })
     }
 
     /// Whether the metadata is older than the broker's session timeout.
@@ -80,7 +80,8 @@ impl Status {
 
     /// Whether the controller has fenced the broker, or would have if it were reachable.
     pub(super) fn is_fenced(node: &Node) -> bool {
-        node.is_member() && (!node.cluster.is_unfenced.load(Relaxed) || node.is_cut_off())
+        node.is_in_cluster()
+            && (!node.cluster.is_unfenced.load(Relaxed) || node.is_session_expired())
     }
 
     /// Fails only if a restart of this process can help. Other nodes never affect it.
@@ -138,7 +139,7 @@ impl Status {
     /// Fails with the reason why a rolling restart must not stop the next node yet.
     pub(super) fn check_in_sync(&self) -> Result<(), String> {
         self.check_ready()?;
-        let member = self.broker.get().filter(|node| node.is_member());
+        let member = self.broker.get().filter(|node| node.is_in_cluster());
         if let Some(behind) = member.and_then(|node| node.cluster.catching_up()) {
             return Err(format!(
                 "The broker is catching up: {behind} replicas are outside the ISR."

@@ -1,5 +1,5 @@
-//! `history FILE...`: checks what clients saw, as JSON lines (see `sim::history`); ends with 1 at an
-//! anomaly and with 2 if a file cannot be read.
+//! `history FILE...` checks client histories in JSON lines (see `sim::history`). It exits with 1 if
+//! it finds an anomaly, and with 2 if a file cannot be read.
 
 use sim::history::{check, read_lines};
 use std::process::ExitCode;

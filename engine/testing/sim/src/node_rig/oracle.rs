@@ -1,4 +1,5 @@
-//! What the node rig expects: topics, records, where logs begin; and what a run did.
+//! The node simulation's model of topics, records and log start offsets, and the event counts of a
+//! run.
 
 use model::record_batch::BatchBuilder;
 use model::{Compression, Offset, RecordBatch, TopicId, TopicPartition};
@@ -7,52 +8,53 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use storage::{Log, Read, StorageError};
 
-/// What a run did, to show that it did something.
+/// The event counts of a run, which show that it exercised each case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Starts that came to their end.
+    /// The starts that completed.
     pub starts: u64,
-    /// Starts that the machine stopped in.
+    /// The starts during which the machine crashed.
     pub stopped_starts: u64,
-    /// Partitions refused.
+    /// The partitions that were offline after a start.
     pub refused: u64,
-    /// Of those, served again in the same life.
-    pub mended: u64,
-    /// Batches found again after a start.
+    /// The offline partitions that were opened later in the same life.
+    pub reopened: u64,
+    /// The batches that were read back and compared.
     pub verified: u64,
-    /// Topics made, grown and deleted.
+    /// The topics that were created, expanded or deleted.
     pub changes: u64,
-    /// Changes that the disk did not let happen.
+    /// The topic changes that failed with a disk error.
     pub unchanged: u64,
-    /// Faults that were met.
+    /// The injected faults that were hit.
     pub faults: u64,
-    /// Lives with a directory missing.
+    /// The lives with a missing directory.
     pub missing: u64,
-    /// Lives on a disk that was full at some time.
+    /// The lives with limited disk space.
     pub full: u64,
-    /// Files that were spoilt: bytes, blocks, cut, removed, older copies.
-    pub spoilt: u64,
-    /// Of those, told: a refusal, or a read that failed.
-    pub told: u64,
-    /// Logs that went to another directory.
+    /// The files that were corrupted: by a flipped bit, an overwritten block, truncation or
+    /// removal.
+    pub corrupted: u64,
+    /// The reports of such corruption: an offline partition or a failed read.
+    pub reported: u64,
+    /// The logs that moved to another directory.
     pub moved: u64,
 }
 
 impl Outcome {
-    /// Adds another run's.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.starts += other.starts;
         self.stopped_starts += other.stopped_starts;
         self.refused += other.refused;
-        self.mended += other.mended;
+        self.reopened += other.reopened;
         self.verified += other.verified;
         self.changes += other.changes;
         self.unchanged += other.unchanged;
         self.faults += other.faults;
         self.missing += other.missing;
         self.full += other.full;
-        self.spoilt += other.spoilt;
-        self.told += other.told;
+        self.corrupted += other.corrupted;
+        self.reported += other.reported;
         self.moved += other.moved;
     }
 }
@@ -61,28 +63,29 @@ impl Outcome {
 pub(super) struct Batch {
     pub(super) base: i64,
     pub(super) records: i64,
-    /// The bytes behind the 16 that the log sets.
+    /// The batch without its first 16 bytes, which the log rewrites.
     pub(super) bytes: Vec<u8>,
 }
 
-/// What one partition was given and what was promised of it.
+/// The batches that were appended to one partition, and the offsets that were acknowledged.
 #[derive(Clone, Default)]
 pub(super) struct Expected {
     pub(super) batches: Vec<Batch>,
-    /// Refused in this life: what of them came to the disk nobody knows.
+    /// The batches that were rejected in this life. It is unknown which of them reached the disk.
     pub(super) dropped: Vec<Batch>,
     pub(super) written: i64,
     pub(super) durable: i64,
     pub(super) deleted: i64,
     pub(super) deleting: i64,
-    /// The directory it was last seen in.
+    /// The directory in which the partition was last seen.
     pub(super) home: Option<PathBuf>,
-    /// It was on its way to another one, and may be in either.
+    /// Set during a move, and after one that took the log offline. The partition may then be in
+    /// either directory.
     pub(super) moves: bool,
-    /// A journal said that bytes of it are lost: it stays refused.
+    /// A journal has recorded the loss of its bytes, so it stays offline.
     pub(super) lost: bool,
-    /// Bytes of it are spoilt and stay so.
-    pub(super) rotten: bool,
+    /// One of its files is corrupt and could not be restored.
+    pub(super) is_corrupt: bool,
 }
 
 impl Expected {
@@ -90,8 +93,8 @@ impl Expected {
         self.home.clone().filter(|_| !self.moves)
     }
 
-    /// Of a write that was refused a part may have come to the disk: where nothing was promised since, it may be there,
-    /// as after any error.
+    /// Accepts rejected batches that recovery found at or above `promised`. As after any error,
+    /// part of a rejected write may have reached the disk.
     pub(super) fn take_back_dropped(&mut self, found: &[Batch], promised: i64) {
         for batch in found.iter().filter(|batch| batch.base >= promised) {
             if let Some(at) = self.dropped.iter().position(|other| other == batch) {
@@ -110,7 +113,7 @@ impl Expected {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Alive,
-    /// Made or deleted when the machine stopped: nobody knows.
+    /// The outcome of its creation or deletion is unknown, as after a crash.
     Unknown,
     Deleted,
 }
@@ -119,9 +122,9 @@ pub(super) enum Fate {
 pub(super) struct KnownTopic {
     pub(super) fate: Fate,
     pub(super) partitions: i32,
-    /// More were asked for when the machine stopped.
+    /// The highest partition count that was requested, which a crash may have left unacknowledged.
     pub(super) partitions_max: i32,
-    /// The directories that know it, and how many partitions it has.
+    /// The directories whose catalog lists the topic with its current partition count.
     pub(super) known_in: BTreeSet<PathBuf>,
 }
 
@@ -159,7 +162,7 @@ pub(super) async fn read_all(
         let mut rest = &bytes[..];
         let before = offset;
         while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
-            assert!(batch.crc_matches(), "what is read is whole");
+            assert!(batch.crc_matches(), "a batch that is read has a valid CRC");
             assert!(batch.base_offset() <= offset && offset <= batch.last_offset(), "no gap");
             batches.push(Batch {
                 base: batch.base_offset().0,

@@ -8,7 +8,7 @@ fn compaction_guarantees_hold() {
     let (total, enough) = run_seeds("compaction", 8, run, Outcome::add);
     if enough {
         assert!(total.records > 10_000 && total.compactions > 100, "{total:?}");
-        assert!(total.bytes_removed > 200_000 && total.given_up > 0, "{total:?}");
+        assert!(total.bytes_removed > 200_000 && total.cancelled > 0, "{total:?}");
         assert!(total.aborted > 100 && total.markers_forgotten > 20, "{total:?}");
         assert!(total.holes > 100 && total.deleted > 10 && total.power_cuts > 40, "{total:?}");
     }

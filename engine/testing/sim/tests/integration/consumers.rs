@@ -1,4 +1,4 @@
-//! Groups of both protocols under faults.
+//! Runs the simulation of groups with both protocols under faults.
 
 use sim::consumer_rig::{Outcome, run};
 use sim::seeds::run_seeds;
@@ -10,6 +10,6 @@ fn consumers_guarantees_hold() {
         let Outcome { begun, commits, fenced, crashes, upgrades, downgrades, .. } = total;
         let met = [begun, commits, fenced, crashes, upgrades, downgrades, total.rewrites];
         assert!(met.iter().all(|count| *count > 100), "{total:?}");
-        assert!(total.grown > 0 && total.lost_answers > 0, "{total:?}");
+        assert!(total.grown > 0 && total.lost_responses > 0, "{total:?}");
     }
 }

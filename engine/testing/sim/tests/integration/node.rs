@@ -13,6 +13,6 @@ fn node_guarantees_hold() {
         );
         assert!(total.changes > 500 && total.unchanged > 5 && total.missing > 20, "{total:?}");
         assert!(total.refused > 20 && total.faults > 20 && total.full > 10, "{total:?}");
-        assert!(total.spoilt > 50 && total.told > 10 && total.moved > 100, "{total:?}");
+        assert!(total.corrupted > 50 && total.reported > 10 && total.moved > 100, "{total:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! A short budget of the storage rig; `cargo xtask sim` runs a longer one.
+//! Runs a few seeds of the storage simulation. `cargo xtask sim` runs more.
 
 use sim::seeds::run_seeds;
 use sim::storage_rig::{Outcome, run};

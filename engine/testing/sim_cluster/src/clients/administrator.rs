@@ -1,4 +1,5 @@
-//! Looks at a cluster whose brokers are its controllers, too, and has partitions change hands, as an operator does.
+//! A simulated admin client for a cluster of combined nodes. It polls the metadata, creates topics,
+//! moves partitions and leaders, and changes the voter set.
 
 use crate::clients::leaders::address_of;
 use crate::models::controller_node::PORT;
@@ -19,20 +20,20 @@ use wire::messages::{
     RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
 
-/// What it is to do next.
+/// An operation that the administrator has to perform.
 #[derive(Clone, Debug)]
-pub(crate) enum Wanted {
-    /// Another replica that is in sync leads each partition.
+pub(crate) enum AdminTask {
+    /// Moves the leadership of each partition to another member of its ISR.
     OtherLeaders,
-    /// A partition is on these brokers.
+    /// Reassigns a partition to these brokers.
     Move(String, i32, Vec<i32>),
-    /// A controller has no vote, or has one again.
+    /// Adds a controller to the voter set (`true`) or removes it.
     Vote(i32, bool),
-    /// There is such a topic: name, partitions, copies, settings.
+    /// Creates a topic: name, partitions, replication factor and settings.
     Topic(String, i32, i16, TopicSettings),
 }
 
-/// An answer says that it was done now or before.
+/// Accepts success, or the error `before`, which means that an earlier attempt succeeded.
 fn done(error: i16, before: ErrorCode) -> Result<(), String> {
     match ErrorCode::from_code(error) {
         ErrorCode::None => Ok(()),
@@ -41,21 +42,21 @@ fn done(error: i16, before: ErrorCode) -> Result<(), String> {
     }
 }
 
-/// Machines lose power while they are asked.
+/// Uses a short request timeout, because machines lose power during requests.
 fn settings() -> Settings {
     Settings {
-        answer_within: Some(Duration::from_millis(500)),
+        request_timeout: Some(Duration::from_millis(500)),
         ..Settings::plaintext("administrator")
     }
 }
 
-async fn give_vote(cluster: &mut Cluster, id: i32) -> Result<(), String> {
+async fn add_voter(cluster: &mut Cluster, id: i32) -> Result<(), String> {
     let at = address_of(id).to_string();
     let mut connection = Connection::open(&format!("{at}:{PORT}"), &settings()).await?;
     let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = connection.ask(&request).await?;
-    let told = told.metadata().ok_or("no quorum")?;
-    let all = told.current_voters.iter().chain(&told.observers);
+    let response: DescribeQuorumResponse = connection.request(&request).await?;
+    let response = response.metadata().ok_or("no quorum")?;
+    let all = response.current_voters.iter().chain(&response.observers);
     let it = all
         .filter(|one| one.replica_id == id && one.replica_directory_id != TopicId::ZERO)
         .max_by_key(|one| one.log_end_offset);
@@ -67,30 +68,30 @@ async fn give_vote(cluster: &mut Cluster, id: i32) -> Result<(), String> {
         voter_directory_id: it.ok_or("it does not know itself")?.replica_directory_id,
         listeners: vec![listener],
     };
-    let told: AddRaftVoterResponse = cluster.ask(&request).await?;
-    done(told.error_code, ErrorCode::DuplicateVoter)
+    let response: AddRaftVoterResponse = cluster.request(&request).await?;
+    done(response.error_code, ErrorCode::DuplicateVoter)
 }
 
-/// What it saw last, and what it has to do.
+/// The administrator's latest view of the cluster, and its queue of tasks.
 #[derive(Default)]
 pub(crate) struct Administrator {
     pub(crate) brokers: Cell<usize>,
     pub(crate) partitions: RefCell<Vec<(String, MetadataPartition)>>,
-    pub(crate) wanted: RefCell<Vec<Wanted>>,
-    /// The controllers that vote, and the disk of each.
-    pub(crate) votes: RefCell<BTreeMap<i32, TopicId>>,
+    pub(crate) tasks: RefCell<Vec<AdminTask>>,
+    /// The voters, each with its directory ID.
+    pub(crate) voters: RefCell<BTreeMap<i32, TopicId>>,
 }
 
 impl Administrator {
-    /// Whether nobody is missing anywhere.
-    pub(crate) fn is_whole(&self) -> bool {
+    /// Whether every partition has a leader and a full ISR.
+    pub(crate) fn is_fully_replicated(&self) -> bool {
         let has_all = |one: &MetadataPartition| {
             one.leader_id >= 0 && one.isr_nodes.len() == one.replica_nodes.len()
         };
         self.partitions.borrow().iter().all(|(_, one)| has_all(one))
     }
 
-    /// Works until the world ends.
+    /// Runs until the simulation ends.
     pub(crate) async fn work(self: Rc<Self>, servers: String) {
         let mut cluster = None;
         loop {
@@ -102,45 +103,45 @@ impl Administrator {
                     Err(_) => continue,
                 },
             };
-            cluster = self.look_and_do(known).await.ok();
+            cluster = self.refresh_and_run_task(known).await.ok();
         }
     }
 
-    async fn look_and_do(&self, mut cluster: Cluster) -> Result<Cluster, String> {
+    async fn refresh_and_run_task(&self, mut cluster: Cluster) -> Result<Cluster, String> {
         let all = MetadataRequest { topics: None, ..Default::default() };
-        let told: MetadataResponse = cluster.ask(&all).await?;
-        self.brokers.set(told.brokers.len());
-        let partitions = told.topics.iter().flat_map(|topic| {
+        let response: MetadataResponse = cluster.request(&all).await?;
+        self.brokers.set(response.brokers.len());
+        let partitions = response.topics.iter().flat_map(|topic| {
             let name = topic.name.clone().unwrap_or_default();
             topic.partitions.iter().map(move |one| (name.clone(), one.clone()))
         });
         let partitions: Vec<_> = partitions.collect();
         self.partitions.borrow_mut().clone_from(&partitions);
         let request = DescribeQuorumRequest::of_metadata();
-        let told: DescribeQuorumResponse = cluster.ask(&request).await?;
-        let voters = &told.metadata().ok_or("no quorum")?.current_voters;
+        let response: DescribeQuorumResponse = cluster.request(&request).await?;
+        let voters = &response.metadata().ok_or("no quorum")?.current_voters;
         let votes = voters.iter().map(|voter| (voter.replica_id, voter.replica_directory_id));
-        *self.votes.borrow_mut() = votes.collect();
-        let next = self.wanted.borrow().first().cloned();
+        *self.voters.borrow_mut() = votes.collect();
+        let next = self.tasks.borrow().first().cloned();
         if let Some(next) = next {
             self.carry_out(&mut cluster, &next, &partitions).await?;
-            self.wanted.borrow_mut().remove(0);
+            self.tasks.borrow_mut().remove(0);
         }
         Ok(cluster)
     }
 
-    async fn take_vote(&self, cluster: &mut Cluster, voter_id: i32) -> Result<(), String> {
-        let Some(disk) = self.votes.borrow().get(&voter_id).copied() else { return Ok(()) };
+    async fn remove_voter(&self, cluster: &mut Cluster, voter_id: i32) -> Result<(), String> {
+        let Some(disk) = self.voters.borrow().get(&voter_id).copied() else { return Ok(()) };
         let request =
             RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id: disk };
-        let told: RemoveRaftVoterResponse = cluster.ask(&request).await?;
-        done(told.error_code, ErrorCode::VoterNotFound)
+        let response: RemoveRaftVoterResponse = cluster.request(&request).await?;
+        done(response.error_code, ErrorCode::VoterNotFound)
     }
 
     async fn carry_out(
         &self,
         cluster: &mut Cluster,
-        wanted: &Wanted,
+        wanted: &AdminTask,
         partitions: &[(String, MetadataPartition)],
     ) -> Result<(), String> {
         let moved = |name: &str, partition_index, replicas| {
@@ -149,7 +150,7 @@ impl Administrator {
             ReassignableTopic { name: name.to_owned(), partitions }
         };
         match wanted {
-            Wanted::Topic(name, partitions, copies, settings) => {
+            AdminTask::Topic(name, partitions, copies, settings) => {
                 let config = |(name, value): &(&str, String)| CreatableTopicConfig {
                     name: (*name).to_owned(),
                     value: Some(value.clone()),
@@ -162,22 +163,23 @@ impl Administrator {
                     ..Default::default()
                 };
                 let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-                let told: CreateTopicsResponse = cluster.ask(&request).await?;
-                done(told.topics[0].error_code, ErrorCode::TopicAlreadyExists)
+                let response: CreateTopicsResponse = cluster.request(&request).await?;
+                done(response.topics[0].error_code, ErrorCode::TopicAlreadyExists)
             }
-            Wanted::Vote(id, false) => self.take_vote(cluster, *id).await,
-            Wanted::Vote(id, true) => give_vote(cluster, *id).await,
-            Wanted::Move(name, partition, to) => {
+            AdminTask::Vote(id, false) => self.remove_voter(cluster, *id).await,
+            AdminTask::Vote(id, true) => add_voter(cluster, *id).await,
+            AdminTask::Move(name, partition, to) => {
                 let topics = vec![moved(name, *partition, to.clone())];
                 let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
                 cluster
-                    .ask::<_, AlterPartitionReassignmentsResponse>(&request)
+                    .request::<_, AlterPartitionReassignmentsResponse>(&request)
                     .await
                     .map(drop)
                     .map_err(String::from)
             }
-            Wanted::OtherLeaders => {
-                // The first replica is the one that is wanted.
+            AdminTask::OtherLeaders => {
+                // A preferred election chooses the first replica, so the new leader is moved to the
+                // front.
                 let next = |one: &MetadataPartition| {
                     let mut ids = one.isr_nodes.iter().copied();
                     ids.find(|id| *id != one.leader_id)
@@ -193,11 +195,11 @@ impl Administrator {
                 }
                 let request =
                     AlterPartitionReassignmentsRequest { topics: moves, ..Default::default() };
-                cluster.ask::<_, AlterPartitionReassignmentsResponse>(&request).await?;
+                cluster.request::<_, AlterPartitionReassignmentsResponse>(&request).await?;
                 let request =
                     ElectLeadersRequest { topic_partitions: Some(elections), ..Default::default() };
                 cluster
-                    .ask::<_, ElectLeadersResponse>(&request)
+                    .request::<_, ElectLeadersResponse>(&request)
                     .await
                     .map(drop)
                     .map_err(String::from)

@@ -1,8 +1,9 @@
-//! Members of groups in which the broker assigns, consumers (KIP-848) and threads of an application (KIP-1071): a
-//! partition is worked on by one of them at a time, and what was committed never goes back.
+//! Members of groups with broker-side assignment: consumer groups (KIP-848) and streams groups
+//! (KIP-1071). They check that a partition has one owner at a time, and that committed offsets
+//! never decrease.
 
 use crate::clients::peer::Peer;
-use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_for_now, tick};
+use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_transient_error, tick};
 use model::{ErrorCode, TopicId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +14,9 @@ use wire::messages::{
     TopicIdPartitions, Topology,
 };
 
-/// Of both kinds of groups, as the broker is set up.
+/// The session timeout that the broker is configured with, for both group types.
 pub(crate) const SESSION_MS: u64 = 1_500;
-/// A broker's clock may run so much faster than the world's, in thousandths.
+/// The tolerated drift of a broker's clock, in thousandths.
 const DRIFT: u64 = 2;
 const SUBTOPOLOGY: &str = "0";
 
@@ -25,17 +26,17 @@ pub(crate) enum Protocol {
     Streams,
 }
 
-/// Who works on a partition, and when it sent the last heartbeat that was answered.
+/// The member that owns a partition, and the send time of its last successful heartbeat.
 struct Owner {
     member: String,
     heard_at: u64,
 }
 
-/// What the members of a group know together.
+/// The state that the members of a group share for checking.
 pub(crate) struct Group {
     protocol: Protocol,
     owners: RefCell<BTreeMap<i32, Owner>>,
-    /// Of each partition: the highest offset whose commit was acknowledged.
+    /// For each partition, the highest offset whose commit was acknowledged.
     committed: RefCell<BTreeMap<i32, i64>>,
 }
 
@@ -55,7 +56,7 @@ impl Group {
         self.committed.borrow().get(&partition).copied().unwrap_or(0)
     }
 
-    /// A member begins to work on a partition.
+    /// Records a partition's new owner. Any previous owner's session must have expired.
     fn take(&self, partition: i32, member: &str, heard_at: u64) {
         let owner = Owner { member: member.to_owned(), heard_at };
         let Some(before) = self.owners.borrow_mut().insert(partition, owner) else { return };
@@ -63,28 +64,28 @@ impl Group {
         let silent = tick() - before.heard_at;
         assert!(
             before.member == member || silent > session - session * DRIFT / 1000,
-            "{partition} of {} is given to {member}, and {} works on it, heard of {} ms ago",
+            "{partition} of {} is assigned to {member}, but {} owns it; heartbeat {} ms ago",
             self.name(),
             before.member,
             silent / 1_000_000
         );
     }
 
-    /// A member does not work on partitions any more, but on those that it keeps.
+    /// Releases all partitions of a member except `kept`.
     fn leave(&self, member: &str, kept: &BTreeSet<i32>) {
         let is_kept =
             |partition: &i32, owner: &Owner| owner.member != member || kept.contains(partition);
         self.owners.borrow_mut().retain(|partition, owner| is_kept(partition, owner));
     }
 
-    fn on_heard(&self, member: &str, at: u64) {
+    fn on_heartbeat(&self, member: &str, at: u64) {
         let mut owners = self.owners.borrow_mut();
         owners.values_mut().filter(|owner| owner.member == member).for_each(|o| o.heard_at = at);
     }
 }
 
-/// What an answer to a heartbeat says, in either protocol.
-struct Told {
+/// The fields of a heartbeat response that both protocols have.
+struct HeartbeatResult {
     error: ErrorCode,
     epoch: i32,
     assigned: Option<BTreeSet<i32>>,
@@ -97,14 +98,14 @@ struct Member {
     process: u64,
     id: String,
     epoch: i32,
-    /// What it works on, and where it is.
+    /// The member's partitions and its position in each.
     positions: BTreeMap<i32, i64>,
-    /// It says what it has with its next heartbeat.
-    says_all: bool,
+    /// Whether the next heartbeat reports the owned partitions.
+    reports_owned: bool,
     topic: TopicId,
 }
 
-/// Takes part, reads and commits until all is committed.
+/// Runs a member that consumes and commits until all records are committed.
 pub(crate) async fn take_part(shared: Rc<Shared>, group: Rc<Group>, process: u64) {
     let peer = Peer::new(&shared);
     let mut member = Member {
@@ -115,31 +116,31 @@ pub(crate) async fn take_part(shared: Rc<Shared>, group: Rc<Group>, process: u64
         id: String::new(),
         epoch: 0,
         positions: BTreeMap::new(),
-        says_all: false,
+        reports_owned: false,
         topic: TopicId::ZERO,
     };
-    member.begin_anew();
+    member.restart();
     loop {
         let phase = member.shared.phase.get();
-        if phase == Phase::Troubled && member.shared.one_in(60) {
-            // Its process ends, and another begins.
+        if phase == Phase::Faults && member.shared.one_in(60) {
+            // Simulate a restart of the client process.
             member.peer.close();
             member.group.leave(&member.id, &BTreeSet::new());
-            member.begin_anew();
-            member.shared.rest(100).await;
+            member.restart();
+            member.shared.sleep_up_to(100).await;
         }
-        if member.beat().await.is_none() || member.read().await.is_none() {
-            member.shared.rest(20).await;
+        if member.heartbeat().await.is_none() || member.read().await.is_none() {
+            member.shared.sleep_up_to(20).await;
         }
         if phase == Phase::Reading && member.all_is_committed().await == Some(true) {
             return;
         }
-        member.shared.rest(60).await;
+        member.shared.sleep_up_to(60).await;
     }
 }
 
 impl Member {
-    fn begin_anew(&mut self) {
+    fn restart(&mut self) {
         self.id = format!("member-{}-{}", self.process, self.shared.next_value());
         self.join_again();
     }
@@ -147,19 +148,19 @@ impl Member {
     fn join_again(&mut self) {
         self.group.leave(&self.id, &BTreeSet::new());
         self.positions.clear();
-        (self.epoch, self.says_all) = (0, false);
+        (self.epoch, self.reports_owned) = (0, false);
     }
 
-    async fn beat(&mut self) -> Option<()> {
-        self.shared.does(self.process, format!("is in {}", self.group.name()));
+    async fn heartbeat(&mut self) -> Option<()> {
+        self.shared.set_activity(self.process, format!("is in {}", self.group.name()));
         let sent_at = tick();
         let told = match self.group.protocol {
-            Protocol::Consumer => self.beat_as_consumer().await,
-            Protocol::Streams => self.beat_as_thread().await,
+            Protocol::Consumer => self.consumer_heartbeat().await,
+            Protocol::Streams => self.streams_heartbeat().await,
         };
         let Some(told) = told else {
-            // Whether its words were heard is not known.
-            self.says_all = true;
+            // The coordinator may or may not have received the heartbeat.
+            self.reports_owned = true;
             return None;
         };
         match told.error {
@@ -171,40 +172,44 @@ impl Member {
                 return None;
             }
             error => {
-                assert!(is_for_now(error), "{} refuses a heartbeat: {error:?}", self.group.name());
+                assert!(
+                    is_transient_error(error),
+                    "{} refuses a heartbeat: {error:?}",
+                    self.group.name()
+                );
                 return None;
             }
         }
-        (self.epoch, self.says_all) = (told.epoch, false);
-        self.group.on_heard(&self.id, sent_at);
+        (self.epoch, self.reports_owned) = (told.epoch, false);
+        self.group.on_heartbeat(&self.id, sent_at);
         if let Some(assigned) = told.assigned {
-            self.go_to(&assigned, sent_at).await;
+            self.apply_assignment(&assigned, sent_at).await;
         }
         Some(())
     }
 
-    /// Gives up what it is not to have, and begins with what is new.
-    async fn go_to(&mut self, assigned: &BTreeSet<i32>, heard_at: u64) {
+    /// Revokes the partitions that are no longer assigned, and takes the new ones.
+    async fn apply_assignment(&mut self, assigned: &BTreeSet<i32>, heard_at: u64) {
         self.positions.retain(|partition, _| assigned.contains(partition));
         self.group.leave(&self.id, assigned);
         for partition in assigned {
             if !self.positions.contains_key(partition) {
                 self.group.take(*partition, &self.id, heard_at);
-                // Where it is to begin is asked before it reads.
+                // The committed offset is fetched before the first read.
                 self.positions.insert(*partition, -1);
             }
         }
-        self.says_all = true;
+        self.reports_owned = true;
         self.shared.count(|outcome| outcome.assigned += 1);
     }
 
-    fn has(&self) -> Vec<i32> {
+    fn owned_partitions(&self) -> Vec<i32> {
         self.positions.keys().copied().collect()
     }
 
-    async fn beat_as_consumer(&mut self) -> Option<Told> {
+    async fn consumer_heartbeat(&mut self) -> Option<HeartbeatResult> {
         let joins = self.epoch == 0;
-        let owned = TopicIdPartitions { topic_id: self.topic, partitions: self.has() };
+        let owned = TopicIdPartitions { topic_id: self.topic, partitions: self.owned_partitions() };
         let owned = if owned.partitions.is_empty() { Vec::new() } else { vec![owned] };
         let request = ConsumerGroupHeartbeatRequest {
             group_id: self.group.name().to_owned(),
@@ -212,25 +217,26 @@ impl Member {
             member_epoch: self.epoch,
             rebalance_timeout_ms: joins.then_some(5_000),
             subscribed_topic_names: joins.then(|| vec![PLAIN.to_owned()]),
-            topic_partitions: (joins || self.says_all).then_some(owned),
+            topic_partitions: (joins || self.reports_owned).then_some(owned),
             ..Default::default()
         };
-        let answer: ConsumerGroupHeartbeatResponse = self.peer.ask(&request, 1).await?;
-        let assigned = answer.assignment.map(|assignment| {
-            // There is one topic, or none.
+        let response: ConsumerGroupHeartbeatResponse = self.peer.request(&request, 1).await?;
+        let assigned = response.assignment.map(|assignment| {
+            // The assignment has at most one topic.
             let topic = assignment.topic_partitions.into_iter().next();
             self.topic = topic.as_ref().map_or(self.topic, |topic| topic.topic_id);
             topic.map(|topic| topic.partitions.into_iter().collect()).unwrap_or_default()
         });
-        let error = ErrorCode::from_code(answer.error_code);
-        Some(Told { error, epoch: answer.member_epoch, assigned })
+        let error = ErrorCode::from_code(response.error_code);
+        Some(HeartbeatResult { error, epoch: response.member_epoch, assigned })
     }
 
-    async fn beat_as_thread(&mut self) -> Option<Told> {
+    async fn streams_heartbeat(&mut self) -> Option<HeartbeatResult> {
         let joins = self.epoch == 0;
-        let has = TaskIds { subtopology_id: SUBTOPOLOGY.to_owned(), partitions: self.has() };
+        let has =
+            TaskIds { subtopology_id: SUBTOPOLOGY.to_owned(), partitions: self.owned_partitions() };
         let has = if has.partitions.is_empty() { Vec::new() } else { vec![has] };
-        let says = joins || self.says_all;
+        let says = joins || self.reports_owned;
         let request = StreamsGroupHeartbeatRequest {
             group_id: self.group.name().to_owned(),
             member_id: self.id.clone(),
@@ -243,15 +249,15 @@ impl Member {
             warmup_tasks: says.then(Vec::new),
             ..Default::default()
         };
-        let answer: StreamsGroupHeartbeatResponse = self.peer.ask(&request, 1).await?;
+        let response: StreamsGroupHeartbeatResponse = self.peer.request(&request, 1).await?;
         let partitions = |tasks: Vec<TaskIds>| tasks.into_iter().flat_map(|task| task.partitions);
-        let assigned = answer.active_tasks.map(|tasks| partitions(tasks).collect());
-        let error = ErrorCode::from_code(answer.error_code);
-        Some(Told { error, epoch: answer.member_epoch, assigned })
+        let assigned = response.active_tasks.map(|tasks| partitions(tasks).collect());
+        let error = ErrorCode::from_code(response.error_code);
+        Some(HeartbeatResult { error, epoch: response.member_epoch, assigned })
     }
 
     async fn read(&mut self) -> Option<()> {
-        for partition in self.has() {
+        for partition in self.owned_partitions() {
             if self.positions[&partition] >= 0 {
                 continue;
             }
@@ -260,7 +266,10 @@ impl Member {
             if error != ErrorCode::None {
                 return None;
             }
-            assert!(at >= before, "{before} was committed in {partition}, and {at} is told");
+            assert!(
+                at >= before,
+                "{before} was committed in {partition}, but OffsetFetch returns {at}"
+            );
             self.positions.insert(partition, at);
         }
         let from: Vec<(i32, i64)> = self.positions.iter().map(|(p, at)| (*p, *at)).collect();
@@ -294,7 +303,7 @@ impl Member {
     }
 }
 
-/// One task for each partition of the topic, with a state that has a topic of its own.
+/// A topology with one task per partition of the topic, and a state store with a changelog topic.
 fn topology() -> Topology {
     let changelog =
         InternalTopic { name: "application-changelog".to_owned(), ..Default::default() };

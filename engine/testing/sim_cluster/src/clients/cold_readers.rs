@@ -13,14 +13,15 @@ use std::rc::Rc;
 pub(crate) async fn read_history(shared: Rc<Shared>, process: u64, committed: bool) {
     let mut leaders = Leaders::new(&shared);
     let mut reached = BTreeMap::new();
-    while shared.is_troubled() {
+    while shared.in_fault_phase() {
         let (topic, partition) = any_partition(&shared);
         let reached: &mut i64 = reached.entry((topic, partition)).or_default();
         let mut position = shared.below(*reached as u64 + 1) as i64;
         let claimed = committed.then_some(position);
         let mut operations = vec![Operation::Assign(vec![(name_of(topic, partition), claimed)])];
         for _ in 0..=shared.below(4) {
-            shared.does(process, format!("reads {topic}-{partition} again from {position}"));
+            shared
+                .set_activity(process, format!("reads {topic}-{partition} again from {position}"));
             let Some(got) = leaders.fetch_as(topic, partition, position, committed).await else {
                 break;
             };
@@ -30,8 +31,13 @@ pub(crate) async fn read_history(shared: Rc<Shared>, process: u64, committed: bo
             operations.push(Operation::Poll { records, uncommitted: !committed, at: Some(tick()) });
         }
         *reached = position.max(*reached);
-        shared.keep(Step { process, outcome: Ended::Committed, operations, ..Step::default() });
-        shared.rest(60).await;
+        shared.record_step(Step {
+            process,
+            outcome: Ended::Committed,
+            operations,
+            ..Step::default()
+        });
+        shared.sleep_up_to(60).await;
     }
     shared.senders.set(shared.senders.get() - 1);
 }

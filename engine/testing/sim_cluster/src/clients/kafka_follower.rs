@@ -1,7 +1,9 @@
-//! A model of Apache Kafka's follower: it rests for a second after any error, cuts where its leader says, and when it is out
-//! of range asks for both ends. It never leads. Its partition has a producer, who also deletes records.
+//! A model of an Apache Kafka follower. It backs off for a second after any error, truncates to the
+//! diverging epoch that the leader reports, and lists the leader's start and end offsets after
+//! OFFSET_OUT_OF_RANGE. It never leads. Its partition has a producer that also deletes records.
 //!
-//! While it is in sync it has all that was acknowledged, and it is never told to cut that off.
+//! While it is in the ISR, it must have all acknowledged records, and the leader must never make it
+//! truncate them.
 
 use crate::clients::leaders::{Leaders, address_of};
 use crate::clients::peer::{Peer, one_record};
@@ -24,7 +26,8 @@ use wire::messages::{
 
 const TOPIC: &str = "followed";
 const VERSION: i16 = 17;
-/// It asks nobody what is served: this follows from the newest `metadata.version` that Weir claims.
+/// Kafka's follower does not negotiate this version. It follows from the newest `metadata.version`
+/// that Weir advertises.
 const LIST_OFFSETS_VERSION: i16 = 11;
 /// `replica.fetch.backoff.ms`.
 const BACK_OFF: Duration = Duration::from_secs(1);
@@ -41,20 +44,22 @@ struct Follower {
     node: Node,
     broker_epoch: i64,
     start: Cell<i64>,
-    /// Where each batch ends, and its epoch.
+    /// The end offset and leader epoch of each batch.
     batches: RefCell<Vec<(i64, LeaderEpoch)>>,
-    /// Up to where it had what was acknowledged.
-    vouched: Cell<i64>,
+    /// The end of the records that were acknowledged while this follower was in the ISR.
+    acknowledged_end: Cell<i64>,
 }
 
-/// Joins the cluster, and follows until the world ends. It is one of the `senders`.
+/// Registers with the controller and replicates until the simulation ends. Its producer counts as
+/// one of the `senders`.
 pub(crate) async fn run(shared: Rc<Shared>, node: Node) {
     let (broker_id, log_dirs) = (FOLLOWER.0, vec![TopicId([9; 16])]);
     let request = BrokerRegistrationRequest { broker_id, log_dirs, ..Default::default() };
     let broker_epoch = node.controller.borrow_mut().register(&request, now_ms()).broker_epoch;
     node.controller.borrow_mut().create_on(&[1, 2, broker_id], TOPIC, 1, 3, 2);
     let (start, batches, vouched) = Default::default();
-    let me = Rc::new(Follower { shared, node, broker_epoch, start, batches, vouched });
+    let me =
+        Rc::new(Follower { shared, node, broker_epoch, start, batches, acknowledged_end: vouched });
     spawn(Rc::clone(&me).write_and_delete());
     spawn(Rc::clone(&me).follow());
     let current_metadata_offset = broker_epoch;
@@ -71,10 +76,10 @@ pub(crate) async fn run(shared: Rc<Shared>, node: Node) {
 }
 
 impl Follower {
-    fn placed(&self) -> (TopicId, PartitionImage) {
+    fn partition_state(&self) -> (TopicId, PartitionImage) {
         let controller = self.node.controller.borrow();
         let mut topics = controller.cluster.topics.iter();
-        let (id, topic) = topics.find(|(_, one)| one.name == TOPIC).expect("it was made");
+        let (id, topic) = topics.find(|(_, one)| one.name == TOPIC).expect("the topic exists");
         (*id, topic.partitions.get(0).expect("the partition exists").clone())
     }
 
@@ -84,14 +89,17 @@ impl Follower {
 
     async fn write_and_delete(self: Rc<Self>) {
         let (shared, mut leaders) = (&self.shared, Leaders::new(&self.shared));
-        while shared.is_troubled() {
+        while shared.in_fault_phase() {
             shared.keep_pace(10).await;
             let Some(offset) = leaders.produce(TOPIC, 0, -1, &one_record(0)).await else {
                 continue;
             };
-            if self.placed().1.in_sync.contains(&FOLLOWER) {
-                assert!(offset < self.end(), "{offset} is acknowledged, and one in sync lacks it");
-                self.vouched.set(offset + 1);
+            if self.partition_state().1.in_sync.contains(&FOLLOWER) {
+                assert!(
+                    offset < self.end(),
+                    "{offset} is acknowledged, but an ISR member lacks it"
+                );
+                self.acknowledged_end.set(offset + 1);
             }
             if shared.one_in(10) {
                 leaders.delete_records(TOPIC, offset).await;
@@ -102,10 +110,10 @@ impl Follower {
 
     async fn follow(self: Rc<Self>) {
         loop {
-            let (id, placed) = self.placed();
+            let (id, placed) = self.partition_state();
             let mut peer =
                 Peer::at(&self.shared, (address_of(placed.leader.0.max(1)), 9092).into());
-            while self.placed().1.leader_epoch == placed.leader_epoch {
+            while self.partition_state().1.leader_epoch == placed.leader_epoch {
                 if self.fetch(&mut peer, id, placed.leader_epoch).await.is_none() {
                     timer::sleep(BACK_OFF).await;
                 }
@@ -141,8 +149,8 @@ impl Follower {
         match (got.error, got.diverging) {
             (ErrorCode::None, Some(EpochEnd { epoch, end_offset })) => {
                 self.batches.borrow_mut().retain(|(end, of)| *end <= end_offset && of.0 <= epoch);
-                let is_kept = self.vouched.get() <= self.end().max(got.log_start_offset);
-                assert!(is_kept, "cut to {}, below what was acknowledged", self.end());
+                let is_kept = self.acknowledged_end.get() <= self.end().max(got.log_start_offset);
+                assert!(is_kept, "truncated to {}, below what was acknowledged", self.end());
             }
             (ErrorCode::None, None) => {
                 let mut rest = got.records;
@@ -155,9 +163,12 @@ impl Follower {
                 }
             }
             (ErrorCode::OffsetOutOfRange, _) => {
-                let end = listed(peer, epoch, -1).await?;
-                assert!(self.end() <= end, "no election is unclean, and the leader ends at {end}");
-                let start = listed(peer, epoch, -2).await?;
+                let end = list_offset(peer, epoch, -1).await?;
+                assert!(
+                    self.end() <= end,
+                    "after clean elections the leader's log ends at only {end}"
+                );
+                let start = list_offset(peer, epoch, -2).await?;
                 if self.end() < start {
                     self.batches.borrow_mut().clear();
                     self.start.set(start);
@@ -170,15 +181,19 @@ impl Follower {
     }
 }
 
-/// An end of the leader's log.
-async fn listed(peer: &mut Peer, epoch: LeaderEpoch, timestamp: i64) -> Option<i64> {
+/// Requests the leader's log end offset (-1) or log start offset (-2).
+async fn list_offset(peer: &mut Peer, epoch: LeaderEpoch, timestamp: i64) -> Option<i64> {
     let current_leader_epoch = Some(epoch);
     let partitions =
         vec![ListOffsetsPartition { partition_index: 0, current_leader_epoch, timestamp }];
     let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions }];
     let request = ListOffsetsRequest { replica_id: FOLLOWER.0, topics, ..Default::default() };
-    let told: ListOffsetsResponse = peer.ask(&request, LIST_OFFSETS_VERSION).await?;
-    let told = &told.topics[0].partitions[0];
-    assert_ne!(told.error_code, ErrorCode::OffsetNotAvailable.code(), "that is for consumers");
-    (told.error_code == 0).then_some(told.offset)
+    let response: ListOffsetsResponse = peer.request(&request, LIST_OFFSETS_VERSION).await?;
+    let response = &response.topics[0].partitions[0];
+    assert_ne!(
+        response.error_code,
+        ErrorCode::OffsetNotAvailable.code(),
+        "only consumers get this error"
+    );
+    (response.error_code == 0).then_some(response.offset)
 }

@@ -1,6 +1,7 @@
-//! Brokers as clients of a replicated cluster know them: who leads what, who coordinates whom, and what each was asked.
+//! The request routing of simulated clients in a replicated cluster: it finds leaders and
+//! coordinators and sends requests to them.
 
-use crate::clients::peer::{Got, Peer, batch_of};
+use crate::clients::peer::{FetchedRecords, Peer, batch_of};
 use crate::shared::{Shared, name_of};
 use model::{ErrorCode, LeaderEpoch, Producer, ProducerId};
 use sim::history::Send;
@@ -14,17 +15,18 @@ use wire::messages::{
     ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 
-/// Where a broker is.
+/// The IP address of a broker.
 pub(crate) fn address_of(broker: i32) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, broker as u8))
 }
 
-/// Connections to brokers, and who leads what, as clients learn it.
+/// A client's connections to the brokers, and its cache of partition leaders.
 pub(crate) struct Leaders {
     shared: Rc<Shared>,
     peers: BTreeMap<i32, Peer>,
     known: BTreeMap<(String, i32), (i32, Option<LeaderEpoch>)>,
-    /// The latest epoch of each: who tells of an older one has not heard of it (KIP-320).
+    /// The highest leader epoch seen for each partition. Metadata with an older epoch is stale
+    /// (KIP-320).
     latest: BTreeMap<(String, i32), Option<LeaderEpoch>>,
 }
 
@@ -37,10 +39,11 @@ impl Leaders {
 
     pub(crate) fn any(&mut self) -> &mut Peer {
         let id = 1 + self.shared.below(self.peers.len() as u64) as i32;
-        self.peers.get_mut(&id).expect("one for each")
+        self.peers.get_mut(&id).expect("every broker has a peer")
     }
 
-    /// Whoever leads a partition, as far as is known; asks again after `forget`.
+    /// The connection to the cached leader of a partition. After `forget`, this requests metadata
+    /// again.
     pub(crate) async fn of(&mut self, topic: &str, partition: i32) -> Option<&mut Peer> {
         let key = (topic.to_owned(), partition);
         if !self.known.contains_key(&key) {
@@ -50,8 +53,8 @@ impl Leaders {
                 allow_auto_topic_creation: false,
                 ..Default::default()
             };
-            let told: MetadataResponse = self.any().ask(&request, 9).await?;
-            for partition in told.topics.iter().flat_map(|topic| &topic.partitions) {
+            let response: MetadataResponse = self.any().request(&request, 9).await?;
+            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
                 let key = (topic.to_owned(), partition.partition_index);
                 let latest = self.latest.entry(key.clone()).or_default();
                 if partition.leader_id > 0 && partition.leader_epoch >= *latest {
@@ -83,8 +86,12 @@ impl Leaders {
             Some((ErrorCode::None, base)) => Some(base),
             other => {
                 if let Some((error, _)) = other {
-                    self.shared.does(100 + partition as u64, format!("refused {topic}: {error:?}"));
-                    // One that does not know yet that it does not lead any more lacks what was written since.
+                    self.shared.set_activity(
+                        100 + partition as u64,
+                        format!("refused {topic}: {error:?}"),
+                    );
+                    // A stale leader lacks the later batches, so it may see a gap in the sequence
+                    // numbers.
                     let may_be =
                         error.is_retriable() || error == ErrorCode::OutOfOrderSequenceNumber;
                     assert!(may_be, "{topic}-{partition}: {error:?}");
@@ -96,32 +103,33 @@ impl Leaders {
         }
     }
 
-    /// Asks the leader of a topic's only partition to delete what is below an offset, and does not wait for followers.
+    /// Sends DeleteRecords for partition 0 of a topic, without waiting for the followers.
     pub(crate) async fn delete_records(&mut self, topic: &str, offset: i64) {
         let Some(peer) = self.of(topic, 0).await else { return };
         let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
         let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
         let request = DeleteRecordsRequest { topics, timeout_ms: 0 };
-        peer.ask::<_, DeleteRecordsResponse>(&request, 2).await;
+        peer.request::<_, DeleteRecordsResponse>(&request, 2).await;
     }
 
-    /// Where a partition ends, once its leader is sure of that: one that has just begun may not be.
+    /// The latest offset of a partition. This retries until the leader reports it, which a new
+    /// leader may not do immediately.
     pub(crate) async fn end_of(&mut self, topic: &str, partition: i32) -> i64 {
-        self.listed(topic, partition, -1).await
+        self.list_offset(topic, partition, -1).await
     }
 
     pub(crate) async fn start_of(&mut self, topic: &str, partition: i32) -> i64 {
-        self.listed(topic, partition, -2).await
+        self.list_offset(topic, partition, -2).await
     }
 
-    async fn listed(&mut self, topic: &str, partition: i32, timestamp: i64) -> i64 {
+    async fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> i64 {
         let asked =
             ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
         let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions: vec![asked] }];
         let request = ListOffsetsRequest { topics, ..Default::default() };
         loop {
             let told: Option<ListOffsetsResponse> = match self.of(topic, partition).await {
-                Some(peer) => peer.ask(&request, 5).await,
+                Some(peer) => peer.request(&request, 5).await,
                 None => None,
             };
             let told = told.map(|mut told| told.topics.remove(0).partitions.remove(0));
@@ -129,22 +137,35 @@ impl Leaders {
                 Some(told) if told.error_code == 0 => return told.offset,
                 other => {
                     let error = other.map(|response| response.error_code);
-                    self.shared.does(400, format!("ListOffsets of {topic}-{partition}: {error:?}"));
+                    self.shared.set_activity(
+                        400,
+                        format!("ListOffsets of {topic}-{partition}: {error:?}"),
+                    );
                     self.forget(topic, partition);
                 }
             }
-            self.shared.rest(20).await;
+            self.shared.sleep_up_to(20).await;
         }
     }
 
-    pub(crate) async fn fetch(&mut self, topic: &str, partition: i32, from: i64) -> Option<Got> {
+    pub(crate) async fn fetch(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        from: i64,
+    ) -> Option<FetchedRecords> {
         self.fetch_as(topic, partition, from, false).await
     }
 
-    /// What is committed in a topic's only partition, from its leader. That may have deleted it since it was listed.
-    pub(crate) async fn fetch_while_there(&mut self, topic: &str, from: i64) -> Option<Got> {
+    /// Fetches committed records of partition 0 from its leader. Any error returns `None`, because
+    /// the offset may have been deleted since it was listed.
+    pub(crate) async fn fetch_while_there(
+        &mut self,
+        topic: &str,
+        from: i64,
+    ) -> Option<FetchedRecords> {
         let (peer, from) = (self.of(topic, 0).await?, [(0, from)]);
-        let got = peer.fetch_led(topic, None, &from, true, 1 << 16, 20).await?.pop()?;
+        let got = peer.fetch_with_epoch(topic, None, &from, true, 1 << 16, 20).await?.pop()?;
         (got.error == ErrorCode::None).then_some(got)
     }
 
@@ -154,13 +175,14 @@ impl Leaders {
         partition: i32,
         from: i64,
         committed: bool,
-    ) -> Option<Got> {
+    ) -> Option<FetchedRecords> {
         let wait_ms = self.shared.below(60) as i32;
         self.of(topic, partition).await;
-        // Who has heard of no epoch does not fetch: of a leader that was, it could learn nothing.
+        // A client without a leader epoch does not fetch, because it could not detect a stale
+        // leader.
         let known = self.known.get(&(topic.to_owned(), partition));
         let epoch = Some(known.and_then(|(_, epoch)| *epoch)?);
-        // Consumers may read from followers, too.
+        // Consumers may also fetch from followers.
         let anywhere = self.shared.one_in(3);
         let peer = match anywhere {
             true => Some(self.any()),
@@ -169,7 +191,7 @@ impl Leaders {
         let got = match peer {
             Some(peer) => {
                 let from = [(partition, from)];
-                peer.fetch_led(topic, epoch, &from, committed, 1 << 16, wait_ms).await
+                peer.fetch_with_epoch(topic, epoch, &from, committed, 1 << 16, wait_ms).await
             }
             None => None,
         };
@@ -191,12 +213,13 @@ impl Leaders {
     }
 }
 
-/// What a coordinator is asked for.
+/// The key types of FindCoordinator.
 pub(crate) const GROUP_KEY: i8 = 0;
 pub(crate) const TRANSACTION_KEY: i8 = 1;
 
-/// What an error means for a transactional producer: it goes on, tries again, or begins anew.
-fn goes_on(error: ErrorCode) -> Option<bool> {
+/// Classifies an error for a transactional producer: `Some(true)` is success, `None` means retry,
+/// and `Some(false)` means reinitialize.
+fn classify_error(error: ErrorCode) -> Option<bool> {
     match error {
         ErrorCode::None => Some(true),
         ErrorCode::ConcurrentTransactions => None,
@@ -206,42 +229,43 @@ fn goes_on(error: ErrorCode) -> Option<bool> {
 }
 
 impl Leaders {
-    /// The broker that has the coordinator of a group or a transactional id.
+    /// The connection to the coordinator of a group or a transactional ID.
     pub(crate) async fn coordinator_of(&mut self, key_type: i8, id: &str) -> Option<&mut Peer> {
         let request = FindCoordinatorRequest {
             key_type,
             coordinator_keys: vec![id.to_owned()],
             ..Default::default()
         };
-        let told: FindCoordinatorResponse = self.any().ask(&request, 4).await?;
-        let found = told.coordinators.first().filter(|found| found.error_code == 0)?;
+        let response: FindCoordinatorResponse = self.any().request(&request, 4).await?;
+        let found = response.coordinators.first().filter(|found| found.error_code == 0)?;
         self.peers.get_mut(&found.node_id)
     }
 
     pub(crate) async fn init(&mut self, id: &str) -> Option<Producer> {
-        self.shared.does(300, format!("{id} begins"));
+        self.shared.set_activity(300, format!("{id} begins"));
         let request = InitProducerIdRequest {
             transactional_id: Some(id.to_owned()),
             transaction_timeout_ms: 400,
             ..Default::default()
         };
-        let told: Option<InitProducerIdResponse> =
+        let response: Option<InitProducerIdResponse> =
             match self.coordinator_of(TRANSACTION_KEY, id).await {
-                Some(peer) => peer.ask(&request, 4).await,
+                Some(peer) => peer.request(&request, 4).await,
                 None => None,
             };
-        match told.filter(|told| told.error_code == 0) {
+        match response.filter(|told| told.error_code == 0) {
             Some(told) => {
                 Some(Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch })
             }
             None => {
-                self.shared.rest(20).await;
+                self.shared.sleep_up_to(20).await;
                 None
             }
         }
     }
 
-    /// Sends one record in a transaction, again and again until it is there or the producer is fenced.
+    /// Sends one record in a transaction, retrying until it is acknowledged or the producer is
+    /// fenced.
     pub(crate) async fn send_in(
         &mut self,
         id: &str,
@@ -257,7 +281,7 @@ impl Leaders {
         (Send { partition, value, offset, acknowledged, input: None }, acknowledged)
     }
 
-    /// The same for any batch: its offset, unless the producer is fenced.
+    /// Like `send_in`, for any batch. Returns its base offset, or `None` if the producer is fenced.
     pub(crate) async fn send_batch_in(
         &mut self,
         id: &str,
@@ -268,12 +292,12 @@ impl Leaders {
         const VERSION: i16 = 12;
         self.shared.count(|outcome| outcome.sent += 1);
         loop {
-            self.shared.does(process, format!("sends to {topic}-{partition} in {id}"));
+            self.shared.set_activity(process, format!("sends to {topic}-{partition} in {id}"));
             let answer = match self.of(topic, partition).await {
                 Some(peer) => peer.produce(VERSION, Some(id), -1, (topic, partition), batch).await,
                 None => None,
             };
-            match answer.and_then(|(error, base)| Some((goes_on(error)?, base))) {
+            match answer.and_then(|(error, base)| Some((classify_error(error)?, base))) {
                 Some((true, base)) => {
                     self.shared.count(|outcome| outcome.acknowledged += 1);
                     return Some(base);
@@ -281,11 +305,12 @@ impl Leaders {
                 Some((false, _)) => return None,
                 None => self.forget(topic, partition),
             }
-            self.shared.rest(15).await;
+            self.shared.sleep_up_to(15).await;
         }
     }
 
-    /// Ends a transaction; `None`: the producer is fenced, and does not know how it ended.
+    /// Ends a transaction. Returns `None` if the producer is fenced, in which case the outcome is
+    /// unknown.
     pub(crate) async fn end(
         &mut self,
         id: &str,
@@ -300,21 +325,21 @@ impl Leaders {
             committed,
         };
         loop {
-            self.shared.does(process, format!("ends a transaction of {id}"));
-            let told: Option<EndTxnResponse> = match self.coordinator_of(TRANSACTION_KEY, id).await
-            {
-                Some(peer) => peer.ask(&request, 5).await,
-                None => None,
-            };
-            let told = told.and_then(|told| {
+            self.shared.set_activity(process, format!("ends a transaction of {id}"));
+            let response: Option<EndTxnResponse> =
+                match self.coordinator_of(TRANSACTION_KEY, id).await {
+                    Some(peer) => peer.request(&request, 5).await,
+                    None => None,
+                };
+            let response = response.and_then(|told| {
                 let next =
                     Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
-                Some((goes_on(ErrorCode::from_code(told.error_code))?, next))
+                Some((classify_error(ErrorCode::from_code(told.error_code))?, next))
             });
-            if let Some((is_ended, next)) = told {
+            if let Some((is_ended, next)) = response {
                 return is_ended.then_some(next);
             }
-            self.shared.rest(15).await;
+            self.shared.sleep_up_to(15).await;
         }
     }
 }

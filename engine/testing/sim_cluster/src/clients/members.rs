@@ -1,7 +1,8 @@
-//! Members of a group that read, and commit how far they are: what was committed never goes back.
+//! Members of a classic consumer group that consume and commit. They check that committed offsets
+//! never decrease.
 
 use crate::clients::peer::Peer;
-use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_for_now};
+use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_transient_error};
 use model::ErrorCode;
 use runtime::timer;
 use std::cell::RefCell;
@@ -16,35 +17,35 @@ use wire::messages::{
 const GROUP: &str = "readers";
 const SESSION_MS: i32 = 300;
 
-/// What the group's members were told so far.
+/// The acknowledged commits of the group's members.
 #[derive(Default)]
-pub(crate) struct Told {
-    /// Of each partition: the highest offset whose commit was acknowledged.
+pub(crate) struct GroupOffsets {
+    /// For each partition, the highest offset whose commit was acknowledged.
     committed: RefCell<BTreeMap<i32, i64>>,
 }
 
 struct Member {
     shared: Rc<Shared>,
-    told: Rc<Told>,
+    offsets: Rc<GroupOffsets>,
     peer: Peer,
     process: u64,
     id: String,
     generation: i32,
 }
 
-/// Joins, reads and commits until the end.
-pub(crate) async fn take_part(shared: Rc<Shared>, told: Rc<Told>, process: u64) {
+/// Runs a member that joins, consumes and commits until the final read phase.
+pub(crate) async fn take_part(shared: Rc<Shared>, offsets: Rc<GroupOffsets>, process: u64) {
     let peer = Peer::new(&shared);
-    let mut member = Member { shared, told, peer, process, id: String::new(), generation: -1 };
+    let mut member = Member { shared, offsets, peer, process, id: String::new(), generation: -1 };
     while member.shared.phase.get() != Phase::Reading {
-        if member.shared.is_troubled() && member.shared.one_in(20) {
-            // Its process ends, and another begins.
+        if member.shared.in_fault_phase() && member.shared.one_in(20) {
+            // Simulate a restart of the client process.
             member.id.clear();
             member.peer.close();
-            member.shared.rest(200).await;
+            member.shared.sleep_up_to(200).await;
         }
         let Some(assigned) = member.join().await else {
-            member.shared.rest(20).await;
+            member.shared.sleep_up_to(20).await;
             continue;
         };
         member.read(&assigned).await;
@@ -52,9 +53,9 @@ pub(crate) async fn take_part(shared: Rc<Shared>, told: Rc<Told>, process: u64) 
 }
 
 impl Member {
-    /// The partitions that it is given; `None`: to be tried again.
+    /// Joins and syncs. Returns the assigned partitions, or `None` if the caller must retry.
     async fn join(&mut self) -> Option<Vec<i32>> {
-        self.shared.does(self.process, "joins");
+        self.shared.set_activity(self.process, "joins");
         let protocol = JoinGroupProtocol { name: "p".to_owned(), metadata: Vec::new() };
         let request = JoinGroupRequest {
             group_id: GROUP.to_owned(),
@@ -65,7 +66,7 @@ impl Member {
             protocols: vec![protocol],
             ..Default::default()
         };
-        let joined: JoinGroupResponse = self.peer.ask(&request, 5).await?;
+        let joined: JoinGroupResponse = self.peer.request(&request, 5).await?;
         match ErrorCode::from_code(joined.error_code) {
             ErrorCode::None => {}
             ErrorCode::MemberIdRequired => {
@@ -77,7 +78,10 @@ impl Member {
                 return None;
             }
             error => {
-                assert!(is_for_now(error) || error == ErrorCode::RebalanceInProgress, "{error:?}");
+                assert!(
+                    is_transient_error(error) || error == ErrorCode::RebalanceInProgress,
+                    "{error:?}"
+                );
                 return None;
             }
         }
@@ -88,7 +92,7 @@ impl Member {
             let of_it = |partition: &i32| *partition as usize % members.len() == number;
             (0..TOPICS[2].1).filter(of_it).map(|partition| partition as u8).collect()
         };
-        // Only the leader is told of members.
+        // Only the group leader receives the member list.
         let assignments = members.iter().enumerate().map(|(number, id)| SyncGroupAssignment {
             member_id: id.clone(),
             assignment: share(number),
@@ -100,7 +104,7 @@ impl Member {
             assignments: assignments.collect(),
             ..Default::default()
         };
-        let synced: SyncGroupResponse = self.peer.ask(&request, 3).await?;
+        let synced: SyncGroupResponse = self.peer.request(&request, 3).await?;
         match ErrorCode::from_code(synced.error_code) {
             ErrorCode::None => {
                 self.shared.count(|outcome| outcome.joins += 1);
@@ -110,21 +114,24 @@ impl Member {
         }
     }
 
-    /// Reads and commits as long as the group stays as it is.
+    /// Consumes and commits until the group rebalances or a request fails.
     async fn read(&mut self, assigned: &[i32]) -> Option<()> {
         let mut positions = BTreeMap::new();
         for partition in assigned {
-            let before = self.told.committed.borrow().get(partition).copied().unwrap_or(0);
+            let before = self.offsets.committed.borrow().get(partition).copied().unwrap_or(0);
             let (error, at) = self.peer.committed(GROUP, PLAIN, *partition).await?;
             if error != ErrorCode::None {
                 return None;
             }
-            assert!(at >= before, "{before} was committed in {partition}, and {at} is told");
+            assert!(
+                at >= before,
+                "{before} was committed in {partition}, but OffsetFetch returns {at}"
+            );
             positions.insert(*partition, at);
         }
         loop {
             let phase = self.shared.phase.get();
-            if phase == Phase::Reading || (phase == Phase::Troubled && self.shared.one_in(60)) {
+            if phase == Phase::Reading || (phase == Phase::Faults && self.shared.one_in(60)) {
                 return None;
             }
             let heartbeat = HeartbeatRequest {
@@ -133,9 +140,9 @@ impl Member {
                 member_id: self.id.clone(),
                 ..Default::default()
             };
-            self.shared.does(self.process, "reads as a member");
-            let answer: HeartbeatResponse = self.peer.ask(&heartbeat, 3).await?;
-            if answer.error_code != 0 {
+            self.shared.set_activity(self.process, "reads as a member");
+            let response: HeartbeatResponse = self.peer.request(&heartbeat, 3).await?;
+            if response.error_code != 0 {
                 return None;
             }
             let from: Vec<(i32, i64)> = positions.iter().map(|(p, at)| (*p, *at)).collect();
@@ -150,17 +157,18 @@ impl Member {
                     self.commit(got.partition, got.next).await?;
                 }
             }
-            self.shared.rest(15).await;
+            self.shared.sleep_up_to(15).await;
         }
     }
 
     async fn commit(&mut self, partition: i32, offset: i64) -> Option<()> {
-        let before = self.told.committed.borrow().get(&partition).copied().unwrap_or(0);
+        let before = self.offsets.committed.borrow().get(&partition).copied().unwrap_or(0);
         let who = (GROUP, &*self.id, self.generation);
         self.peer.commit(who, (PLAIN, partition), offset, 7).await?;
-        // Its answer may be slower than that to whoever came after it.
+        // Compare with the offset from before the request, because this response may arrive after
+        // that of a later owner's commit.
         assert!(offset >= before, "a member of an older generation has committed");
-        let mut committed = self.told.committed.borrow_mut();
+        let mut committed = self.offsets.committed.borrow_mut();
         let at = committed.entry(partition).or_insert(0);
         *at = offset.max(*at);
         self.shared.count(|outcome| outcome.commits += 1);

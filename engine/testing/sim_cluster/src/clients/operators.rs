@@ -1,9 +1,10 @@
-//! Operators who make, delete and look for the same topics at the same time, each at the controller that it takes for active.
+//! Operators that concurrently create, delete and look up the same topics, each at the controller
+//! that it believes is active. Their history must be linearizable.
 
 use crate::clients::leaders::address_of;
 use crate::clients::peer::Peer;
 use crate::models::controller_node::PORT;
-use crate::models::linearizable::{Call, Told, is_linearizable};
+use crate::models::linearizable::{Call, CallResult, is_linearizable};
 use crate::shared::{Shared, tick};
 use model::ErrorCode;
 use runtime::spawn;
@@ -15,11 +16,13 @@ use wire::messages::{
 };
 
 const OPERATORS: usize = 3;
-/// Then they go on to another name: each call without an answer excuses one fault.
-const CALLS_OF_A_NAME: usize = 16;
+/// The operators switch to a new topic name after this many calls, because each call without a
+/// response can hide one violation.
+const CALLS_PER_NAME: usize = 16;
 
-/// Makes a topic, or only asks whether it could. `None`: nothing was done, and nothing is told.
-pub(crate) async fn create(peer: &mut Peer, name: &str, validate_only: bool) -> Option<Told> {
+/// Creates a topic, or only validates the request. Returns `None` if the call had no effect and
+/// revealed nothing.
+pub(crate) async fn create(peer: &mut Peer, name: &str, validate_only: bool) -> Option<CallResult> {
     let topic = CreatableTopic {
         name: name.to_owned(),
         num_partitions: Some(1),
@@ -27,40 +30,43 @@ pub(crate) async fn create(peer: &mut Peer, name: &str, validate_only: bool) -> 
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], validate_only, ..Default::default() };
-    let told: Option<CreateTopicsResponse> = peer.ask(&request, 7).await;
-    match told.map(|told| ErrorCode::from_code(told.topics[0].error_code)) {
-        Some(ErrorCode::None) if validate_only => Some(Told::Found(false)),
-        Some(ErrorCode::None) => Some(Told::Changed(true)),
-        Some(ErrorCode::TopicAlreadyExists) => Some(Told::Found(true)),
+    let response: Option<CreateTopicsResponse> = peer.request(&request, 7).await;
+    match response.map(|told| ErrorCode::from_code(told.topics[0].error_code)) {
+        Some(ErrorCode::None) if validate_only => Some(CallResult::Found(false)),
+        Some(ErrorCode::None) => Some(CallResult::Changed(true)),
+        Some(ErrorCode::TopicAlreadyExists) => Some(CallResult::Found(true)),
         Some(ErrorCode::InvalidReplicationFactor) => None,
-        Some(ErrorCode::NotController) | None => (!validate_only).then_some(Told::Unknown(true)),
-        Some(error) => panic!("{name} is not made: {error:?}"),
+        Some(ErrorCode::NotController) | None => {
+            (!validate_only).then_some(CallResult::Unknown(true))
+        }
+        Some(error) => panic!("{name} was not created: {error:?}"),
     }
 }
 
-async fn delete(peer: &mut Peer, name: &str) -> Told {
+async fn delete(peer: &mut Peer, name: &str) -> CallResult {
     let request = DeleteTopicsRequest { topic_names: vec![name.to_owned()], ..Default::default() };
-    let told: Option<DeleteTopicsResponse> = peer.ask(&request, 5).await;
-    match told.map(|told| ErrorCode::from_code(told.responses[0].error_code)) {
-        Some(ErrorCode::None) => Told::Changed(false),
-        Some(ErrorCode::UnknownTopicOrPartition) => Told::Found(false),
-        Some(ErrorCode::NotController) | None => Told::Unknown(false),
+    let response: Option<DeleteTopicsResponse> = peer.request(&request, 5).await;
+    match response.map(|told| ErrorCode::from_code(told.responses[0].error_code)) {
+        Some(ErrorCode::None) => CallResult::Changed(false),
+        Some(ErrorCode::UnknownTopicOrPartition) => CallResult::Found(false),
+        Some(ErrorCode::NotController) | None => CallResult::Unknown(false),
         Some(error) => panic!("{name} is not deleted: {error:?}"),
     }
 }
 
 struct Operator {
     shared: Rc<Shared>,
-    /// Of all operators, for each name.
+    /// The calls of all operators, for each topic name.
     calls: Rc<RefCell<Vec<Vec<Call>>>>,
-    /// Who has answered last.
+    /// The controller that responded to the last call.
     active: Option<Peer>,
 }
 
 impl Operator {
-    /// One call about the name of this number; it is to make or delete the topic, or only looks. Whether it was answered.
+    /// Makes one call for topic `number`: a create (`Some(true)`), a delete (`Some(false)`) or a
+    /// lookup. Returns whether the call got a definite result.
     async fn call(&mut self, number: usize, change: Option<bool>) -> bool {
-        // Who is not sure of the controller only looks.
+        // An operator that does not know the active controller only looks the topic up.
         let change = change.filter(|_| self.active.is_some());
         let mut peer = self.active.take().unwrap_or_else(|| {
             let any = 1 + self.shared.below(self.shared.brokers.get() as u64) as i32;
@@ -72,44 +78,45 @@ impl Operator {
             Some(true) | None => create(&mut peer, &name, change.is_none()).await,
         };
         let Some(told) = told else { return false };
-        self.calls.borrow_mut()[number].push(Call { start, end: tick(), told });
+        self.calls.borrow_mut()[number].push(Call { start, end: tick(), result: told });
         self.shared.count(|outcome| {
-            outcome.topics_made += u64::from(told == Told::Changed(true));
-            outcome.topics_deleted += u64::from(told == Told::Changed(false));
+            outcome.topics_made += u64::from(told == CallResult::Changed(true));
+            outcome.topics_deleted += u64::from(told == CallResult::Changed(false));
         });
-        self.active = (!matches!(told, Told::Unknown(_))).then_some(peer);
+        self.active = (!matches!(told, CallResult::Unknown(_))).then_some(peer);
         self.active.is_some()
     }
 
     async fn work(&mut self) {
-        while self.shared.is_troubled() {
+        while self.shared.in_fault_phase() {
             let number = {
                 let mut calls = self.calls.borrow_mut();
-                if calls.last().is_none_or(|last| last.len() >= CALLS_OF_A_NAME) {
+                if calls.last().is_none_or(|last| last.len() >= CALLS_PER_NAME) {
                     calls.push(Vec::new());
                 }
                 calls.len() - 1
             };
             let change = self.shared.one_in(2).then(|| self.shared.one_in(2));
             let is_answered = self.call(number, change).await;
-            self.shared.rest(if is_answered { 250 } else { 40 }).await;
+            self.shared.sleep_up_to(if is_answered { 250 } else { 40 }).await;
         }
     }
 
-    /// Looks at each name once more, and at all that was told of it.
+    /// Looks up each topic once more, and checks that its history is linearizable.
     async fn check(&mut self) {
         let names = self.calls.borrow().len();
         for number in 0..names {
             while !self.call(number, None).await {
-                self.shared.rest(20).await;
+                self.shared.sleep_up_to(20).await;
             }
             let calls = &self.calls.borrow()[number];
-            assert!(is_linearizable(calls), "brief-{number}: no order fits {calls:#?}");
+            assert!(is_linearizable(calls), "brief-{number}: not linearizable: {calls:#?}");
         }
     }
 }
 
-/// Starts them. They count as one of the senders, and the last one checks what all were told.
+/// Starts the operators. Together they count as one sender, and the last to finish checks the
+/// history.
 pub(crate) fn start(shared: &Rc<Shared>) {
     shared.senders.set(shared.senders.get() + 1);
     let (calls, at_work) = (Rc::default(), Rc::new(Cell::new(OPERATORS)));

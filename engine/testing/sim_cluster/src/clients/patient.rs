@@ -1,5 +1,6 @@
-//! A transactional producer that is alone with its id and has all the time it wants. Whatever befalls the brokers, none may
-//! refuse it for good: to an application that is an aborted transaction, or its end.
+//! A transactional producer with its own transactional ID and the maximum timeout. No broker fault
+//! may cause it a non-retriable error, which would abort an application's transaction or stop the
+//! application.
 
 use crate::clients::leaders::{Leaders, TRANSACTION_KEY};
 use crate::clients::peer::batch_of;
@@ -16,12 +17,13 @@ use wire::messages::{
 };
 
 const PROCESS: u64 = 12;
-/// The most that brokers allow.
+/// The largest transaction timeout that brokers allow.
 const TIMEOUT_MS: i32 = 900_000;
-/// Clocks that differ by more end its transactions: a coordinator reads in the log when one began.
+/// The limit on clock errors. Larger differences would expire the transactions, because a
+/// coordinator reads their start times from its log.
 pub(crate) const CLOCK_OFFSET_MS_MAX: i64 = TIMEOUT_MS as i64 / 4;
 
-type Place = (&'static str, i32);
+type PartitionKey = (&'static str, i32);
 
 struct Patient {
     shared: Rc<Shared>,
@@ -29,12 +31,13 @@ struct Patient {
     protocol: Protocol,
     id: String,
     producer: Producer,
-    sequences: BTreeMap<Place, i32>,
-    /// A request had no answer. Before KIP-890 it would count for the next transaction of this epoch.
+    sequences: BTreeMap<PartitionKey, i32>,
+    /// Set when a request got no response. Without KIP-890, it could arrive late and become part of
+    /// the next transaction of this epoch.
     may_come_late: bool,
 }
 
-/// Writes transactions until nothing goes wrong any more.
+/// Writes transactions until the fault phase ends.
 pub(crate) async fn write_patiently(shared: Rc<Shared>, protocol: Protocol) {
     let mut patient = Patient {
         leaders: Leaders::new(&shared),
@@ -45,16 +48,17 @@ pub(crate) async fn write_patiently(shared: Rc<Shared>, protocol: Protocol) {
         sequences: BTreeMap::new(),
         may_come_late: false,
     };
-    // An id for each try: a first request that comes late does fence who has the id.
+    // Each attempt uses a new ID, because a delayed initial InitProducerId would fence the
+    // producer.
     for number in 0.. {
         patient.id = format!("patient-{number}");
-        if let Some((ErrorCode::None, producer)) = patient.ask_for_epoch().await {
+        if let Some((ErrorCode::None, producer)) = patient.init_producer_id().await {
             patient.producer = producer;
             break;
         }
-        shared.rest(20).await;
+        shared.sleep_up_to(20).await;
     }
-    while shared.is_troubled() {
+    while shared.in_fault_phase() {
         patient.transact().await;
         shared.keep_pace(10).await;
     }
@@ -68,11 +72,11 @@ impl Patient {
         for _ in 0..=self.shared.below(3) {
             let place = any_partition(&self.shared);
             if self.protocol == Protocol::V1 {
-                self.announce(place).await;
+                self.add_partition(place).await;
             }
             step.operations.push(Operation::Send(self.send(place).await));
         }
-        // Clients give a transaction up by a new epoch, too (KIP-360).
+        // Clients also abort a transaction by bumping the epoch (KIP-360).
         let is_dropped = self.shared.one_in(8);
         let commits = !is_dropped && !self.shared.one_in(5);
         step.commit = commits.then(tick);
@@ -80,7 +84,7 @@ impl Patient {
             self.end(commits).await;
         }
         if is_dropped || self.may_come_late {
-            self.producer = self.until("asks for an epoch", Self::ask_for_epoch).await;
+            self.producer = self.retry("asks for an epoch", Self::init_producer_id).await;
             self.sequences.clear();
             self.may_come_late = false;
         }
@@ -90,32 +94,32 @@ impl Patient {
             outcome.committed += u64::from(commits);
             outcome.aborted += u64::from(!commits);
         });
-        self.shared.keep(step);
+        self.shared.record_step(step);
     }
 
-    /// Asks until it is granted.
-    async fn until<T>(
+    /// Retries a request until it succeeds. Panics on a non-retriable error.
+    async fn retry<T>(
         &mut self,
         what: &str,
         ask: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
     ) -> T {
         loop {
-            self.shared.does(PROCESS, what);
+            self.shared.set_activity(PROCESS, what);
             match ask(self).await {
                 Some((ErrorCode::None, granted)) => return granted,
                 Some((error, _)) => assert!(
                     error.is_retriable() || error == ErrorCode::ConcurrentTransactions,
-                    "{:?} of {} {what}, and is refused for good: {error:?}",
+                    "{:?} of {} {what}, and gets a fatal error: {error:?}",
                     self.producer,
                     self.id
                 ),
                 None => self.may_come_late = true,
             }
-            self.shared.rest(15).await;
+            self.shared.sleep_up_to(15).await;
         }
     }
 
-    async fn ask_for_epoch(&mut self) -> Option<(ErrorCode, Producer)> {
+    async fn init_producer_id(&mut self) -> Option<(ErrorCode, Producer)> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
             transaction_timeout_ms: TIMEOUT_MS,
@@ -123,12 +127,13 @@ impl Patient {
             producer_epoch: Some(self.producer.epoch),
         };
         let peer = self.leaders.coordinator_of(TRANSACTION_KEY, &self.id).await?;
-        let told: InitProducerIdResponse = peer.ask(&request, 4).await?;
-        let producer = Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
-        Some((ErrorCode::from_code(told.error_code), producer))
+        let response: InitProducerIdResponse = peer.request(&request, 4).await?;
+        let producer =
+            Producer { id: ProducerId(response.producer_id), epoch: response.producer_epoch };
+        Some((ErrorCode::from_code(response.error_code), producer))
     }
 
-    async fn announce(&mut self, (topic, partition): Place) {
+    async fn add_partition(&mut self, (topic, partition): PartitionKey) {
         let joins = AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![partition] };
         let request = AddPartitionsToTxnRequest {
             transactional_id: self.id.clone(),
@@ -139,13 +144,13 @@ impl Patient {
         };
         let ask = async |me: &mut Self| {
             let peer = me.leaders.coordinator_of(TRANSACTION_KEY, &me.id).await?;
-            let told: AddPartitionsToTxnResponse = peer.ask(&request, 3).await?;
-            Some((ErrorCode::from_code(told.results[0].partitions[0].error_code), ()))
+            let response: AddPartitionsToTxnResponse = peer.request(&request, 3).await?;
+            Some((ErrorCode::from_code(response.results[0].partitions[0].error_code), ()))
         };
-        self.until(&format!("announces {topic}-{partition}"), ask).await;
+        self.retry(&format!("announces {topic}-{partition}"), ask).await;
     }
 
-    async fn send(&mut self, place: Place) -> Send {
+    async fn send(&mut self, place: PartitionKey) -> Send {
         let value = self.shared.next_value();
         let sequence = self.sequences.entry(place).or_default();
         let batch = batch_of(&self.shared.bytes_of(value), Some((self.producer, *sequence, true)));
@@ -162,7 +167,7 @@ impl Patient {
             told
         };
         let partition = name_of(place.0, place.1);
-        let offset = self.until(&format!("sends {value} to {partition}"), ask).await;
+        let offset = self.retry(&format!("sends {value} to {partition}"), ask).await;
         self.shared.count(|outcome| {
             outcome.sent += 1;
             outcome.acknowledged += 1;
@@ -180,11 +185,12 @@ impl Patient {
         let version = if self.protocol == Protocol::V2 { 5 } else { 3 };
         let ask = async |me: &mut Self| {
             let peer = me.leaders.coordinator_of(TRANSACTION_KEY, &me.id).await?;
-            let told: EndTxnResponse = peer.ask(&request, version).await?;
-            let next = Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
-            Some((ErrorCode::from_code(told.error_code), next))
+            let response: EndTxnResponse = peer.request(&request, version).await?;
+            let next =
+                Producer { id: ProducerId(response.producer_id), epoch: response.producer_epoch };
+            Some((ErrorCode::from_code(response.error_code), next))
         };
-        let next = self.until(if committed { "commits" } else { "aborts" }, ask).await;
+        let next = self.retry(if committed { "commits" } else { "aborts" }, ask).await;
         if self.protocol == Protocol::V2 {
             self.producer = next;
             self.sequences.clear();

@@ -1,4 +1,5 @@
-//! A client's connection: real frames over a simulated socket, made again after each loss.
+//! A client connection that sends real Kafka frames over a simulated socket, and reconnects after
+//! each failure.
 
 use crate::shared::{ADDRESS, Shared};
 use client::{Stream, receive_frame, within};
@@ -10,7 +11,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits, FetchPartition};
+use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition};
 use wire::header::{begin_request, finish_frame, read_response_header};
 use wire::messages::{
     Message, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
@@ -18,10 +19,10 @@ use wire::messages::{
 };
 use wire::produce;
 
-/// A client gives up an answer after so long.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(400);
+/// The request timeout of simulated clients.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Topics by name.
+/// The last Fetch version that identifies topics by name.
 pub(crate) const FETCH_VERSION: i16 = 12;
 
 struct Open {
@@ -38,16 +39,16 @@ pub(crate) struct Peer {
     correlation_id: i32,
 }
 
-/// What a fetch got of a partition.
+/// The result of a fetch for one partition.
 #[derive(Debug)]
-pub(crate) struct Got {
+pub(crate) struct FetchedRecords {
     pub(crate) partition: i32,
     pub(crate) error: ErrorCode,
-    /// Offsets and values, from the position on.
+    /// The offsets and values of the records from the fetch position on.
     pub(crate) records: Vec<(i64, u64)>,
-    /// Those with a key, tombstones too: offset, first byte of the key, value.
+    /// The records with a key, including tombstones: offset, first byte of the key, and value.
     pub(crate) keyed: Vec<(i64, u8, Option<u64>)>,
-    /// Where to go on.
+    /// The next fetch offset.
     pub(crate) next: i64,
     pub(crate) high_watermark: i64,
     pub(crate) last_stable: i64,
@@ -58,24 +59,24 @@ impl Peer {
         Self::at(shared, ADDRESS)
     }
 
-    /// The same, to another broker than the one.
+    /// Like `new`, for the broker at `address`.
     pub(crate) fn at(shared: &Rc<Shared>, address: SocketAddr) -> Self {
         Self { shared: Rc::clone(shared), address, open: None, correlation_id: 0 }
     }
 
-    /// Where it is.
+    /// The broker's address.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Ends the connection, if there is one.
+    /// Closes the connection if it is open.
     pub(crate) fn close(&mut self) {
         self.open = None;
     }
 
     async fn connect(&mut self) -> Option<()> {
         if self.open.is_none() {
-            let socket = within(PATIENCE, Socket::connect(self.address)).await?.ok()?;
+            let socket = within(REQUEST_TIMEOUT, Socket::connect(self.address)).await?.ok()?;
             let mut pool = ReceivePool::new(CHUNK_BYTES, 2);
             let buffer = ReceiveBuffer::new(&mut pool);
             let socket = Stream::plain(Rc::new(socket));
@@ -84,7 +85,7 @@ impl Peer {
         Some(())
     }
 
-    /// Sends a request without waiting for anything; false: the connection is gone.
+    /// Sends a request without waiting for the response. Returns false if the connection failed.
     pub(crate) async fn send(
         &mut self,
         key: ApiKey,
@@ -100,7 +101,8 @@ impl Peer {
         body(&mut out);
         finish_frame(&mut out, 0, 0);
         let open = self.open.as_mut().expect("connected above");
-        let sent = within(PATIENCE, open.socket.send(&mut vec![SharedBytes::copy_of(&out)])).await;
+        let sent =
+            within(REQUEST_TIMEOUT, open.socket.send(&mut vec![SharedBytes::copy_of(&out)])).await;
         let is_sent = matches!(sent, Some(Ok(())));
         if !is_sent {
             self.close();
@@ -108,53 +110,56 @@ impl Peer {
         is_sent
     }
 
-    /// A request and its answer's frame; `None`: lost, or not waited for.
+    /// Sends a request and returns the response frame, or `None` after a connection failure or
+    /// timeout.
     pub(crate) async fn exchange(
         &mut self,
         key: ApiKey,
         version: i16,
         body: impl FnOnce(&mut Vec<u8>),
     ) -> Option<SharedBytes> {
-        // Some have no patience: what they asked for may be under way for long.
-        let impatient = self.shared.is_troubled() && self.shared.one_in(40);
-        let patience = match impatient {
+        // Sometimes the client times out almost immediately, while its request may stay in flight
+        // for long.
+        let impatient = self.shared.in_fault_phase() && self.shared.one_in(40);
+        let timeout = match impatient {
             true => Duration::from_micros(self.shared.below(3_000)),
-            false => PATIENCE,
+            false => REQUEST_TIMEOUT,
         };
         if !self.send(key, version, body).await {
             self.shared.count(|outcome| outcome.lost_answers += 1);
             return None;
         }
         let number = self.correlation_id;
-        self.receive(patience, key, version, number).await
+        self.receive(timeout, key, version, number).await
     }
 
-    /// The next answer, which is to be that of this request; `None`: lost, or not waited for.
+    /// Receives the next response, which must have the correlation ID `number`. Returns `None`
+    /// after a connection failure or timeout.
     pub(crate) async fn receive(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         key: ApiKey,
         version: i16,
         number: i32,
     ) -> Option<SharedBytes> {
         let Open { socket, buffer, pool } = self.open.as_mut()?;
-        let received = within(patience, receive_frame(socket, buffer, pool)).await;
+        let received = within(timeout, receive_frame(socket, buffer, pool)).await;
         let Some(frame) = received.and_then(Result::ok) else {
             self.close();
             self.shared.count(|outcome| outcome.lost_answers += 1);
             return None;
         };
         let (id, _) = read_response_header(&frame, key, version).expect("well formed");
-        assert_eq!(id, number, "answers come in the order of their requests");
+        assert_eq!(id, number, "responses arrive in request order");
         Some(frame)
     }
 
-    /// The number of the request sent last.
-    pub(crate) fn last_number(&self) -> i32 {
+    /// The correlation ID of the last request.
+    pub(crate) fn last_correlation_id(&self) -> i32 {
         self.correlation_id
     }
 
-    pub(crate) async fn ask<Q: Message, A: Message>(
+    pub(crate) async fn request<Q: Message, A: Message>(
         &mut self,
         request: &Q,
         version: i16,
@@ -164,7 +169,7 @@ impl Peer {
         Some(A::decode(&mut body, version).expect("well formed"))
     }
 
-    /// How far a group is in a partition, as far as no transaction may still change that.
+    /// Fetches a group's committed offset for a partition, with `require_stable`.
     pub(crate) async fn committed(
         &mut self,
         group: &str,
@@ -182,15 +187,16 @@ impl Peer {
             require_stable: true,
             ..Default::default()
         };
-        let answer: OffsetFetchResponse = self.ask(&request, 7).await?;
-        if answer.error_code != 0 {
-            return Some((ErrorCode::from_code(answer.error_code), 0));
+        let response: OffsetFetchResponse = self.request(&request, 7).await?;
+        if response.error_code != 0 {
+            return Some((ErrorCode::from_code(response.error_code), 0));
         }
-        let found = &answer.topics[0].partitions[0];
+        let found = &response.topics[0].partitions[0];
         Some((ErrorCode::from_code(found.error_code), found.committed_offset.unwrap_or(0)))
     }
 
-    /// Commits how far a member of a group is in a partition; `None`: refused, or not known.
+    /// Commits a member's offset for a partition. Returns `None` if the commit failed or its
+    /// outcome is unknown.
     pub(crate) async fn commit(
         &mut self,
         (group, member_id, generation_id): (&str, &str, i32),
@@ -214,11 +220,11 @@ impl Peer {
             }],
             ..Default::default()
         };
-        let answer: OffsetCommitResponse = self.ask(&request, version).await?;
-        (answer.topics[0].partitions[0].error_code == 0).then_some(())
+        let response: OffsetCommitResponse = self.request(&request, version).await?;
+        (response.topics[0].partitions[0].error_code == 0).then_some(())
     }
 
-    /// What became of a batch, and where it is.
+    /// Produces a batch, and returns the error code and the base offset.
     pub(crate) async fn produce(
         &mut self,
         version: i16,
@@ -246,19 +252,20 @@ impl Peer {
         result
     }
 
-    /// The committed records of partitions of a topic from these offsets on, or all.
+    /// Fetches partitions of a topic from these offsets. `committed` selects `read_committed`
+    /// isolation.
     pub(crate) async fn fetch(
         &mut self,
         topic: &str,
         from: &[(i32, i64)],
         committed: bool,
         bytes: i32,
-    ) -> Option<Vec<Got>> {
+    ) -> Option<Vec<FetchedRecords>> {
         let wait_ms = self.shared.below(60) as i32;
         self.fetch_within(topic, from, committed, bytes, wait_ms).await
     }
 
-    /// The same, with a time that the broker may wait for records.
+    /// Like `fetch`, with an explicit `max_wait_ms`.
     pub(crate) async fn fetch_within(
         &mut self,
         topic: &str,
@@ -266,12 +273,13 @@ impl Peer {
         committed: bool,
         bytes: i32,
         max_wait_ms: i32,
-    ) -> Option<Vec<Got>> {
-        self.fetch_led(topic, None, from, committed, bytes, max_wait_ms).await
+    ) -> Option<Vec<FetchedRecords>> {
+        self.fetch_with_epoch(topic, None, from, committed, bytes, max_wait_ms).await
     }
 
-    /// The same, of a leader of this epoch: another one is to say so (KIP-320).
-    pub(crate) async fn fetch_led(
+    /// Like `fetch_within`, with the current leader epoch. A broker in another epoch must return an
+    /// error (KIP-320).
+    pub(crate) async fn fetch_with_epoch(
         &mut self,
         topic: &str,
         current_leader_epoch: Option<LeaderEpoch>,
@@ -279,9 +287,9 @@ impl Peer {
         committed: bool,
         bytes: i32,
         max_wait_ms: i32,
-    ) -> Option<Vec<Got>> {
+    ) -> Option<Vec<FetchedRecords>> {
         let asks = from.iter().map(|(partition, offset)| {
-            let ask = FetchAsk { partition: *partition, offset: *offset };
+            let ask = FetchPosition { partition: *partition, offset: *offset };
             let of_consumer = FetchPartition::of_consumer(TopicRef::Name(topic), ask, bytes);
             FetchPartition { current_leader_epoch, ..of_consumer }
         });
@@ -295,16 +303,16 @@ impl Peer {
         let body = |out: &mut Vec<u8>| {
             fetch::put_partitions_request(out, FETCH_VERSION, limits, None, asks);
         };
-        let frame = match max_wait_ms as u128 > PATIENCE.as_millis() {
+        let frame = match max_wait_ms as u128 > REQUEST_TIMEOUT.as_millis() {
             false => self.exchange(ApiKey::Fetch, FETCH_VERSION, body).await?,
-            // Who asks for so long a wait has the patience for it.
+            // A long poll extends the request timeout.
             true => {
                 if !self.send(ApiKey::Fetch, FETCH_VERSION, body).await {
                     return None;
                 }
-                let patience = Duration::from_millis(max_wait_ms as u64) + PATIENCE;
+                let timeout = Duration::from_millis(max_wait_ms as u64) + REQUEST_TIMEOUT;
                 let number = self.correlation_id;
-                self.receive(patience, ApiKey::Fetch, FETCH_VERSION, number).await?
+                self.receive(timeout, ApiKey::Fetch, FETCH_VERSION, number).await?
             }
         };
         let (_, body) =
@@ -312,19 +320,24 @@ impl Peer {
         let mut got = Vec::new();
         let error = fetch::read_response(body, FETCH_VERSION, |part| {
             let position = from.iter().find(|(partition, _)| *partition == part.partition);
-            got.push(got_of(&part, position.expect("asked for").1, committed));
+            got.push(decode_fetched(
+                &part,
+                position.expect("the partition was requested").1,
+                committed,
+            ));
         });
         assert_eq!(error.expect("well formed"), ErrorCode::None);
         Some(got)
     }
 }
 
-/// A batch of one record, sent without a producer id.
+/// A batch of one record without a producer ID.
 pub(crate) fn one_record(value: u64) -> Vec<u8> {
     batch_of(&value.to_be_bytes(), None)
 }
 
-/// A batch of one record: of a producer with that sequence, in a transaction or not; or of none.
+/// A batch of one record. `of` is the producer, its sequence number and whether the batch is
+/// transactional.
 pub(crate) fn batch_of(value: &[u8], of: Option<(Producer, i32, bool)>) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
     builder.begin(0);
@@ -335,9 +348,13 @@ pub(crate) fn batch_of(value: &[u8], of: Option<(Producer, i32, bool)>) -> Vec<u
     builder.finish(Compression::None).to_vec()
 }
 
-/// What a consumer makes of its part of an answer.
-pub(crate) fn got_of(part: &fetch::Fetched<'_>, position: i64, committed: bool) -> Got {
-    let mut got = Got {
+/// Decodes one partition of a Fetch response as a consumer would.
+pub(crate) fn decode_fetched(
+    part: &fetch::Fetched<'_>,
+    position: i64,
+    committed: bool,
+) -> FetchedRecords {
+    let mut got = FetchedRecords {
         partition: part.partition,
         error: part.error,
         records: Vec::new(),
@@ -353,9 +370,10 @@ pub(crate) fn got_of(part: &fetch::Fetched<'_>, position: i64, committed: bool) 
     let mut rest = part.records;
     while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
         rest = behind;
-        assert!(batch.crc_matches(), "a batch comes as it was stored");
+        assert!(batch.crc_matches(), "a fetched batch has a valid CRC");
         let last = batch.last_offset().0;
-        // As the Java client does it: from the first record of an aborted transaction to its marker.
+        // As in the Java client, a producer's batches are hidden from the first offset of its
+        // aborted transaction until the marker.
         while let Some(transaction) = aborted.first().filter(|a| a.first_offset <= last) {
             hidden.insert(transaction.producer_id);
             aborted.remove(0);

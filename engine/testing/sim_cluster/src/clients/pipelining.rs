@@ -1,66 +1,68 @@
-//! Clients that do not wait: many requests on their way on one connection, and answers that nobody reads.
+//! Clients that pipeline many requests on one connection, and clients that never read their
+//! responses.
 
-use crate::clients::peer::{PATIENCE, Peer, one_record};
-use crate::shared::{IN, PLAIN, Shared, TOPICS, is_for_now, name_of, tick};
+use crate::clients::peer::{Peer, REQUEST_TIMEOUT, one_record};
+use crate::shared::{IN, PLAIN, Shared, TOPICS, is_transient_error, name_of, tick};
 use model::{ErrorCode, TopicRef};
 use sim::history::{Operation, Outcome as Ended, Send, Step};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchLimits, FetchPosition};
 use wire::header::read_response_header;
 use wire::messages::{Message, MetadataRequest, MetadataResponse};
 use wire::produce;
 
 const VERSION: i16 = 9;
 const METADATA_VERSION: i16 = 9;
-const ON_THEIR_WAY_MAX: usize = 6;
+const IN_FLIGHT_MAX: usize = 6;
 
-/// What is on its way: a produce with the value for each partition, or a question between.
-enum Asked {
+/// A request in flight: a Produce with one value for each partition, or an interleaved Metadata
+/// request.
+enum InFlight {
     Produce { number: i32, values: Vec<(i32, u64)> },
     Metadata { number: i32 },
 }
 
-/// Sends to all partitions of a topic at once, several requests ahead of their answers, with others between.
+/// Pipelines Produce requests for all partitions of a topic, interleaved with Metadata requests.
 pub(crate) async fn send_ahead(shared: Rc<Shared>, process: u64, acks: i16) {
     let mut peer = Peer::new(&shared);
-    let mut asked: VecDeque<Asked> = VecDeque::new();
-    while shared.is_troubled() || !asked.is_empty() {
-        shared.does(process, "sends ahead");
-        let has_room = asked.len() < ON_THEIR_WAY_MAX && shared.is_troubled();
+    let mut in_flight: VecDeque<InFlight> = VecDeque::new();
+    while shared.in_fault_phase() || !in_flight.is_empty() {
+        shared.set_activity(process, "sends ahead");
+        let has_room = in_flight.len() < IN_FLIGHT_MAX && shared.in_fault_phase();
         let is_there = if has_room && !shared.one_in(3) {
-            send_next(&shared, &mut peer, &mut asked, acks).await
-        } else if let Some(oldest) = asked.pop_front() {
+            send_next(&shared, &mut peer, &mut in_flight, acks).await
+        } else if let Some(oldest) = in_flight.pop_front() {
             take(&shared, &mut peer, process, oldest).await
         } else {
             true
         };
         if !is_there {
-            // Nobody knows what became of these.
-            for lost in asked.drain(..) {
+            // The outcome of these requests is unknown.
+            for lost in in_flight.drain(..) {
                 keep(&shared, process, &lost, |_| None);
             }
-            shared.rest(10).await;
+            shared.sleep_up_to(10).await;
         }
-        if asked.is_empty() || shared.one_in(4) {
-            shared.rest(8).await;
+        if in_flight.is_empty() || shared.one_in(4) {
+            shared.sleep_up_to(8).await;
         }
     }
 }
 
-/// False: the connection is gone, and all that was on its way.
+/// Sends one request. Returns false if the connection failed, which loses all requests in flight.
 async fn send_next(
     shared: &Shared,
     peer: &mut Peer,
-    asked: &mut VecDeque<Asked>,
+    in_flight: &mut VecDeque<InFlight>,
     acks: i16,
 ) -> bool {
     if shared.one_in(5) {
         let request = MetadataRequest { topics: None, ..Default::default() };
         let body = |out: &mut Vec<u8>| request.encode(out, METADATA_VERSION);
         let is_sent = peer.send(ApiKey::Metadata, METADATA_VERSION, body).await;
-        asked.push_back(Asked::Metadata { number: peer.last_number() });
+        in_flight.push_back(InFlight::Metadata { number: peer.last_correlation_id() });
         return is_sent;
     }
     let mut values = Vec::new();
@@ -76,35 +78,36 @@ async fn send_next(
         produce::put_request(out, VERSION, acks, 1000, TopicRef::Name(PLAIN), parts);
     };
     let is_sent = peer.send(ApiKey::Produce, VERSION, body).await;
-    asked.push_back(Asked::Produce { number: peer.last_number(), values });
+    in_flight.push_back(InFlight::Produce { number: peer.last_correlation_id(), values });
     is_sent
 }
 
-async fn take(shared: &Shared, peer: &mut Peer, process: u64, oldest: Asked) -> bool {
+async fn take(shared: &Shared, peer: &mut Peer, process: u64, oldest: InFlight) -> bool {
     match &oldest {
-        Asked::Metadata { number } => {
-            let frame = peer.receive(PATIENCE, ApiKey::Metadata, METADATA_VERSION, *number).await;
+        InFlight::Metadata { number } => {
+            let frame =
+                peer.receive(REQUEST_TIMEOUT, ApiKey::Metadata, METADATA_VERSION, *number).await;
             let Some(frame) = frame else { return false };
             let header = read_response_header(&frame, ApiKey::Metadata, METADATA_VERSION);
             let (_, mut body) = header.expect("well formed");
             let told = MetadataResponse::decode(&mut body, METADATA_VERSION).expect("well formed");
             let is_ours = |name: &str| TOPICS.iter().any(|(topic, _)| *topic == name);
             let ours = told.topics.iter().filter(|t| t.name.as_deref().is_some_and(is_ours));
-            assert_eq!(ours.count(), TOPICS.len(), "the first topics are there");
+            assert_eq!(ours.count(), TOPICS.len(), "the initial topics exist");
             true
         }
-        Asked::Produce { number, .. } => {
-            let frame = peer.receive(PATIENCE, ApiKey::Produce, VERSION, *number).await;
+        InFlight::Produce { number, .. } => {
+            let frame = peer.receive(REQUEST_TIMEOUT, ApiKey::Produce, VERSION, *number).await;
             let mut results = Vec::new();
             if let Some(frame) = &frame {
                 let header = read_response_header(frame, ApiKey::Produce, VERSION);
                 let (_, body) = header.expect("well formed");
                 produce::read_response(body, VERSION, |_, partition, error, base| {
-                    assert!(error == ErrorCode::None || is_for_now(error), "{error:?}");
+                    assert!(error == ErrorCode::None || is_transient_error(error), "{error:?}");
                     results.push((partition, (error == ErrorCode::None).then_some(base)));
                 })
                 .expect("well formed");
-                assert_eq!(results.len(), TOPICS[2].1 as usize, "a result of each partition");
+                assert_eq!(results.len(), TOPICS[2].1 as usize, "each partition has a result");
             }
             keep(shared, process, &oldest, |partition| {
                 results.iter().find(|(of, _)| *of == partition)?.1
@@ -114,9 +117,10 @@ async fn take(shared: &Shared, peer: &mut Peer, process: u64, oldest: Asked) -> 
     }
 }
 
-/// Tells the history of a produce; `base_of` says where the record of a partition is, if that is known.
-fn keep(shared: &Shared, process: u64, asked: &Asked, base_of: impl Fn(i32) -> Option<i64>) {
-    let Asked::Produce { values, .. } = asked else { return };
+/// Records a Produce request in the history. `base_of` returns a partition's acknowledged offset,
+/// if there is one.
+fn keep(shared: &Shared, process: u64, asked: &InFlight, base_of: impl Fn(i32) -> Option<i64>) {
+    let InFlight::Produce { values, .. } = asked else { return };
     let mut operations = Vec::new();
     for (partition, value) in values {
         let offset = base_of(*partition);
@@ -130,17 +134,23 @@ fn keep(shared: &Shared, process: u64, asked: &Asked, base_of: impl Fn(i32) -> O
         }));
     }
     let end = Some(tick());
-    shared.keep(Step { process, outcome: Ended::Unknown, operations, end, ..Step::default() });
+    shared.record_step(Step {
+        process,
+        outcome: Ended::Unknown,
+        operations,
+        end,
+        ..Step::default()
+    });
 }
 
-/// Asks for much, reads nothing, and goes: nobody else is to notice.
-pub(crate) async fn ask_and_not_read(shared: Rc<Shared>, process: u64) {
+/// Sends many requests, reads no responses, and disconnects. This must not affect other clients.
+pub(crate) async fn send_without_reading(shared: Rc<Shared>, process: u64) {
     let mut peer = Peer::new(&shared);
-    while shared.is_troubled() {
-        shared.does(process, "does not read");
+    while shared.in_fault_phase() {
+        shared.set_activity(process, "does not read");
         for _ in 0..shared.below(40) {
-            let asks: Vec<FetchAsk> =
-                (0..TOPICS[0].1).map(|partition| FetchAsk { partition, offset: 0 }).collect();
+            let asks: Vec<FetchPosition> =
+                (0..TOPICS[0].1).map(|partition| FetchPosition { partition, offset: 0 }).collect();
             let limits = FetchLimits {
                 max_wait_ms: shared.below(100) as i32,
                 min_bytes: 1 << shared.below(20),
@@ -162,7 +172,7 @@ pub(crate) async fn ask_and_not_read(shared: Rc<Shared>, process: u64) {
                 break;
             }
         }
-        shared.rest(120).await;
+        shared.sleep_up_to(120).await;
         peer.close();
     }
 }

@@ -1,10 +1,12 @@
-//! Producers: idempotent ones, transactional ones in both of Kafka's protocols, and workers that make outputs from inputs
-//! and commit how far they are in the same transaction.
+//! Simulated producers: idempotent ones, transactional ones in both of Kafka's protocols, and
+//! consume-transform-produce workers that commit their offsets in the transaction.
 
 use crate::clients::peer::{Peer, one_record};
 use crate::clients::readers::seen;
 use crate::protocol::Protocol;
-use crate::shared::{IN, OUT, PLAIN, Phase, Shared, TOPICS, WORKERS, is_for_now, name_of, tick};
+use crate::shared::{
+    IN, OUT, PLAIN, Phase, Shared, TOPICS, WORKERS, is_transient_error, name_of, tick,
+};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use runtime::timer;
 use sim::history::{Operation, Outcome as Ended, Send, Step};
@@ -19,45 +21,46 @@ use wire::messages::{
 };
 
 const TIMEOUT_MS: i32 = 120;
-/// Batches of so few bytes that a worker gets some of them at a time.
+/// A small fetch size, so that a worker processes only a few batches per transaction.
 const WORK_BYTES: i32 = 700;
 
-/// Why a producer does not go on.
-enum Ends {
-    /// Another one has its id, or it was too slow: it begins anew.
+/// The reason why a producer stops.
+enum StopReason {
+    /// Another producer took its transactional ID, or its transaction timed out. It must
+    /// reinitialize.
     Fenced,
-    /// Its process has ended.
-    Gone,
+    /// The producer's process has crashed.
+    Crashed,
 }
 
-type Goes<T> = Result<T, Ends>;
+type ProducerResult<T> = Result<T, StopReason>;
 
 /// The state of one simulated producer.
 pub(crate) struct Client {
     shared: Rc<Shared>,
     peer: Peer,
     process: u64,
-    /// None: idempotent only.
+    /// The transactional ID, or `None` for a producer that is only idempotent.
     transactional_id: Option<String>,
     protocol: Protocol,
     producer: Producer,
     sequences: BTreeMap<(String, i32), i32>,
     step: Step,
-    /// A commit was asked for, and it is not known what became of it.
+    /// Set while a commit was requested and its outcome is unknown.
     in_doubt: bool,
 }
 
-/// What an answer's error means for who asked.
-fn meaning(error: ErrorCode) -> Option<Goes<()>> {
+/// Classifies an error code as success, a reason to stop, or `None` for a retry.
+fn classify_error(error: ErrorCode) -> Option<ProducerResult<()>> {
     match error {
         ErrorCode::None => Some(Ok(())),
         ErrorCode::ProducerFenced
         | ErrorCode::InvalidProducerEpoch
         | ErrorCode::InvalidTxnState
-        | ErrorCode::InvalidProducerIdMapping => Some(Err(Ends::Fenced)),
+        | ErrorCode::InvalidProducerIdMapping => Some(Err(StopReason::Fenced)),
         ErrorCode::ConcurrentTransactions | ErrorCode::UnstableOffsetCommit => None,
-        error if is_for_now(error) => None,
-        error => panic!("a client without fault is refused by {error:?}"),
+        error if is_transient_error(error) => None,
+        error => panic!("a correct client got {error:?}"),
     }
 }
 
@@ -82,65 +85,65 @@ impl Client {
     }
 
     fn id(&self) -> &str {
-        self.transactional_id.as_deref().expect("a transactional client has one")
+        self.transactional_id.as_deref().expect("the client is transactional")
     }
 
     fn is_v2(&self) -> bool {
         self.protocol == Protocol::V2
     }
 
-    /// Does a thing again until there is an answer that says something; rests between.
-    async fn until<T>(
+    /// Retries a request, with a backoff, until it succeeds or the producer must stop.
+    async fn retry<T>(
         &mut self,
         what: &str,
         ask: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
-    ) -> Goes<T> {
+    ) -> ProducerResult<T> {
         loop {
-            self.shared.does(self.process, what);
-            // A process may end between any two things that it does.
-            if self.shared.is_troubled() && self.shared.one_in(400) {
-                return Err(Ends::Gone);
+            self.shared.set_activity(self.process, what);
+            // The process may crash between any two requests.
+            if self.shared.in_fault_phase() && self.shared.one_in(400) {
+                return Err(StopReason::Crashed);
             }
             let answer = ask(self).await;
             if let Some((error, value)) = answer {
-                match meaning(error) {
+                match classify_error(error) {
                     Some(Ok(())) => return Ok(value),
-                    Some(Err(Ends::Fenced)) => {
+                    Some(Err(StopReason::Fenced)) => {
                         self.shared.count(|outcome| outcome.fenced += 1);
-                        return Err(Ends::Fenced);
+                        return Err(StopReason::Fenced);
                     }
                     Some(Err(ends)) => return Err(ends),
                     None => self.shared.count(|outcome| outcome.refused_for_now += 1),
                 }
             }
-            self.shared.rest(8).await;
+            self.shared.sleep_up_to(8).await;
         }
     }
 
-    async fn init(&mut self) -> Goes<()> {
-        let asked = InitProducerIdRequest {
+    async fn init(&mut self) -> ProducerResult<()> {
+        let request = InitProducerIdRequest {
             transactional_id: self.transactional_id.clone(),
             transaction_timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
         let ask = async |client: &mut Self| {
-            let answer: InitProducerIdResponse = client.peer.ask(&asked, 4).await?;
-            let id = ProducerId(answer.producer_id);
-            let producer = Producer { id, epoch: answer.producer_epoch };
-            Some((ErrorCode::from_code(answer.error_code), producer))
+            let response: InitProducerIdResponse = client.peer.request(&request, 4).await?;
+            let id = ProducerId(response.producer_id);
+            let producer = Producer { id, epoch: response.producer_epoch };
+            Some((ErrorCode::from_code(response.error_code), producer))
         };
-        self.producer = self.until("asks for its producer id", ask).await?;
+        self.producer = self.retry("asks for its producer id", ask).await?;
         self.sequences.clear();
         Ok(())
     }
 
-    /// Sends one record, again and again until it is there.
+    /// Sends one record, retrying until it is acknowledged.
     async fn send(
         &mut self,
         topic: &str,
         partition: i32,
         input: Option<(String, i64)>,
-    ) -> Goes<()> {
+    ) -> ProducerResult<()> {
         let value = self.shared.next_value();
         let sequence = self.sequences.entry((topic.to_owned(), partition)).or_default();
         let mut builder = BatchBuilder::default();
@@ -164,7 +167,7 @@ impl Client {
         let ask = async |client: &mut Self| {
             client.peer.produce(version, id.as_deref(), -1, (topic, partition), &batch).await
         };
-        let base = self.until("sends", ask).await?;
+        let base = self.retry("sends", ask).await?;
         let Some(Operation::Send(send)) = self.step.operations.last_mut() else {
             unreachable!("pushed above");
         };
@@ -173,13 +176,13 @@ impl Client {
         Ok(())
     }
 
-    /// Says that a partition joins the transaction, where that is to be said.
-    async fn announce(&mut self, topic: &str, partition: i32) -> Goes<()> {
+    /// Adds a partition to the transaction, if the protocol version requires that.
+    async fn add_partition(&mut self, topic: &str, partition: i32) -> ProducerResult<()> {
         if self.is_v2() || self.transactional_id.is_none() {
             return Ok(());
         }
         let joins = AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![partition] };
-        let asked = AddPartitionsToTxnRequest {
+        let request = AddPartitionsToTxnRequest {
             transactional_id: self.id().to_owned(),
             producer_id: self.producer.id.0,
             producer_epoch: self.producer.epoch,
@@ -187,16 +190,16 @@ impl Client {
             ..Default::default()
         };
         let ask = async |client: &mut Self| {
-            let answer: AddPartitionsToTxnResponse = client.peer.ask(&asked, 3).await?;
-            Some((ErrorCode::from_code(answer.results[0].partitions[0].error_code), ()))
+            let response: AddPartitionsToTxnResponse = client.peer.request(&request, 3).await?;
+            Some((ErrorCode::from_code(response.results[0].partitions[0].error_code), ()))
         };
-        self.until("announces a partition", ask).await
+        self.retry("announces a partition", ask).await
     }
 
-    async fn end(&mut self, commit: bool) -> Goes<()> {
+    async fn end(&mut self, commit: bool) -> ProducerResult<()> {
         self.step.commit = commit.then(tick);
         self.in_doubt = commit;
-        let asked = EndTxnRequest {
+        let request = EndTxnRequest {
             transactional_id: self.id().to_owned(),
             producer_id: self.producer.id.0,
             producer_epoch: self.producer.epoch,
@@ -204,12 +207,12 @@ impl Client {
         };
         let version = if self.is_v2() { 5 } else { 3 };
         let ask = async |client: &mut Self| {
-            let answer: EndTxnResponse = client.peer.ask(&asked, version).await?;
-            let id = ProducerId(answer.producer_id);
-            let next = Producer { id, epoch: answer.producer_epoch };
-            Some((ErrorCode::from_code(answer.error_code), next))
+            let response: EndTxnResponse = client.peer.request(&request, version).await?;
+            let id = ProducerId(response.producer_id);
+            let next = Producer { id, epoch: response.producer_epoch };
+            Some((ErrorCode::from_code(response.error_code), next))
         };
-        let next = self.until("ends its transaction", ask).await?;
+        let next = self.retry("ends its transaction", ask).await?;
         if self.is_v2() {
             self.producer = next;
             self.sequences.clear();
@@ -218,7 +221,7 @@ impl Client {
         Ok(())
     }
 
-    /// Tells the history what was done since the last time.
+    /// Records the operations since the last call in the history.
     fn finish_step(&mut self, outcome: Option<Ended>) {
         let step = std::mem::take(&mut self.step);
         let in_doubt = std::mem::take(&mut self.in_doubt);
@@ -238,27 +241,34 @@ impl Client {
             Ended::Unknown => counts.unknown += 1,
         });
         let end = Some(tick());
-        self.shared.keep(Step { process: self.process, transactional, outcome, end, ..step });
+        self.shared.record_step(Step {
+            process: self.process,
+            transactional,
+            outcome,
+            end,
+            ..step
+        });
     }
 
-    /// Produces until nothing goes wrong any more. One of two with the same id rests then.
+    /// Produces until the fault phase ends.
     pub(crate) async fn produce_on(mut self) {
-        while self.shared.is_troubled() {
+        while self.shared.in_fault_phase() {
             let ended = self.produce_until_fenced().await;
             self.finish_step(None);
             match ended {
                 Ok(()) => break,
-                Err(Ends::Gone) => self.peer.close(),
-                // Else two of one transactional id would do nothing but fence each other.
-                Err(Ends::Fenced) => self.shared.rest(100).await,
+                Err(StopReason::Crashed) => self.peer.close(),
+                // Without a pause, two producers with the same transactional ID would only fence
+                // each other.
+                Err(StopReason::Fenced) => self.shared.sleep_up_to(100).await,
             }
         }
         self.finish_step(None);
     }
 
-    async fn produce_until_fenced(&mut self) -> Goes<()> {
+    async fn produce_until_fenced(&mut self) -> ProducerResult<()> {
         self.init().await?;
-        while self.shared.is_troubled() {
+        while self.shared.in_fault_phase() {
             self.step.start = Some(tick());
             let mut announced = Vec::new();
             for _ in 0..=self.shared.below(4) {
@@ -266,12 +276,13 @@ impl Client {
                     Some(_) => TOPICS[self.shared.below(2) as usize],
                     None => TOPICS[2],
                 };
-                // Outputs have inputs: this one writes inputs, or to where there are none.
+                // Every record in `OUT` must derive from an input, so this producer writes to `IN`
+                // or `PLAIN`.
                 let topic = if topic == OUT { PLAIN } else { topic };
                 let partition = self.shared.below(partitions.min(2) as u64) as i32;
                 if !announced.contains(&(topic, partition)) {
                     announced.push((topic, partition));
-                    self.announce(topic, partition).await?;
+                    self.add_partition(topic, partition).await?;
                 }
                 self.send(topic, partition, None).await?;
             }
@@ -281,51 +292,51 @@ impl Client {
             } else {
                 self.finish_step(None);
             }
-            self.shared.rest(6).await;
+            self.shared.sleep_up_to(6).await;
         }
         Ok(())
     }
 
-    /// Makes outputs from the inputs of a partition, until all of them have one. Who `rests` does so only while things
-    /// go wrong.
+    /// Transforms the records of an input partition until each has an output. With `rests`, the
+    /// worker stops when the fault phase ends.
     pub(crate) async fn work_on(mut self, input: i32, rests: bool) {
         loop {
             let ended = self.work_until_fenced(input, rests).await;
             self.finish_step(None);
             match ended {
                 Ok(()) => return,
-                Err(Ends::Gone) => self.peer.close(),
-                Err(Ends::Fenced) => self.shared.rest(100).await,
+                Err(StopReason::Crashed) => self.peer.close(),
+                Err(StopReason::Fenced) => self.shared.sleep_up_to(100).await,
             }
         }
     }
 
-    async fn work_until_fenced(&mut self, input: i32, rests: bool) -> Goes<()> {
-        let is_over = |shared: &Shared| rests && !shared.is_troubled();
+    async fn work_until_fenced(&mut self, input: i32, rests: bool) -> ProducerResult<()> {
+        let is_over = |shared: &Shared| rests && !shared.in_fault_phase();
         if is_over(&self.shared) {
             return Ok(());
         }
         self.init().await?;
         while !is_over(&self.shared) {
             let from = self.committed(input).await?;
-            self.shared.does(self.process, format!("looks for work from {from}"));
+            self.shared.set_activity(self.process, format!("looks for work from {from}"));
             let drains = self.shared.phase.get() == Phase::Draining;
             let Some(mut got) = self.peer.fetch(IN, &[(input, from)], true, WORK_BYTES).await
             else {
-                self.shared.rest(10).await;
+                self.shared.sleep_up_to(10).await;
                 continue;
             };
             let got = got.remove(0);
             if got.error != ErrorCode::None {
-                assert!(is_for_now(got.error), "{:?}", got.error);
-                self.shared.rest(10).await;
+                assert!(is_transient_error(got.error), "{:?}", got.error);
+                self.shared.sleep_up_to(10).await;
                 continue;
             }
             if got.next == from {
                 if drains && from == got.high_watermark {
                     return Ok(());
                 }
-                self.shared.rest(10).await;
+                self.shared.sleep_up_to(10).await;
                 continue;
             }
             self.step.start = Some(tick());
@@ -338,45 +349,45 @@ impl Client {
                 let partition = (offset % i64::from(TOPICS[1].1)) as i32;
                 if !announced.contains(&partition) {
                     announced.push(partition);
-                    self.announce(OUT, partition).await?;
+                    self.add_partition(OUT, partition).await?;
                 }
                 self.send(OUT, partition, Some((name_of(IN, input), *offset))).await?;
             }
             self.commit_offset(input, got.next).await?;
-            let commit = !(self.shared.is_troubled() && self.shared.one_in(8));
+            let commit = !(self.shared.in_fault_phase() && self.shared.one_in(8));
             self.end(commit).await?;
-            self.shared.rest(6).await;
+            self.shared.sleep_up_to(6).await;
         }
         Ok(())
     }
 
-    /// How far the group is in an input partition.
-    async fn committed(&mut self, input: i32) -> Goes<i64> {
+    /// The group's committed offset for an input partition.
+    async fn committed(&mut self, input: i32) -> ProducerResult<i64> {
         let ask = async |client: &mut Self| client.peer.committed(WORKERS, IN, input).await;
-        self.until("asks where its group is", ask).await
+        self.retry("asks where its group is", ask).await
     }
 
-    async fn commit_offset(&mut self, input: i32, offset: i64) -> Goes<()> {
+    async fn commit_offset(&mut self, input: i32, offset: i64) -> ProducerResult<()> {
         let (producer_id, producer_epoch) = (self.producer.id.0, self.producer.epoch);
         if !self.is_v2() {
-            let asked = AddOffsetsToTxnRequest {
+            let request = AddOffsetsToTxnRequest {
                 transactional_id: self.id().to_owned(),
                 producer_id,
                 producer_epoch,
                 group_id: WORKERS.to_owned(),
             };
             let ask = async |client: &mut Self| {
-                let answer: AddOffsetsToTxnResponse = client.peer.ask(&asked, 3).await?;
-                Some((ErrorCode::from_code(answer.error_code), ()))
+                let response: AddOffsetsToTxnResponse = client.peer.request(&request, 3).await?;
+                Some((ErrorCode::from_code(response.error_code), ()))
             };
-            self.until("announces offsets", ask).await?;
+            self.retry("announces offsets", ask).await?;
         }
         let partition = TxnOffsetCommitPartition {
             partition_index: input,
             committed_offset: offset,
             ..Default::default()
         };
-        let asked = TxnOffsetCommitRequest {
+        let request = TxnOffsetCommitRequest {
             transactional_id: self.id().to_owned(),
             group_id: WORKERS.to_owned(),
             producer_id,
@@ -386,21 +397,21 @@ impl Client {
         };
         let version = if self.is_v2() { 5 } else { 3 };
         let ask = async |client: &mut Self| {
-            let answer: TxnOffsetCommitResponse = client.peer.ask(&asked, version).await?;
-            Some((ErrorCode::from_code(answer.topics[0].partitions[0].error_code), ()))
+            let response: TxnOffsetCommitResponse = client.peer.request(&request, version).await?;
+            Some((ErrorCode::from_code(response.topics[0].partitions[0].error_code), ()))
         };
-        self.until("commits offsets", ask).await
+        self.retry("commits offsets", ask).await
     }
 }
 
-/// Sends without a producer id, each record once: what is acknowledged is there.
+/// Produces without a producer ID and without retries. Every acknowledged record must survive.
 pub(crate) async fn send_plainly(shared: Rc<Shared>, process: u64, acks: i16) {
     let mut peer = Peer::new(&shared);
-    while shared.is_troubled() {
+    while shared.in_fault_phase() {
         let value = shared.next_value();
         let partition = shared.below(TOPICS[2].1 as u64) as i32;
         let batch = one_record(value);
-        shared.does(process, "sends plainly");
+        shared.set_activity(process, "sends plainly");
         let answer = peer.produce(9, None, acks, (PLAIN, partition), &batch).await;
         let acknowledged = answer.filter(|(error, _)| *error == ErrorCode::None);
         shared.count(|outcome| {
@@ -415,7 +426,7 @@ pub(crate) async fn send_plainly(shared: Rc<Shared>, process: u64, acks: i16) {
             input: None,
         };
         let operations = vec![Operation::Send(send)];
-        shared.keep(Step { process, operations, end: Some(tick()), ..Step::default() });
+        shared.record_step(Step { process, operations, end: Some(tick()), ..Step::default() });
         timer::sleep(Duration::from_micros(shared.below(8_000))).await;
     }
 }

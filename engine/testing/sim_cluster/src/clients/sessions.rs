@@ -1,8 +1,9 @@
-//! Readers in incremental fetch sessions (KIP-227): only what has changed is asked and told, and nothing is missed.
+//! Consumers that use incremental fetch sessions (KIP-227). Requests and responses carry only
+//! changes, and no record may be missed.
 
-use crate::clients::peer::{FETCH_VERSION, Got, PATIENCE, Peer, got_of};
+use crate::clients::peer::{FETCH_VERSION, FetchedRecords, Peer, REQUEST_TIMEOUT, decode_fetched};
 use crate::clients::readers::seen;
-use crate::shared::{Phase, Shared, is_for_now, tick};
+use crate::shared::{Phase, Shared, is_transient_error, tick};
 use model::ErrorCode;
 use sim::history::{Operation, Outcome as Ended, Step};
 use std::collections::BTreeMap;
@@ -15,34 +16,35 @@ use wire::messages::{
 };
 use wire::primitives::{Reader, put_count, put_no_tags, put_string};
 
-/// The first offset that is not there yet.
+/// The ListOffsets timestamp for the latest offset.
 const LATEST: i64 = -1;
 
-/// What the broker and this reader agree on.
+/// The client's side of a fetch session.
 #[derive(Default)]
 struct Session {
     id: i32,
     epoch: i32,
-    /// Positions as the broker knows them.
-    told: BTreeMap<i32, i64>,
+    /// The fetch offsets that the broker's session holds.
+    sent_offsets: BTreeMap<i32, i64>,
 }
 
-/// Reads all partitions of a topic in sessions, from their beginnings to their ends, as long as somebody writes.
+/// Consumes all partitions of a topic in fetch sessions from offset 0, until the producers have
+/// stopped and it reaches the end.
 pub(crate) async fn read_in_sessions(shared: Rc<Shared>, process: u64, topic: (&str, i32)) {
     let mut peer = Peer::new(&shared);
     let mut session = Session::default();
     let mut positions: BTreeMap<i32, i64> = (0..topic.1).map(|partition| (partition, 0)).collect();
     loop {
         let phase = shared.phase.get();
-        shared.does(process, format!("reads {} in a session from {positions:?}", topic.0));
-        if phase == Phase::Troubled && shared.one_in(100) {
+        shared.set_activity(process, format!("reads {} in a session from {positions:?}", topic.0));
+        if phase == Phase::Faults && shared.one_in(100) {
             session = Session::default();
         }
         match fetch_next(&shared, &mut peer, &mut session, topic.0, &positions).await {
             Some(got) => keep(&shared, process, topic.0, &mut positions, &got),
             None => {
                 session = Session::default();
-                shared.rest(20).await;
+                shared.sleep_up_to(20).await;
             }
         }
         if phase == Phase::Reading {
@@ -51,7 +53,7 @@ pub(crate) async fn read_in_sessions(shared: Rc<Shared>, process: u64, topic: (&
                 return;
             }
         }
-        shared.rest(10).await;
+        shared.sleep_up_to(10).await;
     }
 }
 
@@ -60,11 +62,11 @@ fn keep(
     process: u64,
     topic: &str,
     positions: &mut BTreeMap<i32, i64>,
-    got: &[Got],
+    got: &[FetchedRecords],
 ) {
     for got in got {
         if got.error != ErrorCode::None {
-            assert!(is_for_now(got.error), "{topic}: {:?}", got.error);
+            assert!(is_transient_error(got.error), "{topic}: {:?}", got.error);
             continue;
         }
         positions.insert(got.partition, got.next);
@@ -75,19 +77,24 @@ fn keep(
         shared.count(|outcome| outcome.polled += records.len() as u64);
         let poll = Operation::Poll { records, uncommitted: false, at: Some(tick()) };
         let operations = vec![poll];
-        shared.keep(Step { process, outcome: Ended::Committed, operations, ..Step::default() });
+        shared.record_step(Step {
+            process,
+            outcome: Ended::Committed,
+            operations,
+            ..Step::default()
+        });
     }
 }
 
-/// What a session's next fetch tells; `None`: the session is over.
+/// Sends the session's next fetch. Returns `None` if the session has ended.
 async fn fetch_next(
     shared: &Shared,
     peer: &mut Peer,
     session: &mut Session,
     topic: &str,
     positions: &BTreeMap<i32, i64>,
-) -> Option<Vec<Got>> {
-    let is_new = |(partition, at): &(&i32, &i64)| session.told.get(partition) != Some(at);
+) -> Option<Vec<FetchedRecords>> {
+    let is_new = |(partition, at): &(&i32, &i64)| session.sent_offsets.get(partition) != Some(at);
     let changed: Vec<(i32, i64)> =
         positions.iter().filter(is_new).map(|(partition, at)| (*partition, *at)).collect();
     let wait_ms = shared.below(60) as i32;
@@ -96,32 +103,32 @@ async fn fetch_next(
     if !peer.send(ApiKey::Fetch, FETCH_VERSION, body).await {
         return None;
     }
-    let number = peer.last_number();
-    let frame = peer.receive(PATIENCE, ApiKey::Fetch, FETCH_VERSION, number).await?;
+    let number = peer.last_correlation_id();
+    let frame = peer.receive(REQUEST_TIMEOUT, ApiKey::Fetch, FETCH_VERSION, number).await?;
     let (_, body) = read_response_header(&frame, ApiKey::Fetch, FETCH_VERSION).expect("as sent");
-    let told = session_of(body);
+    let session_id = session_of(body);
     let mut got = Vec::new();
     let error = fetch::read_response(body, FETCH_VERSION, |part| {
         let position = positions.get(&part.partition).expect("a partition of the session");
-        got.push(got_of(&part, *position, true));
+        got.push(decode_fetched(&part, *position, true));
     });
     match error.expect("well formed") {
         ErrorCode::None => {}
         ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch => return None,
         error => panic!("a session's fetch is refused: {error:?}"),
     }
-    assert!(session.id == 0 || told == session.id, "the answer is of this session");
-    session.id = told;
-    session.told.extend(changed);
+    assert!(session.id == 0 || session_id == session.id, "the response is for this session");
+    session.id = session_id;
+    session.sent_offsets.extend(changed);
     session.epoch += 1;
-    if told == 0 {
-        // None was made: each is a full one.
+    if session_id == 0 {
+        // The broker created no session, so the next request is a full fetch.
         *session = Session::default();
     }
     Some(got)
 }
 
-/// The session's number, behind throttle time and error.
+/// Reads the session ID, which follows the throttle time and the error code.
 fn session_of(mut body: Reader<'_>) -> i32 {
     let number = (|| {
         body.i32()?;
@@ -142,7 +149,7 @@ fn put_request(
     for number in [wait_ms, 1, 1 << 20] {
         out.extend_from_slice(&number.to_be_bytes());
     }
-    // Only what is committed.
+    // The isolation level is `read_committed`.
     out.push(1);
     out.extend_from_slice(&id.to_be_bytes());
     out.extend_from_slice(&epoch.to_be_bytes());
@@ -166,7 +173,7 @@ fn put_request(
     put_no_tags(out, true);
 }
 
-/// Where each partition ends for readers of what is committed.
+/// The last stable offset of each partition.
 pub(crate) async fn ends_of(
     peer: &mut Peer,
     (topic, partitions): (&str, i32),
@@ -179,7 +186,7 @@ pub(crate) async fn ends_of(
     let partitions = (0..partitions).map(asked).collect();
     let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
     let request = ListOffsetsRequest { isolation_level: 1, topics, ..Default::default() };
-    let answer: ListOffsetsResponse = peer.ask(&request, 5).await?;
-    let found = answer.topics[0].partitions.iter();
+    let response: ListOffsetsResponse = peer.request(&request, 5).await?;
+    let found = response.topics[0].partitions.iter();
     found.map(|p| (p.error_code == 0).then_some((p.partition_index, p.offset))).collect()
 }

@@ -1,8 +1,9 @@
-//! Members of a share group: what they have done with a record stays done, nothing is given too often, in the end every
-//! record was given to somebody, and what they rejected is in the dead letter queue, and nothing that they accepted.
+//! Members of a share group. They check that an accepted or rejected record is not delivered again,
+//! that the delivery limit holds, and that every record is eventually delivered. Rejected records
+//! must be in the dead letter queue, and accepted ones must not.
 
-use crate::clients::peer::{Got, Peer};
-use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_for_now, tick};
+use crate::clients::peer::{FetchedRecords, Peer};
+use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_transient_error, tick};
 use model::{ErrorCode, RecordBatch, TopicId};
 use runtime::timer;
 use sim::history::FinalRead;
@@ -30,40 +31,42 @@ const REJECT: i8 = 3;
 /// The group's dead letter queue.
 const DEAD_LETTERS: &str = "dlq.plain";
 
-/// A partition of the one topic, and an offset.
-type Place = (i32, i64);
+/// A partition of the group's only topic, and an offset.
+type RecordPosition = (i32, i64);
 
-/// What the group's members know together.
+/// The state that the group's members share for checking.
 #[derive(Default)]
 pub(crate) struct Queue {
-    /// Values that somebody was given.
-    given: RefCell<BTreeMap<Place, u64>>,
-    /// What is done with, since when its member knows, and what it said.
-    done: RefCell<BTreeMap<Place, (u64, i8)>>,
-    /// Up to where everything is done with, once it is.
+    /// The values of the delivered records.
+    delivered: RefCell<BTreeMap<RecordPosition, u64>>,
+    /// The accepted and rejected records, each with the time of the confirmation and the
+    /// acknowledgement type.
+    done: RefCell<BTreeMap<RecordPosition, (u64, i8)>>,
+    /// The end offset of each partition, set once the group has no lag.
     ends: RefCell<BTreeMap<i32, i64>>,
-    /// Values in the dead letter queue.
+    /// The values in the dead letter queue.
     letters: RefCell<BTreeSet<u64>>,
 }
 
 impl Queue {
-    /// Compares with what is in the topic.
+    /// Compares the deliveries with the final contents of the topic and the dead letter queue.
     ///
     /// # Panics
-    /// A record was never given, or another one was in its place.
+    /// A record was never delivered, was delivered with another value, or is wrongly in or missing
+    /// from the dead letter queue.
     pub(crate) fn check(&self, finals: &[FinalRead]) {
-        let (given, ends) = (self.given.borrow(), self.ends.borrow());
+        let (given, ends) = (self.delivered.borrow(), self.ends.borrow());
         for (partition, end) in &*ends {
             let name = crate::shared::name_of(PLAIN, *partition);
             let read = finals.iter().find(|read| read.partition == name).expect("all are read");
             for (offset, value) in read.records.iter().filter(|(offset, _)| offset < end) {
                 let found = given.get(&(*partition, *offset));
-                assert_eq!(found, Some(value), "{name} at {offset}: what its group was given");
+                assert_eq!(found, Some(value), "{name} at {offset}: the delivered value differs");
             }
         }
         for (place, (_, said)) in &*self.done.borrow() {
             let is_there = self.letters.borrow().contains(&given[place]);
-            assert_eq!(is_there, *said == REJECT, "{place:?} is a dead letter, as its member said");
+            assert_eq!(is_there, *said == REJECT, "{place:?} is a dead letter exactly if rejected");
         }
     }
 }
@@ -78,14 +81,14 @@ struct Member {
     session_epoch: i32,
     topic: TopicId,
     assigned: Vec<i32>,
-    /// Partitions that the session has.
+    /// The partitions in the share session.
     fetched: Vec<i32>,
-    /// To be said with the next fetch.
-    said: Vec<(i32, AcknowledgementBatch)>,
+    /// The acknowledgements to send with the next request.
+    pending_acks: Vec<(i32, AcknowledgementBatch)>,
 }
 
-/// Lets the group begin with what was there before it, and have a dead letter queue.
-pub(crate) async fn begin_with_all(shared: &Rc<Shared>, peer: &mut Peer) {
+/// Configures the group to start at the earliest offset and to use a dead letter queue.
+pub(crate) async fn configure_group(shared: &Rc<Shared>, peer: &mut Peer) {
     let settings = [
         ("share.auto.offset.reset", "earliest"),
         ("errors.deadletterqueue.topic.name", DEAD_LETTERS),
@@ -104,20 +107,20 @@ pub(crate) async fn begin_with_all(shared: &Rc<Shared>, peer: &mut Peer) {
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     loop {
-        let answer: Option<IncrementalAlterConfigsResponse> = peer.ask(&request, 1).await;
-        if answer.is_some_and(|answer| answer.responses[0].error_code == 0) {
+        let response: Option<IncrementalAlterConfigsResponse> = peer.request(&request, 1).await;
+        if response.is_some_and(|answer| answer.responses[0].error_code == 0) {
             return;
         }
-        shared.rest(20).await;
+        shared.sleep_up_to(20).await;
     }
 }
 
-/// Reads the dead letter queue, which is there once there was a letter.
+/// Reads the dead letter queue, whose topic exists only after the first dead letter.
 pub(crate) async fn read_letters(shared: Rc<Shared>, queue: Rc<Queue>) {
     let (mut peer, mut position) = (Peer::new(&shared), 0);
     loop {
         let got = peer.fetch(DEAD_LETTERS, &[(0, position)], false, 1 << 20).await;
-        match got.as_deref().and_then(<[Got]>::first) {
+        match got.as_deref().and_then(<[FetchedRecords]>::first) {
             Some(got) if got.error == ErrorCode::UnknownTopicOrPartition => return,
             Some(got) if got.error == ErrorCode::None => {
                 queue.letters.borrow_mut().extend(got.records.iter().map(|(_, value)| *value));
@@ -126,12 +129,12 @@ pub(crate) async fn read_letters(shared: Rc<Shared>, queue: Rc<Queue>) {
                     return;
                 }
             }
-            _ => shared.rest(20).await,
+            _ => shared.sleep_up_to(20).await,
         }
     }
 }
 
-/// Works on records until all are done with.
+/// Runs a member until the group has processed all records.
 pub(crate) async fn work_on(shared: Rc<Shared>, queue: Rc<Queue>, process: u64) {
     let peer = Peer::new(&shared);
     let mut member = Member {
@@ -145,36 +148,36 @@ pub(crate) async fn work_on(shared: Rc<Shared>, queue: Rc<Queue>, process: u64) 
         topic: TopicId::ZERO,
         assigned: Vec::new(),
         fetched: Vec::new(),
-        said: Vec::new(),
+        pending_acks: Vec::new(),
     };
-    member.begin_anew();
+    member.restart();
     loop {
         let phase = member.shared.phase.get();
-        if phase == Phase::Troubled && member.shared.one_in(40) {
-            // Its process ends, and another begins.
+        if phase == Phase::Faults && member.shared.one_in(40) {
+            // Simulate a restart of the client process.
             member.peer.close();
-            member.begin_anew();
-            member.shared.rest(100).await;
+            member.restart();
+            member.shared.sleep_up_to(100).await;
         }
-        if member.beat().await.is_none() || member.fetch().await.is_none() {
-            member.shared.rest(20).await;
+        if member.heartbeat().await.is_none() || member.fetch().await.is_none() {
+            member.shared.sleep_up_to(20).await;
         }
         if phase == Phase::Reading && member.all_is_done().await == Some(true) {
             return;
         }
-        member.shared.rest(10).await;
+        member.shared.sleep_up_to(10).await;
     }
 }
 
 impl Member {
-    fn begin_anew(&mut self) {
+    fn restart(&mut self) {
         self.id = format!("sharer-{}-{}", self.process, self.shared.next_value());
         (self.epoch, self.session_epoch) = (0, 0);
         self.assigned.clear();
     }
 
-    async fn beat(&mut self) -> Option<()> {
-        self.shared.does(self.process, "is in a share group");
+    async fn heartbeat(&mut self) -> Option<()> {
+        self.shared.set_activity(self.process, "is in a share group");
         let joins = self.epoch == 0;
         let request = ShareGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
@@ -183,10 +186,10 @@ impl Member {
             rack_id: None,
             subscribed_topic_names: joins.then(|| vec![PLAIN.to_owned()]),
         };
-        let answer: ShareGroupHeartbeatResponse = self.peer.ask(&request, 1).await?;
-        match ErrorCode::from_code(answer.error_code) {
+        let response: ShareGroupHeartbeatResponse = self.peer.request(&request, 1).await?;
+        match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {}
-            // Silent for too long, or its joining was never written down.
+            // The session timed out, or the join was never persisted.
             ErrorCode::UnknownMemberId
             | ErrorCode::FencedMemberEpoch
             | ErrorCode::GroupIdNotFound => {
@@ -194,13 +197,13 @@ impl Member {
                 return None;
             }
             error => {
-                assert!(is_for_now(error), "{error:?}");
+                assert!(is_transient_error(error), "{error:?}");
                 return None;
             }
         }
-        self.epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
-            // There is one topic, or none.
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
+            // The assignment has at most one topic.
             self.assigned.clear();
             for topic in assignment.topic_partitions {
                 (self.topic, self.assigned) = (topic.topic_id, topic.partitions);
@@ -209,11 +212,11 @@ impl Member {
         Some(())
     }
 
-    /// Partitions that are to be fetched from, and what is said of records, also of others.
+    /// The partitions for a request: those in `fetched`, and any with pending acknowledgements.
     fn topics(&mut self, fetched: &[i32]) -> Vec<ShareFetchTopic> {
         let mut partitions: BTreeMap<i32, Vec<AcknowledgementBatch>> =
             fetched.iter().map(|index| (*index, Vec::new())).collect();
-        for (index, batch) in std::mem::take(&mut self.said) {
+        for (index, batch) in std::mem::take(&mut self.pending_acks) {
             partitions.entry(index).or_default().push(batch);
         }
         let partition = |(partition_index, acknowledgement_batches)| ShareFetchPartition {
@@ -226,22 +229,23 @@ impl Member {
 
     async fn fetch(&mut self) -> Option<()> {
         if self.session_epoch == 0 {
-            // What it was given before is not its own any more.
-            self.said.clear();
+            // A new session does not own the records that the old one acquired.
+            self.pending_acks.clear();
             self.fetched.clear();
             if self.assigned.is_empty() {
                 timer::sleep(Duration::from_millis(20)).await;
                 return Some(());
             }
         }
-        let said = self.said.clone();
+        let said = self.pending_acks.clone();
         let assigned = self.assigned.clone();
-        // Whoever is spoken of is fetched from once more, and forgotten with the next request.
-        let is_spoken_of = |index: &i32| said.iter().any(|(partition, _)| partition == index);
+        // A partition with pending acknowledgements is fetched once more, and forgotten in the next
+        // request.
+        let has_acks = |index: &i32| said.iter().any(|(partition, _)| partition == index);
         let gone: Vec<i32> = self
             .fetched
             .iter()
-            .filter(|index| !assigned.contains(index) && !is_spoken_of(index))
+            .filter(|index| !assigned.contains(index) && !has_acks(index))
             .copied()
             .collect();
         let forgotten = TopicIdPartitions { topic_id: self.topic, partitions: gone };
@@ -260,34 +264,39 @@ impl Member {
         };
         self.fetched = request.topics[0].partitions.iter().map(|one| one.partition_index).collect();
         let began = tick();
-        let Some(answer) = self.peer.ask::<_, ShareFetchResponse>(&request, 2).await else {
-            // With its connection the session is over.
+        let Some(answer) = self.peer.request::<_, ShareFetchResponse>(&request, 2).await else {
+            // The session ends with its connection.
             self.session_epoch = 0;
             return None;
         };
         if answer.error_code != 0 {
             let error = ErrorCode::from_code(answer.error_code);
-            assert!(is_for_now(error), "a share fetch is refused: {error:?}");
+            assert!(is_transient_error(error), "a share fetch is refused: {error:?}");
             self.session_epoch = 0;
             return None;
         }
         self.session_epoch += 1;
         for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
-            self.on_said(partition.partition_index, partition.acknowledge_error_code, &said);
+            self.on_acknowledged(
+                partition.partition_index,
+                partition.acknowledge_error_code,
+                &said,
+            );
             let error = ErrorCode::from_code(partition.error_code);
-            // The state of the group may not be known yet.
-            let may_be = error == ErrorCode::None || is_for_now(error);
+            // The broker may not have loaded the group's state yet.
+            let may_be = error == ErrorCode::None || is_transient_error(error);
             assert!(may_be || error == ErrorCode::GroupIdNotFound, "{error:?}");
-            self.on_given(began, partition);
+            self.on_acquired(began, partition);
         }
-        if !self.said.is_empty() && self.shared.one_in(3) {
+        if !self.pending_acks.is_empty() && self.shared.one_in(3) {
             self.acknowledge().await?;
         }
         Some(())
     }
 
-    /// What was said of a partition's records is safe, or does not count.
-    fn on_said(&self, index: i32, error: i16, said: &[(i32, AcknowledgementBatch)]) {
+    /// Records a partition's acknowledgements as durable, unless the broker returned an error for
+    /// them.
+    fn on_acknowledged(&self, index: i32, error: i16, said: &[(i32, AcknowledgementBatch)]) {
         let mut done = self.queue.done.borrow_mut();
         for (_, batch) in said.iter().filter(|(partition, _)| *partition == index && error == 0) {
             if batch.acknowledge_types != [RELEASE] {
@@ -299,7 +308,7 @@ impl Member {
         }
     }
 
-    fn on_given(&mut self, began: u64, partition: &ShareFetchPartitionResponse) {
+    fn on_acquired(&mut self, began: u64, partition: &ShareFetchPartitionResponse) {
         let index = partition.partition_index;
         let values = values_of(&partition.records);
         for AcquiredRecords { first_offset, last_offset, delivery_count } in
@@ -311,19 +320,22 @@ impl Member {
                 let done = self.queue.done.borrow().get(&place).copied();
                 assert!(
                     done.is_none_or(|(since, _)| since > began),
-                    "{place:?} was done with, and is given to {}",
+                    "{place:?} was acknowledged, but is redelivered to {}",
                     self.id
                 );
                 let value = values.get(&offset).unwrap_or_else(|| {
-                    let told = &partition.acquired_records;
-                    panic!("{place:?} has no record: {told:?} of {values:?}")
+                    let acquired = &partition.acquired_records;
+                    panic!("{place:?} has no record: {acquired:?} of {values:?}")
                 });
-                let before = self.queue.given.borrow_mut().insert(place, *value);
-                assert!(before.is_none_or(|before| before == *value), "{place:?} is another");
+                let before = self.queue.delivered.borrow_mut().insert(place, *value);
+                assert!(
+                    before.is_none_or(|before| before == *value),
+                    "{place:?} changed its value"
+                );
             }
             let said = match self.shared.below(20) {
-                // It keeps them, and says nothing.
-                0 if self.shared.is_troubled() => continue,
+                // The member keeps the records without acknowledging them.
+                0 if self.shared.in_fault_phase() => continue,
                 1 => RELEASE,
                 2 => REJECT,
                 _ => ACCEPT,
@@ -333,12 +345,12 @@ impl Member {
                 last_offset: *last_offset,
                 acknowledge_types: vec![said],
             };
-            self.said.push((index, batch));
+            self.pending_acks.push((index, batch));
         }
     }
 
     async fn acknowledge(&mut self) -> Option<()> {
-        let said = self.said.clone();
+        let said = self.pending_acks.clone();
         let request = ShareAcknowledgeRequest {
             group_id: Some(GROUP.to_owned()),
             member_id: Some(self.id.clone()),
@@ -346,25 +358,25 @@ impl Member {
             topics: self.topics(&[]),
             ..Default::default()
         };
-        let answer = self.peer.ask::<_, ShareAcknowledgeResponse>(&request, 2).await;
+        let answer = self.peer.request::<_, ShareAcknowledgeResponse>(&request, 2).await;
         let Some(answer) = answer.filter(|answer| answer.error_code == 0) else {
             self.session_epoch = 0;
             return None;
         };
         self.session_epoch += 1;
         for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
-            self.on_said(partition.partition_index, partition.error_code, &said);
+            self.on_acknowledged(partition.partition_index, partition.error_code, &said);
         }
         Some(())
     }
 
-    /// Whether nothing is left to be done, as the broker tells it.
+    /// Whether the broker reports a lag of 0 for all partitions.
     async fn all_is_done(&mut self) -> Option<bool> {
         let group = ShareOffsetsGroup { group_id: GROUP.to_owned(), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
-        let answer: DescribeShareGroupOffsetsResponse = self.peer.ask(&request, 1).await?;
+        let response: DescribeShareGroupOffsetsResponse = self.peer.request(&request, 1).await?;
         let ends = crate::clients::sessions::ends_of(&mut self.peer, TOPICS[2]).await?;
-        let partitions = &answer.groups.first()?.topics.first()?.partitions;
+        let partitions = &response.groups.first()?.topics.first()?.partitions;
         let is_done = partitions.len() == ends.len() && partitions.iter().all(|p| p.lag == 0);
         if is_done {
             self.queue.ends.borrow_mut().extend(ends);
@@ -373,12 +385,12 @@ impl Member {
     }
 }
 
-/// Values by offset.
+/// Decodes the record values, by offset.
 fn values_of(mut records: &[u8]) -> BTreeMap<i64, u64> {
     let (mut values, mut scratch) = (BTreeMap::new(), Vec::new());
     while let Ok((batch, rest)) = RecordBatch::split_first(records) {
         records = rest;
-        assert!(batch.crc_matches(), "a batch comes as it was stored");
+        assert!(batch.crc_matches(), "a fetched batch has a valid CRC");
         if batch.is_control() {
             continue;
         }

@@ -1,5 +1,6 @@
-//! Replicated logs that forget. Each replica does that for itself, and whoever leads in the end has all that is not to be
-//! forgotten, and nothing that was aborted.
+//! Replicated topics with compaction, retention or DeleteRecords. Each replica removes records
+//! independently. The final leader must have every record that may not be removed, and return no
+//! aborted record.
 
 use crate::clients::leaders::Leaders;
 use crate::shape::Kind;
@@ -14,12 +15,13 @@ const KEYS: u64 = 6;
 /// A record's key, and its value unless it is a tombstone.
 type Entry = (u8, Option<u64>);
 
-/// A topic of one partition, and what its producer knows.
+/// A topic with one partition, and the record of its producer's writes.
 pub(crate) struct ShortLog {
     kind: Kind,
-    /// By offset, and whether it is committed for sure. Nothing of transactions that were aborted.
+    /// The written records by offset, each with whether its commit is certain. Aborted records are
+    /// omitted.
     written: RefCell<BTreeMap<i64, (Entry, bool)>>,
-    /// Records below this were asked to be deleted.
+    /// The highest offset in any DeleteRecords request.
     trimmed_to: Cell<i64>,
 }
 
@@ -39,26 +41,26 @@ impl ShortLog {
 
     pub(crate) fn topic(&self) -> &'static str {
         match self.kind {
-            Kind::Table => "table",
-            Kind::Window => "window",
+            Kind::Compacted => "table",
+            Kind::Retention => "window",
             Kind::Trimmed => "trimmed",
         }
     }
 
-    /// Writes in transactions while things go wrong. It is one of the `senders`.
+    /// Writes transactions until the fault phase ends. This counts as one of the `senders`.
     pub(crate) async fn write(self: Rc<Self>, shared: Rc<Shared>) {
         let (mut leaders, mut producer) = (Leaders::new(&shared), None);
-        while shared.is_troubled() || producer.is_none() {
+        while shared.in_fault_phase() || producer.is_none() {
             producer = match producer {
                 Some(producer) => self.transact(&shared, &mut leaders, producer).await,
                 None => leaders.init(self.topic()).await,
             };
-            shared.rest(60).await;
+            shared.sleep_up_to(60).await;
         }
         shared.senders.set(shared.senders.get() - 1);
     }
 
-    /// One transaction. `None`: the producer is fenced.
+    /// Runs one transaction. Returns `None` if the producer is fenced.
     async fn transact(
         &self,
         shared: &Shared,
@@ -87,19 +89,23 @@ impl ShortLog {
         next
     }
 
-    /// Reads all from whoever leads, once nobody writes any more.
+    /// Reads the whole log from the current leader and checks it, after the producer has stopped.
     pub(crate) async fn check(&self, shared: &Shared, leaders: &mut Leaders) {
         let topic = self.topic();
         let (start, found) = loop {
             if let Some(read) = self.read(shared, leaders).await {
                 break read;
             }
-            shared.rest(20).await;
+            shared.sleep_up_to(20).await;
         };
         let written = self.written.borrow();
         for (offset, entry) in &found {
             let there = written.get(offset).map(|(entry, _)| entry);
-            assert_eq!(there, Some(entry), "{topic}: what is at {offset} was not committed there");
+            assert_eq!(
+                there,
+                Some(entry),
+                "{topic}: the record at {offset} was not committed there"
+            );
         }
         let committed = written.iter().filter(|(_, (_, is_sure))| *is_sure);
         let mut gone = 0;
@@ -108,22 +114,23 @@ impl ShortLog {
             let is_replaced = written.range(offset + 1..).any(|(_, ((its, _), _))| its == key);
             let is_left = found.range(..offset).any(|(_, (its, _))| its == key);
             let may_go = match self.kind {
-                Kind::Window => *offset < start,
+                Kind::Retention => *offset < start,
                 Kind::Trimmed => *offset < start.min(self.trimmed_to.get()),
-                Kind::Table => value.is_none() && !is_left || is_replaced,
+                Kind::Compacted => value.is_none() && !is_left || is_replaced,
             };
             assert!(may_go, "{topic}: {offset} is gone, of {written:?}, and there are {found:?}");
         }
-        if self.kind == Kind::Table {
+        if self.kind == Kind::Compacted {
             (0..KEYS as u8).for_each(|key| check_key(key, &written, &found));
         }
         shared.count(|outcome| match self.kind {
-            Kind::Table => outcome.compacted += gone,
-            Kind::Window | Kind::Trimmed => outcome.expired += gone,
+            Kind::Compacted => outcome.compacted += gone,
+            Kind::Retention | Kind::Trimmed => outcome.expired += gone,
         });
     }
 
-    /// Where the log starts, and what is committed in it. `None`: try again.
+    /// Reads the log start offset and the committed records. Returns `None` if the caller must
+    /// retry.
     async fn read(
         &self,
         shared: &Shared,
@@ -133,7 +140,7 @@ impl ShortLog {
         let (start, end) = (leaders.start_of(topic, 0).await, leaders.end_of(topic, 0).await);
         let (mut found, mut position) = (BTreeMap::new(), start);
         while position < end {
-            shared.does(0, format!("reads all of {topic} from {position} to {end}"));
+            shared.set_activity(0, format!("reads all of {topic} from {position} to {end}"));
             let got = leaders.fetch_while_there(topic, position).await?;
             found.extend(got.keyed.iter().map(|(offset, key, value)| (*offset, (*key, *value))));
             position = got.next;
@@ -142,7 +149,8 @@ impl ShortLog {
     }
 }
 
-/// A key has the value that it was given last for sure, or one that it may have been given since.
+/// Checks that a key has its last certainly committed value, or a later value whose commit is
+/// uncertain.
 fn check_key(key: u8, written: &BTreeMap<i64, (Entry, bool)>, found: &BTreeMap<i64, Entry>) {
     let has = found.values().rev().find(|(its, _)| *its == key).and_then(|(_, value)| *value);
     for ((_, value), is_sure) in written.values().rev().filter(|((its, _), _)| *its == key) {
@@ -151,5 +159,5 @@ fn check_key(key: u8, written: &BTreeMap<i64, (Entry, bool)>, found: &BTreeMap<i
         }
         assert!(!is_sure, "key {key} is {has:?} after {written:?}, and there are {found:?}");
     }
-    assert_eq!(has, None, "key {key} was never given that");
+    assert_eq!(has, None, "key {key} has a value that was never written");
 }

@@ -1,4 +1,5 @@
-//! The clients of a replicated cluster: producers of each kind, a group that commits, and readers.
+//! The clients of a replicated cluster: producers of each kind, a group that commits offsets, and
+//! consumers.
 
 use crate::clients::administrator::Administrator;
 use crate::clients::leaders::{GROUP_KEY, Leaders, address_of};
@@ -13,17 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-/// Topics: name, partitions, copies, `min.insync.replicas`.
+/// The topics: name, partitions, replication factor and `min.insync.replicas`.
 pub(crate) const TOPICS: [(&str, i32, usize, i32); 2] = [("wide", 3, 3, 2), ("moving", 2, 2, 1)];
 pub(crate) const OFFSETS_PARTITIONS: i32 = 2;
 
-/// Who decides about the cluster.
+/// The kind of controller that a run uses.
 #[derive(Clone)]
 pub(crate) enum Controllers {
-    /// A model of Apache Kafka's, on a machine of its own.
+    /// A model of Apache Kafka's controller, on a separate machine.
     Model(Node),
-    /// The brokers themselves; the machine has an operator.
-    Own(Rc<Administrator>),
+    /// Weir's controllers on combined nodes. The separate machine runs this administrator.
+    Combined(Rc<Administrator>),
 }
 
 fn keep_send(shared: &Shared, process: u64, name: String, value: u64, offset: Option<i64>) {
@@ -34,7 +35,7 @@ fn keep_send(shared: &Shared, process: u64, name: String, value: u64, offset: Op
     let acknowledged = offset.is_some();
     let send = Send { partition: name, value, offset, acknowledged, input: None };
     let operations = vec![Operation::Send(send)];
-    shared.keep(Step { process, operations, end: Some(tick()), ..Step::default() });
+    shared.record_step(Step { process, operations, end: Some(tick()), ..Step::default() });
 }
 
 pub(crate) fn any_partition(shared: &Shared) -> (&'static str, i32) {
@@ -42,15 +43,15 @@ pub(crate) fn any_partition(shared: &Shared) -> (&'static str, i32) {
     (topic, shared.below(partitions as u64) as i32)
 }
 
-/// Sends each record once, and gives it up if there is no answer.
+/// A producer that sends each record once, without retries.
 pub(crate) async fn write(shared: Rc<Shared>, process: u64, acks: i16) {
     let mut leaders = Leaders::new(&shared);
-    while shared.is_troubled() {
+    while shared.in_fault_phase() {
         let (topic, partition) = any_partition(&shared);
         let value = shared.next_value();
-        shared.does(process, format!("writes {value} to {topic}-{partition}"));
+        shared.set_activity(process, format!("writes {value} to {topic}-{partition}"));
         let batch = batch_of(&shared.bytes_of(value), None);
-        // What only a leader has may be lost with it.
+        // A record that only the leader has may be lost, so only acks=all counts as acknowledged.
         let base = leaders.produce(topic, partition, acks, &batch).await.filter(|_| acks == -1);
         keep_send(&shared, process, name_of(topic, partition), value, base);
         shared.keep_pace(8).await;
@@ -58,31 +59,31 @@ pub(crate) async fn write(shared: Rc<Shared>, process: u64, acks: i16) {
     shared.senders.set(shared.senders.get() - 1);
 }
 
-/// An idempotent producer: each record until it is there, and then the next.
+/// An idempotent producer that retries each record until it is acknowledged.
 pub(crate) async fn write_in_order(shared: Rc<Shared>, process: u64) {
     let mut leaders = Leaders::new(&shared);
     let request = InitProducerIdRequest { transaction_timeout_ms: 1000, ..Default::default() };
     let producer = loop {
-        let told: Option<InitProducerIdResponse> = leaders.any().ask(&request, 4).await;
-        match told.filter(|told| told.error_code == 0) {
+        let response: Option<InitProducerIdResponse> = leaders.any().request(&request, 4).await;
+        match response.filter(|told| told.error_code == 0) {
             Some(told) => {
                 break Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
             }
-            None => shared.rest(20).await,
+            None => shared.sleep_up_to(20).await,
         }
     };
     let mut sequences: BTreeMap<(&str, i32), i32> = BTreeMap::new();
-    while shared.is_troubled() {
+    while shared.in_fault_phase() {
         let (topic, partition) = any_partition(&shared);
         let value = shared.next_value();
         let sequence = sequences.entry((topic, partition)).or_default();
         let batch = batch_of(&shared.bytes_of(value), Some((producer, *sequence, false)));
         *sequence += 1;
         let base = loop {
-            shared.does(process, format!("has {value} written to {topic}-{partition}"));
+            shared.set_activity(process, format!("has {value} written to {topic}-{partition}"));
             match leaders.produce(topic, partition, -1, &batch).await {
                 Some(base) => break base,
-                None => shared.rest(20).await,
+                None => shared.sleep_up_to(20).await,
             }
         };
         keep_send(&shared, process, name_of(topic, partition), value, Some(base));
@@ -91,14 +92,14 @@ pub(crate) async fn write_in_order(shared: Rc<Shared>, process: u64) {
     shared.senders.set(shared.senders.get() - 1);
 }
 
-/// Writes to several partitions at a time, all or nothing (KIP-890).
+/// A transactional producer (KIP-890) that writes to several partitions atomically.
 pub(crate) async fn write_in_transactions(shared: Rc<Shared>, process: u64) {
     let mut leaders = Leaders::new(&shared);
     let id = format!("t-{process}");
-    while shared.is_troubled() {
+    while shared.in_fault_phase() {
         let Some(mut producer) = leaders.init(&id).await else { continue };
         let mut is_fenced = false;
-        while !is_fenced && shared.is_troubled() {
+        while !is_fenced && shared.in_fault_phase() {
             let mut step =
                 Step { process, transactional: true, start: Some(tick()), ..Step::default() };
             let mut sequences: BTreeMap<(&str, i32), i32> = BTreeMap::new();
@@ -139,7 +140,7 @@ pub(crate) async fn write_in_transactions(shared: Rc<Shared>, process: u64) {
                 Ended::Unknown => outcome.unknown += 1,
             });
             step.end = Some(tick());
-            shared.keep(step);
+            shared.record_step(step);
             shared.keep_pace(10).await;
         }
     }
@@ -149,17 +150,18 @@ pub(crate) async fn write_in_transactions(shared: Rc<Shared>, process: u64) {
 const GROUP: &str = "looks";
 const PLACE: (&str, i32) = (TOPICS[0].0, 0);
 
-/// What a group knows of its commits.
+/// The commits of a group, as far as its client knows them.
 #[derive(Default)]
 pub(crate) struct Commits {
-    /// The last one that was answered.
+    /// The last acknowledged offset.
     committed: Cell<i64>,
-    /// What was sent on a connection that broke may come late, as it may to Apache Kafka.
+    /// The unacknowledged offsets. A commit sent on a failed connection may arrive late, as in
+    /// Apache Kafka.
     late: RefCell<BTreeSet<i64>>,
 }
 
 impl Commits {
-    /// Once nobody commits any more, whoever has the group tells that.
+    /// Checks the offset that the current coordinator returns after all commits have ended.
     pub(crate) async fn check(&self, shared: &Shared, leaders: &mut Leaders) {
         let committed = self.committed.get();
         if committed == 0 {
@@ -176,35 +178,35 @@ impl Commits {
                     "{committed} was committed last, and is {found} in the end"
                 );
             }
-            shared.rest(20).await;
+            shared.sleep_up_to(20).await;
         }
     }
 }
 
-/// Commits how far a group is, further each time: what was committed never goes back, whoever has the group. Who had it
-/// before, and has not heard that it went, may tell less, as Apache Kafka's brokers do.
-pub(crate) async fn commit_and_look(
+/// Commits increasing offsets and reads them back. The committed offset must never decrease, even
+/// if the coordinator changes. As in Apache Kafka, a stale coordinator may return an older offset.
+pub(crate) async fn commit_and_verify(
     shared: Rc<Shared>,
     process: u64,
     controllers: Controllers,
     commits: Rc<Commits>,
 ) {
-    // As Java hashes a string.
+    // The hash is Java's `String.hashCode`.
     let hash = GROUP.bytes().fold(0i32, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
     let partition = hash.checked_abs().unwrap_or(0) % OFFSETS_PARTITIONS;
     let coordinator = || match &controllers {
         Controllers::Model(node) => {
             node.controller.borrow().leader_of("__consumer_offsets", partition)
         }
-        // An operator knows later who it is.
-        Controllers::Own(_) => None,
+        // The administrator's view of the leaders is delayed, so it cannot be used here.
+        Controllers::Combined(_) => None,
     };
     let (mut leaders, Commits { committed, late }) = (Leaders::new(&shared), &*commits);
     for next in 1.. {
-        if !shared.is_troubled() {
+        if !shared.in_fault_phase() {
             break;
         }
-        shared.does(process, format!("commits {next}"));
+        shared.set_activity(process, format!("commits {next}"));
         if let Some(peer) = leaders.coordinator_of(GROUP_KEY, GROUP).await
             && peer.commit((GROUP, "", -1), PLACE, next, 8).await.is_some()
         {
@@ -231,7 +233,7 @@ pub(crate) async fn commit_and_look(
     shared.senders.set(shared.senders.get() - 1);
 }
 
-/// Reads a topic as it grows, and to its end.
+/// Consumes a topic while it grows, and finally to its end.
 pub(crate) async fn read(shared: Rc<Shared>, process: u64, topic: &'static str, partitions: i32) {
     let mut leaders = Leaders::new(&shared);
     let mut positions = vec![0; partitions as usize];
@@ -240,10 +242,10 @@ pub(crate) async fn read(shared: Rc<Shared>, process: u64, topic: &'static str, 
         let mut is_at_end = true;
         for partition in 0..partitions {
             let position = &mut positions[partition as usize];
-            shared.does(process, format!("reads {topic}-{partition} from {position}"));
+            shared.set_activity(process, format!("reads {topic}-{partition} from {position}"));
             let Some(got) = leaders.fetch(topic, partition, *position).await else {
                 is_at_end = false;
-                shared.rest(20).await;
+                shared.sleep_up_to(20).await;
                 continue;
             };
             *position = got.next;
@@ -253,16 +255,16 @@ pub(crate) async fn read(shared: Rc<Shared>, process: u64, topic: &'static str, 
                 shared.count(|outcome| outcome.polled += records.len() as u64);
                 let poll = Operation::Poll { records, uncommitted: true, at: Some(tick()) };
                 let (operations, outcome) = (vec![poll], Ended::Committed);
-                shared.keep(Step { process, outcome, operations, ..Step::default() });
+                shared.record_step(Step { process, outcome, operations, ..Step::default() });
             }
         }
         if drains && is_at_end {
             break;
         }
         // The final read has a deadline, so it must not run at the pace of a slow workload.
-        if drains { shared.rest(10).await } else { shared.keep_pace(10).await }
+        if drains { shared.sleep_up_to(10).await } else { shared.keep_pace(10).await }
     }
-    shared.does(process, format!("has read all of {topic}"));
+    shared.set_activity(process, format!("has read all of {topic}"));
     shared.others.set(shared.others.get() - 1);
 }
 
@@ -273,19 +275,20 @@ pub(crate) async fn read_whole(
     known: Option<usize>,
 ) -> Vec<(i64, u64)> {
     let (mut records, mut position) = (Vec::new(), 0);
-    // Behind what is known there may be what is not committed yet: whoever leads alone tells no end then.
+    // With a known record count the end offset is not requested. Uncommitted records may follow,
+    // and a leader that is alone in the ISR then reports no end offset.
     let end = match known {
         Some(_) => i64::MAX,
         None => leaders.end_of(topic, partition).await,
     };
     while position < end && known.is_none_or(|known| records.len() < known) {
-        shared.does(0, format!("reads all of {topic}-{partition} from {position}"));
+        shared.set_activity(0, format!("reads all of {topic}-{partition} from {position}"));
         match leaders.fetch_as(topic, partition, position, true).await {
             Some(got) => {
                 records.extend(&got.records);
                 position = got.next;
             }
-            None => shared.rest(20).await,
+            None => shared.sleep_up_to(20).await,
         }
     }
     records

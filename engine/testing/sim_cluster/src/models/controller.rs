@@ -1,8 +1,9 @@
-//! A model of the controllers of a cluster: which brokers live, who leads, who is in sync. It decides as Apache Kafka's do.
+//! A model of the controller quorum. It decides broker liveness, leaders and the ISR as Apache
+//! Kafka's controller does.
 
 use metadata::cluster::Cluster;
 use metadata::features::{METADATA_VERSION, SHARE_GROUPS};
-use metadata::image::{NOBODY, PartitionImage};
+use metadata::image::{NO_LEADER, PartitionImage};
 use model::record_batch::stored_prefix;
 use model::{
     BatchBuilder, BrokerId, Compression, ErrorCode, LeaderEpoch, Offset, PartitionIndex,
@@ -21,7 +22,7 @@ use wire::metadata_records::{
     UNASSIGNED,
 };
 
-/// A broker that is silent for so long is fenced.
+/// A broker is fenced after this time without a heartbeat.
 pub(crate) const SESSION_MS: u64 = 400;
 
 /// The broker of `kafka_follower`, which is never elected.
@@ -29,31 +30,32 @@ pub(crate) const FOLLOWER: BrokerId = BrokerId(9);
 
 const IN_SYNC_MIN: &str = "min.insync.replicas";
 
-/// Which partition: its topic's id, and its index.
+/// A topic ID and a partition index.
 type Key = (TopicId, i32);
 
 /// A model of Apache Kafka's controller: broker liveness, leader election and ISR changes.
 #[derive(Default)]
 pub(crate) struct Controller {
-    /// The log: where each batch ends, and its bytes.
+    /// The metadata log: the end offset and the bytes of each batch.
     pub(crate) log: Vec<(i64, Vec<u8>)>,
     pub(crate) cluster: Cluster,
-    /// When each broker was heard last, and in which incarnation.
-    heard: BTreeMap<BrokerId, (u64, TopicId)>,
-    /// The data directories of each broker.
+    /// The time of each broker's last heartbeat or registration, and its incarnation ID.
+    last_contact: BTreeMap<BrokerId, (u64, TopicId)>,
+    /// The log directory IDs of each broker.
     directories: BTreeMap<BrokerId, Vec<TopicId>>,
-    /// Where partitions are to move to.
+    /// The target replicas of the reassignments in progress.
     moves: BTreeMap<Key, Vec<BrokerId>>,
-    /// Who left while too few were in sync, and so has all that is committed (KIP-966).
+    /// The eligible leader replicas (KIP-966). They left the ISR when it fell below
+    /// `min.insync.replicas`, so they have all committed records.
     eligible: BTreeMap<Key, BTreeSet<BrokerId>>,
     next_producer_id: i64,
     topics_made: u8,
-    /// What the last registration has named.
+    /// The `previous_broker_epoch` of the last registration request.
     pub(crate) previous_epoch: i64,
 }
 
 impl Controller {
-    /// A cluster without brokers and topics.
+    /// Creates a cluster without brokers or topics.
     pub(crate) fn new() -> Self {
         let mut controller = Self::default();
         controller.set_feature(METADATA_VERSION, 27);
@@ -82,7 +84,7 @@ impl Controller {
             if let MetadataRecord::PartitionChangeRecord(change) = &record {
                 self.note_eligible(change);
             }
-            self.cluster.apply(record).expect("what the model writes fits");
+            self.cluster.apply(record).expect("the model writes valid records");
         }
         let mut bytes = builder.finish(Compression::None).to_vec();
         let (batch, _) = RecordBatch::split_first(&bytes).expect("built just now");
@@ -91,7 +93,7 @@ impl Controller {
         self.log.push((base + count, bytes));
     }
 
-    /// Before a change holds.
+    /// Updates the eligible leader replicas. This must be called before the change is applied.
     fn note_eligible(&mut self, change: &PartitionChangeRecord) {
         let Some(in_sync) = &change.isr else { return };
         let topic = &self.cluster.topics[&change.topic_id];
@@ -105,8 +107,9 @@ impl Controller {
         eligible.retain(|id| is_short && *id != FOLLOWER && !in_sync.contains(&id.0));
     }
 
-    /// A broker may have lost records. Where it was the last in sync, one that is eligible takes its place.
-    fn distrust(&mut self, id: BrokerId) {
+    /// Handles an unclean restart, in which a broker may have lost records. Where it was the last
+    /// ISR member, an eligible leader replica replaces it.
+    fn on_unclean_restart(&mut self, id: BrokerId) {
         let mut records = Vec::new();
         for (key, eligible) in &self.eligible {
             let Some(partition) = self.partition(*key).filter(|one| *one.in_sync == [id]) else {
@@ -122,8 +125,8 @@ impl Controller {
         self.eligible.values_mut().for_each(|eligible| _ = eligible.remove(&id));
     }
 
-    /// Whether a replica is in sync, or may come to lead as if it were.
-    fn is_counted_on(&self, key: Key, partition: &PartitionImage, id: BrokerId) -> bool {
+    /// Whether a replica is in the ISR or is an eligible leader replica.
+    fn is_isr_or_elr(&self, key: Key, partition: &PartitionImage, id: BrokerId) -> bool {
         partition.in_sync.contains(&id)
             || self.eligible.get(&key).is_some_and(|all| all.contains(&id))
     }
@@ -132,26 +135,26 @@ impl Controller {
         self.cluster.brokers.get(&id).is_some_and(|broker| !broker.is_fenced && !broker.is_stopping)
     }
 
-    /// Makes a topic, each partition on so many brokers, the first of them another one each time. False: it is there.
+    /// Creates a topic with round-robin replica placement. Returns false if it already exists.
     pub(crate) fn create(
         &mut self,
         name: &str,
         partitions: i32,
-        copies: usize,
+        replication_factor: usize,
         in_sync_min: i32,
     ) -> bool {
         let brokers = self.cluster.brokers.keys().filter(|id| **id != FOLLOWER);
         let brokers: Vec<i32> = brokers.map(|id| id.0).collect();
-        self.create_on(&brokers, name, partitions, copies, in_sync_min)
+        self.create_on(&brokers, name, partitions, replication_factor, in_sync_min)
     }
 
-    /// The same, on these brokers.
+    /// Like `create`, on these brokers.
     pub(crate) fn create_on(
         &mut self,
         brokers: &[i32],
         name: &str,
         partitions: i32,
-        copies: usize,
+        replication_factor: usize,
         in_sync_min: i32,
     ) -> bool {
         if self.cluster.topics.values().any(|topic| topic.name == name) {
@@ -164,7 +167,7 @@ impl Controller {
         let only_directory = |id: &i32| self.directories[&BrokerId(*id)][0];
         for partition_id in 0..partitions {
             let place = |copy: usize| brokers[(partition_id as usize + copy) % brokers.len()];
-            let replicas: Vec<i32> = (0..copies).map(place).collect();
+            let replicas: Vec<i32> = (0..replication_factor).map(place).collect();
             records.push(MetadataRecord::PartitionRecord(PartitionRecord {
                 partition_id,
                 topic_id,
@@ -192,7 +195,7 @@ impl Controller {
         self.write(vec![setting(topic, name, value)]);
     }
 
-    /// Changes every partition for which `change` says who is to be in sync, and who is to lead if it is not who leads now.
+    /// Updates every partition for which `change` returns a new ISR and leader.
     fn change(
         &mut self,
         change: impl Fn(&Self, &PartitionImage) -> Option<(Vec<BrokerId>, BrokerId)>,
@@ -207,7 +210,8 @@ impl Controller {
         self.write(records);
     }
 
-    /// Who leads, if these are in sync and this broker is none of those who may.
+    /// Chooses a leader from `in_sync`, excluding `but`. The current leader is kept if it
+    /// qualifies.
     fn leader_among(
         &self,
         partition: &PartitionImage,
@@ -218,35 +222,36 @@ impl Controller {
             in_sync.contains(id)
                 && ![but, FOLLOWER].contains(id)
                 && self.is_active(*id)
-                && self.is_there(partition, *id)
+                && self.has_directory(partition, *id)
         };
         if may(&partition.leader) {
             return partition.leader;
         }
-        partition.replicas.iter().copied().find(may).unwrap_or(NOBODY)
+        partition.replicas.iter().copied().find(may).unwrap_or(NO_LEADER)
     }
 
-    /// Whether a broker has the directory that its replica was in: else that is lost (KIP-858).
-    fn is_there(&self, partition: &PartitionImage, id: BrokerId) -> bool {
+    /// Whether a broker still has the log directory of its replica. Otherwise the replica is lost
+    /// (KIP-858).
+    fn has_directory(&self, partition: &PartitionImage, id: BrokerId) -> bool {
         let directory = partition.directory_on(id);
-        let is_told = directory.filter(|directory| *directory != UNASSIGNED);
-        is_told.is_none_or(|directory| self.directories[&id].contains(&directory))
+        let assigned = directory.filter(|directory| *directory != UNASSIGNED);
+        assigned.is_none_or(|directory| self.directories[&id].contains(&directory))
     }
 
-    /// Replicas are in these directories.
+    /// Handles AssignReplicasToDirs.
     pub(crate) fn assign(
         &mut self,
-        asked: &AssignReplicasToDirsRequest,
+        request: &AssignReplicasToDirsRequest,
     ) -> AssignReplicasToDirsResponse {
-        let id = BrokerId(asked.broker_id);
-        if self.cluster.brokers.get(&id).is_none_or(|known| known.epoch != asked.broker_epoch) {
+        let id = BrokerId(request.broker_id);
+        if self.cluster.brokers.get(&id).is_none_or(|known| known.epoch != request.broker_epoch) {
             let error_code = ErrorCode::StaleBrokerEpoch.code();
             return AssignReplicasToDirsResponse { error_code, ..Default::default() };
         }
         let mut records = Vec::new();
-        for directory in &asked.directories {
+        for directory in &request.directories {
             let is_known = directory.id == LOST || self.directories[&id].contains(&directory.id);
-            assert!(is_known, "it has this directory");
+            assert!(is_known, "the broker registered this directory");
             for topic in &directory.topics {
                 for AssignedPartition { partition_index } in &topic.partitions {
                     let partition = self.partition((topic.topic_id, *partition_index));
@@ -267,25 +272,29 @@ impl Controller {
             }
         }
         self.write(records);
-        self.without_where(id, |partition| partition.directory_on(id) == Some(LOST));
-        self.elect_where_nobody_leads();
+        self.remove_from_isrs_where(id, |partition| partition.directory_on(id) == Some(LOST));
+        self.elect_missing_leaders();
         AssignReplicasToDirsResponse::default()
     }
 
-    /// A broker leads nothing any more, and is in sync only where nobody else is.
-    fn without(&mut self, gone: BrokerId) {
-        self.without_where(gone, |_| true);
+    /// Removes a broker from all leaderships and ISRs, except where it is the last ISR member.
+    fn remove_from_isrs(&mut self, gone: BrokerId) {
+        self.remove_from_isrs_where(gone, |_| true);
     }
 
-    fn elect_where_nobody_leads(&mut self) {
+    fn elect_missing_leaders(&mut self) {
         self.change(|me, partition| {
-            let leader = me.leader_among(partition, &partition.in_sync, NOBODY);
-            (partition.leader == NOBODY && leader != NOBODY)
+            let leader = me.leader_among(partition, &partition.in_sync, NO_LEADER);
+            (partition.leader == NO_LEADER && leader != NO_LEADER)
                 .then(|| (partition.in_sync.to_vec(), leader))
         });
     }
 
-    fn without_where(&mut self, gone: BrokerId, is_meant: impl Fn(&PartitionImage) -> bool) {
+    fn remove_from_isrs_where(
+        &mut self,
+        gone: BrokerId,
+        is_meant: impl Fn(&PartitionImage) -> bool,
+    ) {
         self.change(|me, partition| {
             if !partition.in_sync.contains(&gone) || !is_meant(partition) {
                 return None;
@@ -299,24 +308,24 @@ impl Controller {
 
     pub(crate) fn register(
         &mut self,
-        asked: &BrokerRegistrationRequest,
+        request: &BrokerRegistrationRequest,
         now_ms: u64,
     ) -> BrokerRegistrationResponse {
-        self.previous_epoch = asked.previous_broker_epoch;
-        let id = BrokerId(asked.broker_id);
-        if let Some((heard, incarnation)) = self.heard.get(&id)
-            && *incarnation != asked.incarnation_id
+        self.previous_epoch = request.previous_broker_epoch;
+        let id = BrokerId(request.broker_id);
+        if let Some((heard, incarnation)) = self.last_contact.get(&id)
+            && *incarnation != request.incarnation_id
             && now_ms < heard + SESSION_MS
         {
             let error_code = ErrorCode::DuplicateBrokerRegistration.code();
             return BrokerRegistrationResponse { error_code, ..Default::default() };
         }
-        self.without(id);
+        self.remove_from_isrs(id);
         if self.cluster.brokers.get(&id).is_some_and(|known| known.epoch != self.previous_epoch) {
-            self.distrust(id);
+            self.on_unclean_restart(id);
         }
-        self.heard.insert(id, (now_ms, asked.incarnation_id));
-        self.directories.insert(id, asked.log_dirs.clone());
+        self.last_contact.insert(id, (now_ms, request.incarnation_id));
+        self.directories.insert(id, request.log_dirs.clone());
         let endpoint = |at: &RegisteredListener| Endpoint {
             name: at.name.clone(),
             host: at.host.clone(),
@@ -326,11 +335,11 @@ impl Controller {
         let broker_epoch = self.end();
         self.write(vec![MetadataRecord::RegisterBrokerRecord(RegisterBrokerRecord {
             broker_id: id.0,
-            incarnation_id: asked.incarnation_id,
+            incarnation_id: request.incarnation_id,
             broker_epoch,
-            end_points: asked.listeners.iter().map(endpoint).collect(),
-            rack: asked.rack.clone(),
-            log_dirs: asked.log_dirs.clone(),
+            end_points: request.listeners.iter().map(endpoint).collect(),
+            rack: request.rack.clone(),
+            log_dirs: request.log_dirs.clone(),
             ..Default::default()
         })]);
         BrokerRegistrationResponse { broker_epoch, ..Default::default() }
@@ -350,58 +359,58 @@ impl Controller {
 
     pub(crate) fn heartbeat(
         &mut self,
-        asked: &BrokerHeartbeatRequest,
+        request: &BrokerHeartbeatRequest,
         now_ms: u64,
     ) -> BrokerHeartbeatResponse {
-        let id = BrokerId(asked.broker_id);
+        let id = BrokerId(request.broker_id);
         let known = self.cluster.brokers.get(&id).cloned();
-        let Some(known) = known.filter(|known| known.epoch == asked.broker_epoch) else {
+        let Some(known) = known.filter(|known| known.epoch == request.broker_epoch) else {
             let error_code = ErrorCode::StaleBrokerEpoch.code();
             return BrokerHeartbeatResponse { error_code, ..Default::default() };
         };
-        self.heard.entry(id).or_default().0 = now_ms;
-        let is_caught_up = asked.current_metadata_offset >= known.epoch;
+        self.last_contact.entry(id).or_default().0 = now_ms;
+        let is_caught_up = request.current_metadata_offset >= known.epoch;
         let mut should_shut_down = false;
-        if asked.want_shut_down {
+        if request.want_shut_down {
             if !known.is_fenced && !known.is_stopping {
                 self.set_broker(id, 0, 1);
-                self.without(id);
+                self.remove_from_isrs(id);
             }
             let leads = |partition: &PartitionImage| partition.leader == id;
             let mut all = self.cluster.topics.values().flat_map(|topic| topic.partitions.iter());
             should_shut_down = known.is_fenced || !all.any(leads);
-        } else if known.is_fenced && !asked.want_fence && is_caught_up {
+        } else if known.is_fenced && !request.want_fence && is_caught_up {
             self.set_broker(id, -1, 0);
-            self.elect_where_nobody_leads();
+            self.elect_missing_leaders();
         }
         let is_fenced = self.cluster.brokers[&id].is_fenced;
         BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, ..Default::default() }
     }
 
-    /// Fences who was silent for too long.
-    pub(crate) fn on_time(&mut self, now_ms: u64) {
+    /// Fences the brokers whose sessions have expired.
+    pub(crate) fn fence_expired(&mut self, now_ms: u64) {
         let is_silent =
             |(_, (heard, _)): &(&BrokerId, &(u64, TopicId))| now_ms >= heard + SESSION_MS;
         let silent: Vec<BrokerId> =
-            self.heard.iter().filter(is_silent).map(|(id, _)| *id).collect();
+            self.last_contact.iter().filter(is_silent).map(|(id, _)| *id).collect();
         for id in silent {
             if !self.cluster.brokers[&id].is_fenced {
                 self.set_broker(id, 1, 0);
-                self.without(id);
+                self.remove_from_isrs(id);
             }
         }
     }
 
-    pub(crate) fn alter(&mut self, asked: &AlterPartitionRequest) -> AlterPartitionResponse {
-        let known = self.cluster.brokers.get(&BrokerId(asked.broker_id));
-        if known.is_none_or(|known| known.epoch != asked.broker_epoch) {
+    pub(crate) fn alter(&mut self, request: &AlterPartitionRequest) -> AlterPartitionResponse {
+        let known = self.cluster.brokers.get(&BrokerId(request.broker_id));
+        if known.is_none_or(|known| known.epoch != request.broker_epoch) {
             let error_code = ErrorCode::StaleBrokerEpoch.code();
             return AlterPartitionResponse { error_code, ..Default::default() };
         }
         let mut topics = Vec::new();
-        for AlterPartitionTopic { topic_id, partitions } in &asked.topics {
+        for AlterPartitionTopic { topic_id, partitions } in &request.topics {
             let partitions =
-                partitions.iter().map(|one| self.alter_one(asked.broker_id, *topic_id, one));
+                partitions.iter().map(|one| self.alter_one(request.broker_id, *topic_id, one));
             topics.push(AlteredTopic { topic_id: *topic_id, partitions: partitions.collect() });
         }
         AlterPartitionResponse { topics, ..Default::default() }
@@ -462,7 +471,7 @@ impl Controller {
             })]);
         }
         self.finish_move(key);
-        let now = self.partition(key).expect("it is there");
+        let now = self.partition(key).expect("the partition exists");
         if now.leader.0 != broker {
             return refused(ErrorCode::NewLeaderElected);
         }
@@ -476,42 +485,44 @@ impl Controller {
         }
     }
 
-    /// The replicas of a broker, and whether each is counted on.
+    /// The partitions of which a broker has a replica, each with whether that is in the ISR or
+    /// eligible to lead.
     fn replicas_of(&self, id: BrokerId) -> impl Iterator<Item = (Key, bool)> {
         self.cluster.topics.iter().flat_map(move |(topic_id, topic)| {
             let own = (0..)
                 .zip(topic.partitions.iter())
                 .filter(move |(_, one)| one.replicas.contains(&id));
             own.map(move |(index, one)| {
-                ((*topic_id, index), self.is_counted_on((*topic_id, index), one, id))
+                ((*topic_id, index), self.is_isr_or_elr((*topic_id, index), one, id))
             })
         })
     }
 
-    /// The partitions that others have without counting on what this broker has of them.
-    pub(crate) fn spared_by(&self, id: BrokerId) -> Vec<TopicPartition> {
+    /// The partitions whose replica on this broker is neither in the ISR nor eligible to lead, and
+    /// so may be lost safely.
+    pub(crate) fn expendable_replicas(&self, id: BrokerId) -> Vec<TopicPartition> {
         let spared = self.replicas_of(id).filter(|(_, is_counted_on)| !is_counted_on);
         let place =
             |((topic_id, index), _)| TopicPartition { topic_id, partition: PartitionIndex(index) };
         spared.map(place).collect()
     }
 
-    /// Whether a broker is counted on anywhere.
+    /// Whether any replica on the broker is in the ISR or eligible to lead.
     pub(crate) fn counts_on(&self, id: BrokerId) -> bool {
         self.replicas_of(id).any(|(_, is_counted_on)| is_counted_on)
     }
 
-    /// Who leads a partition.
+    /// The leader of a partition.
     pub(crate) fn leader_of(&self, topic: &str, index: i32) -> Option<BrokerId> {
         let topic = self.cluster.topics.values().find(|one| one.name == topic)?;
         topic.partitions.get(index).map(|partition| partition.leader)
     }
 
-    /// Begins to move a partition to other brokers: they are added first.
+    /// Starts a reassignment by adding the target replicas.
     pub(crate) fn begin_move(&mut self, topic: &str, index: i32, to: &[BrokerId]) {
         let id = self.cluster.topics.iter().find(|(_, one)| one.name == topic).map(|(id, _)| *id);
         let Some(id) = id.filter(|id| !self.moves.contains_key(&(*id, index))) else { return };
-        let partition = self.partition((id, index)).expect("as it was made").clone();
+        let partition = self.partition((id, index)).expect("the partition exists").clone();
         let mut replicas = to.to_vec();
         replicas.extend(partition.replicas.iter().filter(|old| !to.contains(old)));
         let record = PartitionChangeRecord {
@@ -525,20 +536,22 @@ impl Controller {
         self.finish_move((id, index));
     }
 
-    /// Once all that it moves to are in sync the others go.
+    /// Completes a reassignment by removing the old replicas, once all target replicas are in the
+    /// ISR.
     fn finish_move(&mut self, key: Key) {
         let Some(to) = self.moves.get(&key) else { return };
-        let partition = self.partition(key).expect("it is there");
+        let partition = self.partition(key).expect("the partition exists");
         if to.iter().any(|id| !partition.in_sync.contains(id)) {
             return;
         }
-        let leader = self.leader_among(partition, to, NOBODY);
+        let leader = self.leader_among(partition, to, NO_LEADER);
         let record = PartitionChangeRecord {
             partition_id: key.1,
             topic_id: key.0,
             isr: Some(to.iter().map(|id| id.0).collect()),
             replicas: Some(to.iter().map(|id| id.0).collect()),
-            // Also if it stays: who goes must notice.
+            // Set even if the leader stays, so that the epoch changes and the removed replicas
+            // notice.
             leader: leader.0,
             ..Default::default()
         };
@@ -546,11 +559,11 @@ impl Controller {
         self.write(vec![MetadataRecord::PartitionChangeRecord(record)]);
     }
 
-    /// Has another one who is in sync lead each partition, if there is one.
+    /// Moves the leadership of each partition to another ISR member, if there is one.
     pub(crate) fn elect_others(&mut self) {
         self.change(|me, partition| {
             let leader = me.leader_among(partition, &partition.in_sync, partition.leader);
-            (leader != NOBODY).then(|| (partition.in_sync.to_vec(), leader))
+            (leader != NO_LEADER).then(|| (partition.in_sync.to_vec(), leader))
         });
     }
 
@@ -577,13 +590,13 @@ impl Controller {
         self.eligible.remove(&(topic_id, 0));
     }
 
-    /// Whether nobody is missing anywhere.
-    pub(crate) fn is_whole(&self) -> bool {
+    /// Whether no reassignment is in progress, and every partition has a leader and a full ISR.
+    pub(crate) fn is_fully_replicated(&self) -> bool {
         let mut all = self.cluster.topics.values().flat_map(|topic| topic.partitions.iter());
         self.moves.is_empty()
             && all.all(|partition| {
                 let replicas: BTreeSet<_> = partition.replicas.iter().collect();
-                partition.leader != NOBODY
+                partition.leader != NO_LEADER
                     && partition.in_sync.iter().collect::<BTreeSet<_>>() == replicas
             })
     }
@@ -594,7 +607,7 @@ impl Controller {
     }
 }
 
-/// The record of a change; none if nothing changes.
+/// The record for a change of ISR or leader, or `None` if neither changes.
 fn changed(
     (topic_id, partition_id): Key,
     partition: &PartitionImage,

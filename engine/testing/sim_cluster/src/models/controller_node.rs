@@ -1,4 +1,4 @@
-//! Serves the model of the controllers: one machine that speaks their protocol.
+//! Serves the controller model on one simulated machine, over Kafka's controller protocol.
 
 use crate::models::controller::Controller;
 use model::ErrorCode;
@@ -26,8 +26,8 @@ pub(crate) const CONTROLLER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 201));
 pub(crate) const PORT: u16 = 9093;
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const EPOCH: i32 = 1;
-/// What it speaks, and up to which version.
-const SPOKEN: [(ApiKey, i16); 9] = [
+/// The supported APIs, each with its maximum version.
+const SUPPORTED_APIS: [(ApiKey, i16); 9] = [
     (ApiKey::Fetch, 17),
     (ApiKey::ApiVersions, 4),
     (ApiKey::AlterPartition, 3),
@@ -39,7 +39,7 @@ const SPOKEN: [(ApiKey, i16); 9] = [
     (ApiKey::CreateTopics, 7),
 ];
 
-/// The model, and who waits for its log.
+/// The controller model, and the notification for fetches that wait on its log.
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) controller: Rc<RefCell<Controller>>,
@@ -50,32 +50,33 @@ pub(crate) fn now_ms() -> u64 {
     clock::now().0 / 1_000_000
 }
 
-/// Serves for ever.
+/// Serves requests until the simulation ends.
 pub(crate) async fn serve(node: Node) {
-    let listener = Listener::bind(SocketAddr::new(CONTROLLER, PORT), false).expect("it is alone");
+    let listener =
+        Listener::bind(SocketAddr::new(CONTROLLER, PORT), false).expect("the port is free");
     let clock = node.clone();
     spawn(async move {
         loop {
             timer::sleep(Duration::from_millis(10)).await;
-            clock.controller.borrow_mut().on_time(now_ms());
+            clock.controller.borrow_mut().fence_expired(now_ms());
             clock.changed.notify();
         }
     });
     loop {
         if let Ok(socket) = listener.accept().await {
-            spawn(answer_all(node.clone(), socket));
+            spawn(serve_connection(node.clone(), socket));
         }
     }
 }
 
-async fn answer_all(node: Node, socket: Socket) {
+async fn serve_connection(node: Node, socket: Socket) {
     let mut pool = ReceivePool::new(64 * 1024, 1);
     let mut buffer = ReceiveBuffer::new(&mut pool);
     loop {
         let wanted = response_frame_bytes(buffer.bytes()).expect("brokers send whole frames");
         if let Some(total) = wanted.filter(|total| buffer.bytes().len() >= *total) {
             let frame = buffer.take(total).slice(4..total);
-            let out = answer(&node, &frame).await;
+            let out = handle_request(&node, &frame).await;
             if socket.send(&mut vec![SharedBytes::copy_of(&out)]).await.is_err() {
                 return;
             }
@@ -89,10 +90,10 @@ async fn answer_all(node: Node, socket: Socket) {
 }
 
 fn read<M: Message>(mut body: Reader<'_>, version: i16) -> M {
-    M::decode(&mut body, version).expect("brokers speak well")
+    M::decode(&mut body, version).expect("brokers send valid requests")
 }
 
-fn create(controller: &mut Controller, asked: &CreateTopicsRequest) -> CreateTopicsResponse {
+fn create(controller: &mut Controller, request: &CreateTopicsRequest) -> CreateTopicsResponse {
     let create = |topic: &CreatableTopic| {
         let copies = topic.replication_factor.unwrap_or(1).max(1) as usize;
         let in_sync_min = topic.configs.iter().find(|set| set.name == "min.insync.replicas");
@@ -108,10 +109,13 @@ fn create(controller: &mut Controller, asked: &CreateTopicsRequest) -> CreateTop
         let (name, error_code) = (topic.name.clone(), error.code());
         CreatableTopicResult { name, error_code, ..Default::default() }
     };
-    CreateTopicsResponse { topics: asked.topics.iter().map(create).collect(), ..Default::default() }
+    CreateTopicsResponse {
+        topics: request.topics.iter().map(create).collect(),
+        ..Default::default()
+    }
 }
 
-async fn answer(node: &Node, frame: &[u8]) -> Vec<u8> {
+async fn handle_request(node: &Node, frame: &[u8]) -> Vec<u8> {
     let (key, header, body) = RequestHeader::read_at_controller(frame).expect("a known request");
     let (version, controller) = (header.version, &node.controller);
     let mut out = Vec::new();
@@ -123,7 +127,7 @@ async fn answer(node: &Node, frame: &[u8]) -> Vec<u8> {
                 min_version: key.api().version_min,
                 max_version: *max_version,
             };
-            let api_keys = SPOKEN.iter().map(api).collect();
+            let api_keys = SUPPORTED_APIS.iter().map(api).collect();
             ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut out, version);
         }
         ApiKey::DescribeCluster => {
@@ -179,24 +183,24 @@ async fn answer(node: &Node, frame: &[u8]) -> Vec<u8> {
     out
 }
 
-async fn fetch(node: &Node, asked: &LogFetchRequest) -> LogFetchResponse {
-    let topic = &asked.topics[0];
+async fn fetch(node: &Node, request: &LogFetchRequest) -> LogFetchResponse {
+    let topic = &request.topics[0];
     let partition = &topic.partitions[0];
     let epoch = partition.current_leader_epoch.map_or(-1, |epoch| epoch.0);
-    let mut told = LogFetchedPartition::default();
+    let mut fetched = LogFetchedPartition::default();
     if epoch < EPOCH {
-        told.error_code = ErrorCode::FencedLeaderEpoch.code();
-        told.current_leader = CurrentLeader { leader_id: 100, leader_epoch: EPOCH };
+        fetched.error_code = ErrorCode::FencedLeaderEpoch.code();
+        fetched.current_leader = CurrentLeader { leader_id: 100, leader_epoch: EPOCH };
     } else {
         let from = partition.fetch_offset;
-        let until = clock::now() + Duration::from_millis(asked.max_wait_ms as u64);
+        let until = clock::now() + Duration::from_millis(request.max_wait_ms as u64);
         let is_more = || (node.controller.borrow().end() > from).then_some(());
         timer::before(Some(until), node.changed.until(is_more)).await;
         let controller = node.controller.borrow();
         let behind = controller.log.iter().filter(|(end, _)| *end > from);
-        told.records = Some(behind.flat_map(|(_, bytes)| bytes.clone()).collect());
-        told.high_watermark = controller.end();
+        fetched.records = Some(behind.flat_map(|(_, bytes)| bytes.clone()).collect());
+        fetched.high_watermark = controller.end();
     }
-    let topic = LogFetchedTopic { topic_id: topic.topic_id, partitions: vec![told] };
+    let topic = LogFetchedTopic { topic_id: topic.topic_id, partitions: vec![fetched] };
     LogFetchResponse { responses: vec![topic], ..Default::default() }
 }

@@ -1,37 +1,39 @@
-//! Whether what operators were told of one topic fits one order of their calls, which keeps to the times (Herlihy and Wing,
-//! 1990), by the search of Wing and Gong.
+//! Checks that the operators' calls on one topic are linearizable (Herlihy and Wing, 1990), using
+//! the search algorithm of Wing and Gong.
 
 use std::collections::BTreeSet;
 
-/// What a call came to.
+/// The result of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
-    /// It has made the topic (true), or deleted it.
+pub(crate) enum CallResult {
+    /// The call created the topic (`true`) or deleted it.
     Changed(bool),
-    /// The topic is there, or is not; nothing was changed.
+    /// The call found that the topic exists (`true`) or does not, and changed nothing.
     Found(bool),
-    /// It was to make or delete the topic, and may do so at any time from its start on, or never.
+    /// A create (`true`) or delete without a definite result. It may take effect at any time after
+    /// its start, or never.
     Unknown(bool),
 }
 
-/// One call, and when it began and ended.
+/// A call with its start and end times.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) start: u64,
     pub(crate) end: u64,
-    pub(crate) told: Told,
+    pub(crate) result: CallResult,
 }
 
 impl Call {
     fn is_known(&self) -> bool {
-        !matches!(self.told, Told::Unknown(_))
+        !matches!(self.result, CallResult::Unknown(_))
     }
 
-    /// Whether the topic is there after it; `None`: it cannot have come now.
+    /// Whether the topic exists after this call, or `None` if the call cannot take effect in this
+    /// state.
     fn after(&self, is_there: bool) -> Option<bool> {
-        match self.told {
-            Told::Changed(to) | Told::Unknown(to) => (to != is_there).then_some(to),
-            Told::Found(found) => (found == is_there).then_some(found),
+        match self.result {
+            CallResult::Changed(to) | CallResult::Unknown(to) => (to != is_there).then_some(to),
+            CallResult::Found(found) => (found == is_there).then_some(found),
         }
     }
 }
@@ -39,7 +41,7 @@ impl Call {
 /// Whether the calls on one topic have a sequential order that respects their results and timing.
 /// The topic does not exist initially.
 pub(crate) fn is_linearizable(calls: &[Call]) -> bool {
-    assert!(calls.len() < 64, "a bit for each");
+    assert!(calls.len() < 64, "each call needs one bit of a u64");
     let (mut tried, mut open) = (BTreeSet::new(), vec![(0u64, false)]);
     while let Some((done, is_there)) = open.pop() {
         let left = || calls.iter().enumerate().filter(|(number, _)| done & 1 << number == 0);
@@ -55,24 +57,24 @@ pub(crate) fn is_linearizable(calls: &[Call]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Told::{Changed, Found, Unknown};
+    use super::CallResult::{Changed, Found, Unknown};
     use super::*;
 
-    fn fits(calls: &[(u64, u64, Told)]) -> bool {
-        let call = |&(start, end, told): &(u64, u64, Told)| Call { start, end, told };
+    fn fits(calls: &[(u64, u64, CallResult)]) -> bool {
+        let call = |&(start, end, told): &(u64, u64, CallResult)| Call { start, end, result: told };
         is_linearizable(&calls.iter().map(call).collect::<Vec<_>>())
     }
 
     #[test]
-    fn calls_at_the_same_time_may_come_in_any_order_and_others_may_not() {
+    fn only_concurrent_calls_may_be_reordered() {
         assert!(fits(&[(0, 9, Changed(true)), (1, 2, Found(false)), (3, 4, Found(true))]));
         assert!(!fits(&[(0, 9, Changed(true)), (1, 2, Found(true)), (3, 4, Found(false))]));
-        assert!(!fits(&[(0, 1, Changed(true)), (2, 3, Found(false))]), "an old state");
-        assert!(!fits(&[(0, 5, Changed(true)), (0, 5, Changed(true))]), "made twice");
+        assert!(!fits(&[(0, 1, Changed(true)), (2, 3, Found(false))]), "a stale read");
+        assert!(!fits(&[(0, 5, Changed(true)), (0, 5, Changed(true))]), "created twice");
     }
 
     #[test]
-    fn a_call_without_an_answer_counts_once_at_most_and_not_before_its_start() {
+    fn call_without_response_takes_effect_at_most_once_after_its_start() {
         assert!(fits(&[(0, 1, Unknown(true)), (2, 3, Found(false))]));
         assert!(fits(&[(0, 1, Unknown(true)), (2, 3, Found(false)), (4, 5, Found(true))]));
         assert!(!fits(&[(0, 1, Found(true)), (2, 3, Unknown(true))]));

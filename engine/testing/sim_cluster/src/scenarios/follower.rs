@@ -1,5 +1,5 @@
-//! A shadow beside the broker: it copies through all that goes wrong, is itself killed and loses power, and in the end it
-//! has every record where the broker has it.
+//! A shadow that mirrors the simulated broker through all its faults, and is itself killed and
+//! loses power. In the end it must have every record at the same offset as the source.
 
 use crate::clients::peer::{Peer, one_record};
 use crate::clients::topics;
@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A topic of records that may be lost.
+/// A topic whose records may be lost, because they are produced with acks=1.
 const LOOSE: &str = "loose";
 const SHADOW: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
 
@@ -28,7 +28,7 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// In some worlds there is one.
+    /// Starts a shadow for about one seed in three.
     pub(crate) fn new(world: &mut World, seed: u64) -> Option<Self> {
         let mut random = Random::new(seed ^ 0x7368_6164_6f77);
         let machine = random.one_in(3).then(|| world.add_machine(SHADOW, Disk::default()))?;
@@ -46,9 +46,9 @@ impl Follower {
             ("weir.tail.cache.bytes", "1048576".to_owned()),
         ];
         let pairs = settings.map(|(name, value)| (name.to_owned(), value));
-        let mut config = Config::from_pairs(pairs).expect("settings that there are");
+        let mut config = Config::from_pairs(pairs).expect("the settings are valid");
         config.journal_bytes = 512 * 1024;
-        let means = HostResources {
+        let resources = HostResources {
             shards: 1 + self.random.below(2) as usize,
             open_files: 4096,
             utilization: crate::load::alternating(),
@@ -59,13 +59,13 @@ impl Follower {
         let failed = Rc::clone(&self.failed);
         world.start(self.machine, move || async move {
             let never = Box::pin(std::future::pending());
-            let result = server::serve(config, means, never, Box::new(|_, _| ())).await;
+            let result = server::serve(config, resources, never, Box::new(|_, _| ())).await;
             *failed.borrow_mut() = result.err();
         });
     }
 
-    /// Sometimes something happens to it.
-    pub(crate) fn trouble(&mut self, world: &mut World) {
+    /// Sometimes kills or pauses the shadow, or cuts its power.
+    pub(crate) fn inject_fault(&mut self, world: &mut World) {
         match self.random.below(8) {
             0 => world.kill(self.machine),
             1 => world.cut_power(self.machine),
@@ -81,21 +81,23 @@ impl Follower {
     }
 }
 
-/// Writes records with acks=1, which a power cut may take: a copy that has them already must give them up.
+/// Produces with acks=1, so a power cut may lose records. A shadow that already has them must
+/// truncate them.
 pub(crate) async fn write_loosely(shared: Rc<Shared>, process: u64) {
     let mut peer = Peer::new(&shared);
-    while topics::make(&mut peer, LOOSE, 1).await != Some(true) {
-        shared.rest(20).await;
+    while topics::create(&mut peer, LOOSE, 1).await != Some(true) {
+        shared.sleep_up_to(20).await;
     }
-    while shared.phase.get() == Phase::Troubled {
-        shared.does(process, "writes loosely");
+    while shared.phase.get() == Phase::Faults {
+        shared.set_activity(process, "writes loosely");
         let batch = one_record(shared.next_value());
         let _ = peer.produce(9, None, 1, (LOOSE, 0), &batch).await;
-        shared.rest(8).await;
+        shared.sleep_up_to(8).await;
     }
 }
 
-/// All records of a partition: offsets and values. `None`: not at the moment.
+/// Reads the offsets and values of all records of a partition. Returns `None` if the caller must
+/// retry.
 async fn read_all(peer: &mut Peer, topic: &str, partition: i32) -> Option<Vec<(i64, u64)>> {
     let (mut records, mut position) = (Vec::new(), 0);
     loop {
@@ -109,7 +111,7 @@ async fn read_all(peer: &mut Peer, topic: &str, partition: i32) -> Option<Vec<(i
     }
 }
 
-/// Waits until the copy has what the source has, in every partition, record by record.
+/// Waits until every partition of the shadow has exactly the source's records.
 pub(crate) async fn compare(shared: Rc<Shared>) {
     let mut there = Peer::new(&shared);
     let mut here = Peer::at(&shared, SocketAddr::new(SHADOW, 9092));
@@ -118,13 +120,16 @@ pub(crate) async fn compare(shared: Rc<Shared>) {
             let source = loop {
                 match read_all(&mut there, topic, partition).await {
                     Some(records) => break records,
-                    None => shared.rest(40).await,
+                    None => shared.sleep_up_to(40).await,
                 }
             };
-            // What the source lost goes, and what it got since comes.
+            // The shadow truncates the records that the source lost, and fetches the newer ones.
             while read_all(&mut here, topic, partition).await.as_ref() != Some(&source) {
-                shared.does(0, format!("waits for the copy of {}", name_of(topic, partition)));
-                shared.rest(100).await;
+                shared.set_activity(
+                    0,
+                    format!("waits for the copy of {}", name_of(topic, partition)),
+                );
+                shared.sleep_up_to(100).await;
             }
         }
     }

@@ -1,8 +1,9 @@
-//! A cluster of brokers in a simulated world, led by a model of Apache Kafka's controllers: machines are killed, lose power
-//! and are cut off, leaders change and partitions move, while clients write and read.
+//! Simulates a cluster of brokers under a model of Apache Kafka's controller or under Weir's own.
+//! While clients produce and consume, machines are killed, lose power and are partitioned, leaders
+//! change, and partitions are reassigned.
 //!
-//! What was acknowledged by all that are in sync is there in the end, once, in its place, whoever leads; and no reader ever
-//! goes back.
+//! Every record acknowledged with acks=all must end up exactly once at its offset on every leader,
+//! and no consumer may ever move backwards.
 
 #[cfg(test)]
 mod controller_scenes;
@@ -16,7 +17,7 @@ pub(crate) mod tiered;
 #[cfg(test)]
 mod vote_scenes;
 
-use crate::clients::administrator::{Administrator, Wanted};
+use crate::clients::administrator::{AdminTask, Administrator};
 use crate::clients::kafka_follower;
 use crate::clients::leaders::{Leaders, address_of};
 use crate::clients::movers;
@@ -24,7 +25,7 @@ use crate::clients::operators;
 use crate::clients::patient::{CLOCK_OFFSET_MS_MAX, write_patiently};
 use crate::clients::short_logs::ShortLog;
 use crate::clients::visitors::{
-    Commits, Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_look, read, read_whole, write,
+    Commits, Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_verify, read, read_whole, write,
     write_in_order, write_in_transactions,
 };
 use crate::models::controller::Controller;
@@ -48,13 +49,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-const TROUBLES: u64 = 12;
-const ENDING: Duration = Duration::from_secs(20);
+const FAULT_ROUNDS: u64 = 12;
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Offset and number of each record, by partition.
+/// The offset and value of each record, by partition.
 type Records = BTreeMap<String, Vec<(i64, u64)>>;
 
-/// The same port of all brokers.
+/// A comma-separated list of all brokers' addresses with this port.
 fn all_at(brokers: i32, port: u16) -> String {
     let all: Vec<String> = (1..=brokers).map(|id| format!("{}:{port}", address_of(id))).collect();
     all.join(",")
@@ -68,8 +69,8 @@ struct Member {
 }
 
 impl Member {
-    /// What its controller keeps of itself.
-    fn kept(&self) -> String {
+    /// The contents of this node's `controller.json`.
+    fn controller_state(&self) -> String {
         let path = Path::new("/metadata/__cluster_metadata-0/controller.json");
         let bytes: Vec<u8> = (0..).map_while(|at| self.disk.byte_at(path, at)).collect();
         String::from_utf8_lossy(&bytes).into_owned()
@@ -82,15 +83,16 @@ struct Run {
     shared: Rc<Shared>,
     controllers: Controllers,
     controller_machine: MachineNumber,
-    /// The controller that has lost its disk last, and that disk: before its new one has a vote another loss could be too much.
+    /// The controller that last lost its disk, and the lost directory ID. Until its new directory
+    /// is a voter, another loss could break the quorum.
     lost_log: Option<(i32, TopicId)>,
     members: Vec<Member>,
     client: MachineNumber,
-    /// Partitions move between directories: where no disk with records is lost.
+    /// Whether partitions move between log directories. This is enabled only with combined nodes.
     has_moves: bool,
     brokers: i32,
-    wear: Wear,
-    /// In the place of the usual ones, for brokers that start from now on.
+    extra_faults: ExtraFaults,
+    /// Overrides of the default settings, for brokers that start from now on.
     settings: Vec<(&'static str, String)>,
     /// In the place of a random number of shards under an alternating load.
     scaling: Option<(usize, Utilization)>,
@@ -98,31 +100,32 @@ struct Run {
     commits: Rc<Commits>,
 }
 
-/// What befalls the machines of a run beside `Run::trouble`.
+/// The class of faults that a run injects in addition to those of `Run::inject_fault`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wear {
+enum ExtraFaults {
     None,
-    /// Clocks are wrong; links and disks are slow.
+    /// Wrong clocks, slow links and slow disks.
     Slowness,
-    /// Disks are full, or fail.
-    Refusals,
-    /// Bits of this broker's disk flip, and it is replaced. Of two brokers it could be all copies of a record.
-    Rot(i32),
+    /// Full or failing disks.
+    DiskErrors,
+    /// Bit flips and disk replacements on this broker. Corrupting two brokers could destroy all
+    /// replicas of a record.
+    Corruption(i32),
 }
 
-/// Runs one world to its end; panics at a broken promise.
+/// Runs one seed of a cluster under the controller model.
 ///
 /// # Panics
-/// See above.
+/// If an invariant is violated.
 #[must_use]
 pub fn run_replicated(seed: u64) -> Outcome {
     run_under(seed, false)
 }
 
-/// The same with brokers that are their own controllers.
+/// Runs one seed of a cluster of combined nodes.
 ///
 /// # Panics
-/// See above.
+/// If an invariant is violated.
 #[must_use]
 pub fn run_quorum(seed: u64) -> Outcome {
     run_under(seed, true)
@@ -139,11 +142,11 @@ fn run_under(seed: u64, own: bool) -> Outcome {
         shared.senders.set(shared.senders.get() + 1);
         run.world.start(run.controller_machine, move || kafka_follower::run(shared, node));
     }
-    for _ in 0..TROUBLES {
+    for _ in 0..FAULT_ROUNDS {
         let ms = 5 + run.random.below(300);
         run.world.run_for(Duration::from_millis(ms));
-        run.trouble();
-        run.wear_out();
+        run.inject_fault();
+        run.inject_extra_fault();
     }
     run.finish();
     let anomalies = history::check(&run.shared.history.borrow());
@@ -173,10 +176,10 @@ impl Run {
         let mut random = Random::new(seed ^ 0x7265_706c_6963_6173);
         let brokers = if own && seed % 7 == 6 { 5 } else { 3 };
         let wear = match seed % 8 {
-            1 | 7 => Wear::Slowness,
-            5 => Wear::Refusals,
-            6 if own => Wear::Rot(1 + (seed % 3) as i32),
-            _ => Wear::None,
+            1 | 7 => ExtraFaults::Slowness,
+            5 => ExtraFaults::DiskErrors,
+            6 if own => ExtraFaults::Corruption(1 + (seed % 3) as i32),
+            _ => ExtraFaults::None,
         };
         let mut world = World::new(random.next_u64());
         let controller_machine = world.add_machine(CONTROLLER, Disk::default());
@@ -184,7 +187,7 @@ impl Run {
             let own = Rc::new(Administrator::default());
             let (its, servers) = (Rc::clone(&own), all_at(brokers, 9092));
             world.start(controller_machine, move || its.work(servers));
-            Controllers::Own(own)
+            Controllers::Combined(own)
         } else {
             let controller = Rc::new(RefCell::new(Controller::new()));
             let node = Node { controller, changed: Rc::default() };
@@ -213,42 +216,42 @@ impl Run {
             commits: Rc::default(),
             shared,
             brokers,
-            wear,
+            extra_faults: wear,
             world,
             random,
             controllers,
             controller_machine,
             lost_log: None,
-            has_moves: own && movers::are_in(seed),
+            has_moves: own && movers::enabled_for(seed),
             members,
             client,
         }
     }
 
-    /// Starts the brokers, and makes the topics.
+    /// Starts the brokers and creates the topics.
     fn set_up(&mut self) {
         for broker in 1..=self.brokers {
             self.start(broker);
         }
-        self.wait("all brokers", Self::is_complete);
+        self.wait("all brokers", Self::all_brokers_active);
         for topic in TOPICS {
-            self.make(topic, TopicSettings::new());
+            self.create_topic(topic, TopicSettings::new());
         }
         let shape = self.shared.shape.clone();
         for (kind, settings) in shape.short_logs {
             let log = ShortLog::new(kind);
-            self.make((log.topic(), 1, 3, 2), settings);
+            self.create_topic((log.topic(), 1, 3, 2), settings);
             self.short_logs.push(log);
         }
         if let Some(settings) = shape.internal {
-            self.make(("__consumer_offsets", OFFSETS_PARTITIONS, 3, 1), settings.clone());
-            self.make(("__transaction_state", 2, 3, 2), settings);
+            self.create_topic(("__consumer_offsets", OFFSETS_PARTITIONS, 3, 1), settings.clone());
+            self.create_topic(("__transaction_state", 2, 3, 2), settings);
         }
-        self.until_done();
+        self.wait_for_admin();
     }
 
-    /// Has a topic made that is described as in `TOPICS`.
-    fn make(&self, topic: (&str, i32, usize, i32), mut settings: TopicSettings) {
+    /// Creates a topic from a description in the format of `TOPICS`.
+    fn create_topic(&self, topic: (&str, i32, usize, i32), mut settings: TopicSettings) {
         let (name, partitions, copies, in_sync_min) = topic;
         match &self.controllers {
             Controllers::Model(node) => {
@@ -256,10 +259,10 @@ impl Run {
                 assert!(controller.create(name, partitions, copies, in_sync_min));
                 settings.iter().for_each(|(setting, value)| controller.set(name, setting, value));
             }
-            Controllers::Own(own) => {
+            Controllers::Combined(own) => {
                 settings.push(("min.insync.replicas", in_sync_min.to_string()));
-                let topic = Wanted::Topic(name.to_owned(), partitions, copies as i16, settings);
-                own.wanted.borrow_mut().push(topic);
+                let topic = AdminTask::Topic(name.to_owned(), partitions, copies as i16, settings);
+                own.tasks.borrow_mut().push(topic);
             }
         }
     }
@@ -268,7 +271,7 @@ impl Run {
         let selector = if self.random.one_in(2) { "RackAwareReplicaSelector" } else { "" };
         let (roles, servers, controller) = match &self.controllers {
             Controllers::Model(_) => ("broker", format!("{CONTROLLER}:{PORT}"), String::new()),
-            Controllers::Own(_) => {
+            Controllers::Combined(_) => {
                 let at = format!(",CONTROLLER://{}:{PORT}", address_of(broker));
                 ("broker,controller", all_at(self.brokers, PORT), at)
             }
@@ -298,12 +301,12 @@ impl Run {
         ];
         let settings = BTreeMap::from_iter(settings.into_iter().chain(self.settings.clone()));
         let pairs = settings.into_iter().map(|(name, value)| (name.to_owned(), value));
-        let mut config = Config::from_pairs(pairs).expect("settings that there are");
+        let mut config = Config::from_pairs(pairs).expect("the settings are valid");
         config.journal_bytes = config.journal_bytes.min(1024 * 1024);
-        let disks_fail = self.wear == Wear::Refusals;
+        let disks_fail = self.extra_faults == ExtraFaults::DiskErrors;
         let usual = (1 + self.random.below(2) as usize, crate::load::alternating());
         let (shards, utilization) = self.scaling.unwrap_or(usual);
-        let means = HostResources {
+        let resources = HostResources {
             shards,
             open_files: 4096,
             utilization,
@@ -315,18 +318,20 @@ impl Run {
         (member.stop, member.ended) = (Rc::default(), Rc::default());
         let (stop, ended) = (Rc::clone(&member.stop), Rc::clone(&member.ended));
         self.world.start(member.machine, move || async move {
-            let asked = async {
+            let stop_requested = async {
                 while !stop.get() {
                     timer::sleep(Duration::from_millis(5)).await;
                 }
             };
-            let result = server::serve(config, means, Box::pin(asked), Box::new(|_, _| ())).await;
+            let result =
+                server::serve(config, resources, Box::pin(stop_requested), Box::new(|_, _| ()))
+                    .await;
             *ended.borrow_mut() = Some(result);
         });
     }
 
-    /// Every broker is there and may lead.
-    fn is_complete(&self) -> bool {
+    /// Whether every broker is registered and unfenced.
+    fn all_brokers_active(&self) -> bool {
         let all = self.brokers as usize;
         match &self.controllers {
             Controllers::Model(node) => {
@@ -334,39 +339,39 @@ impl Run {
                 let brokers = &controller.cluster.brokers;
                 brokers.len() >= all && brokers.values().all(|one| !one.is_fenced)
             }
-            Controllers::Own(own) => own.brokers.get() == all,
+            Controllers::Combined(own) => own.brokers.get() == all,
         }
     }
 
-    /// Every controller votes, and nobody is about to change that.
-    fn all_vote(&self) -> bool {
-        let Controllers::Own(own) = &self.controllers else { return true };
-        let votes = own.votes.borrow();
+    /// Whether every controller is a voter and no voter change is pending.
+    fn all_are_voters(&self) -> bool {
+        let Controllers::Combined(own) = &self.controllers else { return true };
+        let votes = own.voters.borrow();
         let is_new = |(id, lost): (i32, TopicId)| votes.get(&id).is_some_and(|disk| *disk != lost);
-        let changes = |wanted: &Wanted| matches!(wanted, Wanted::Vote(..));
+        let changes = |wanted: &AdminTask| matches!(wanted, AdminTask::Vote(..));
         votes.len() == self.brokers as usize
             && self.lost_log.is_none_or(is_new)
-            && !own.wanted.borrow().iter().any(changes)
+            && !own.tasks.borrow().iter().any(changes)
     }
 
-    /// The disk of a controller, if the others can do without it.
-    fn may_lose_vote(&self, broker: i32) -> Option<TopicId> {
-        let Controllers::Own(own) = &self.controllers else { return None };
-        own.votes.borrow().get(&broker).copied().filter(|_| self.all_vote())
+    /// The directory ID of a voter, if the quorum can afford to lose it.
+    fn expendable_voter(&self, broker: i32) -> Option<TopicId> {
+        let Controllers::Combined(own) = &self.controllers else { return None };
+        own.voters.borrow().get(&broker).copied().filter(|_| self.all_are_voters())
     }
 
-    /// No replica is missing anywhere.
-    fn is_whole(&self) -> bool {
+    /// Whether every partition has a leader and a full ISR, and every controller is a voter.
+    fn is_fully_replicated(&self) -> bool {
         match &self.controllers {
-            Controllers::Model(node) => node.controller.borrow().is_whole(),
-            Controllers::Own(own) => own.is_whole() && self.all_vote(),
+            Controllers::Model(node) => node.controller.borrow().is_fully_replicated(),
+            Controllers::Combined(own) => own.is_fully_replicated() && self.all_are_voters(),
         }
     }
 
-    /// Waits until an operator has done what was wanted.
-    fn until_done(&mut self) {
-        if let Controllers::Own(own) = self.controllers.clone() {
-            self.wait("what an operator wants", |_| own.wanted.borrow().is_empty());
+    /// Waits until the administrator has completed all its tasks.
+    fn wait_for_admin(&mut self) {
+        if let Controllers::Combined(own) = self.controllers.clone() {
+            self.wait("what an operator wants", |_| own.tasks.borrow().is_empty());
             self.world.run_for(Duration::from_millis(50));
         }
     }
@@ -374,33 +379,38 @@ impl Run {
     fn elect_others(&mut self) {
         match &self.controllers {
             Controllers::Model(node) => node.controller.borrow_mut().elect_others(),
-            Controllers::Own(own) => own.wanted.borrow_mut().push(Wanted::OtherLeaders),
+            Controllers::Combined(own) => own.tasks.borrow_mut().push(AdminTask::OtherLeaders),
         }
     }
 
     fn wait(&mut self, what: &str, is_over: impl Fn(&Self) -> bool) {
-        let until = self.world.now() + ENDING;
+        let until = self.world.now() + WAIT_TIMEOUT;
         while !is_over(self) {
             self.world.run_for(Duration::from_millis(5));
             for member in &self.members {
                 if let Some(Err(why)) = &*member.ended.borrow() {
-                    panic!("{what}: a broker ends: {why}");
+                    panic!("{what}: a broker failed: {why}");
                 }
             }
             let is_late = self.world.now() >= until;
-            assert!(!is_late, "{what}: no end; {:#?}\n{}", self.shared.doing.borrow(), self.tell());
+            assert!(
+                !is_late,
+                "{what}: timed out; {:#?}\n{}",
+                self.shared.doing.borrow(),
+                self.describe()
+            );
         }
     }
 
-    /// Who has what, for whoever looks for what went wrong.
-    fn tell(&self) -> String {
+    /// Describes the state of the cluster, for failure messages.
+    fn describe(&self) -> String {
         let controller = match &self.controllers {
             Controllers::Model(node) => node.controller.borrow(),
-            Controllers::Own(own) => {
+            Controllers::Combined(own) => {
                 return format!(
                     "{} brokers, {:?} wanted\n{:#?}",
                     own.brokers.get(),
-                    own.wanted.borrow(),
+                    own.tasks.borrow(),
                     own.partitions.borrow()
                 );
             }
@@ -417,14 +427,17 @@ impl Run {
     fn start_clients(&mut self, with_operators: bool) {
         let shared = Rc::clone(&self.shared);
         let (short_logs, commits) = (self.short_logs.clone(), Rc::clone(&self.commits));
-        let Shape { has_hasty_writer, patient, .. } = shared.shape;
+        let Shape { has_acks_1_producer: has_hasty_writer, patient, .. } = shared.shape;
         let more = usize::from(has_hasty_writer) + usize::from(patient.is_some());
         shared.senders.set(7 + short_logs.len() + more);
         shared.others.set(3);
         let (controllers, has_moves) = (self.controllers.clone(), self.has_moves);
         self.world.start(self.client, move || async move {
             for broker in (1..=shared.brokers.get()).filter(|_| has_moves) {
-                spawn(movers::move_on(Rc::clone(&shared), (address_of(broker), 9092).into()));
+                spawn(movers::move_partitions(
+                    Rc::clone(&shared),
+                    (address_of(broker), 9092).into(),
+                ));
             }
             if with_operators {
                 operators::start(&shared);
@@ -435,7 +448,7 @@ impl Run {
             spawn(write_in_order(Rc::clone(&shared), 4));
             spawn(write_in_transactions(Rc::clone(&shared), 8));
             spawn(write_in_transactions(Rc::clone(&shared), 9));
-            spawn(commit_and_look(Rc::clone(&shared), 10, controllers, commits));
+            spawn(commit_and_verify(Rc::clone(&shared), 10, controllers, commits));
             spawn(read(Rc::clone(&shared), 5, TOPICS[0].0, TOPICS[0].1));
             spawn(read(Rc::clone(&shared), 6, TOPICS[0].0, TOPICS[0].1));
             spawn(read(Rc::clone(&shared), 7, TOPICS[1].0, TOPICS[1].1));
@@ -454,7 +467,7 @@ impl Run {
         });
     }
 
-    fn trouble(&mut self) {
+    fn inject_fault(&mut self) {
         for broker in 0..self.brokers as usize {
             if self.random.one_in(2) {
                 self.heal(broker);
@@ -466,19 +479,19 @@ impl Run {
             0..5 => {
                 self.world.kill(machine);
                 self.shared.count(|outcome| outcome.kills += 1);
-                self.begin_again(broker);
+                self.restart_after_crash(broker);
             }
             5..8 => {
-                let is_of_all = matches!(self.controllers, Controllers::Own(_));
+                let is_of_all = matches!(self.controllers, Controllers::Combined(_));
                 let others = if is_of_all && self.random.one_in(3) { self.brokers } else { 1 };
-                // One after the other, in no time: nobody can tell what the others lost.
+                // The power cuts are simultaneous, so no node can know what the others lost.
                 let all: Vec<i32> =
                     (0..others).map(|n| 1 + (broker - 1 + n) % self.brokers).collect();
                 for one in &all {
                     self.world.cut_power(self.members[*one as usize - 1].machine);
                     self.shared.count(|outcome| outcome.power_cuts += 1);
                 }
-                all.into_iter().for_each(|one| self.begin_again(one));
+                all.into_iter().for_each(|one| self.restart_after_crash(one));
             }
             8..10 => {
                 self.members[broker as usize - 1].stop.set(true);
@@ -497,8 +510,8 @@ impl Run {
                     1 => self.client,
                     _ => self.members[broker as usize % self.brokers as usize].machine,
                 };
-                self.world.cut_link(machine, other, true);
-                self.world.cut_link(other, machine, self.random.one_in(2));
+                self.world.set_partitioned(machine, other, true);
+                self.world.set_partitioned(other, machine, self.random.one_in(2));
                 self.shared.count(|outcome| outcome.cut_links += 1);
             }
             15..18 => self.elect_others(),
@@ -506,7 +519,8 @@ impl Run {
         }
     }
 
-    /// A partition goes to this broker and the next, or this one has no vote for a while.
+    /// Reassigns a partition to this broker and the next, or temporarily removes this node from the
+    /// voter set.
     fn move_something(&mut self, broker: i32) {
         let to = [broker, broker % self.brokers + 1];
         let (topic, partition) = match self.random.below(2 + self.short_logs.len() as u64) {
@@ -518,14 +532,14 @@ impl Run {
                 let mut controller = node.controller.borrow_mut();
                 controller.begin_move(topic, partition, &to.map(BrokerId));
             }
-            Controllers::Own(own) if self.random.one_in(3) && self.all_vote() => {
-                let there_and_back = [false, true].map(|vote| Wanted::Vote(broker, vote));
-                own.wanted.borrow_mut().extend(there_and_back);
+            Controllers::Combined(own) if self.random.one_in(3) && self.all_are_voters() => {
+                let there_and_back = [false, true].map(|vote| AdminTask::Vote(broker, vote));
+                own.tasks.borrow_mut().extend(there_and_back);
                 self.shared.count(|outcome| outcome.votes_taken += 1);
             }
-            Controllers::Own(own) => {
-                let wanted = Wanted::Move(topic.to_owned(), partition, to.to_vec());
-                own.wanted.borrow_mut().push(wanted);
+            Controllers::Combined(own) => {
+                let wanted = AdminTask::Move(topic.to_owned(), partition, to.to_vec());
+                own.tasks.borrow_mut().push(wanted);
             }
         }
     }
@@ -535,20 +549,20 @@ impl Run {
         self.settings.push((name, value.to_owned()));
     }
 
-    fn wear_out(&mut self) {
-        if !matches!(self.wear, Wear::Rot(_)) {
+    fn inject_extra_fault(&mut self) {
+        if !matches!(self.extra_faults, ExtraFaults::Corruption(_)) {
             self.members.iter().for_each(|member| scrubbing::assert_no_finding(&member.disk));
         }
-        if self.wear == Wear::None || self.random.one_in(2) {
+        if self.extra_faults == ExtraFaults::None || self.random.one_in(2) {
             return;
         }
         let any = 1 + self.random.below(self.brokers as u64) as i32;
-        match self.wear {
-            Wear::Slowness => self.slow_down(any),
-            Wear::Refusals => self.refuse_writes(any),
-            Wear::Rot(broker) if self.random.one_in(2) => self.rot(broker),
-            Wear::Rot(_) if self.random.one_in(3) => self.rot_controller(any),
-            Wear::Rot(_) | Wear::None => {}
+        match self.extra_faults {
+            ExtraFaults::Slowness => self.slow_down(any),
+            ExtraFaults::DiskErrors => self.inject_disk_errors(any),
+            ExtraFaults::Corruption(broker) if self.random.one_in(2) => self.corrupt_broker(broker),
+            ExtraFaults::Corruption(_) if self.random.one_in(3) => self.corrupt_controller(any),
+            ExtraFaults::Corruption(_) | ExtraFaults::None => {}
         }
     }
 
@@ -577,8 +591,9 @@ impl Run {
         }
     }
 
-    /// A broker gets over a full disk by itself, unless it was starting. After one that failed it is started again.
-    fn refuse_writes(&mut self, broker: i32) {
+    /// Fills or fails a disk for a while. A broker recovers from a full disk by itself, unless it
+    /// was starting. After a disk failure it is restarted.
+    fn inject_disk_errors(&mut self, broker: i32) {
         const EIO: i32 = 5;
         let Member { machine, disk, ended, .. } = &self.members[broker as usize - 1];
         let fails = self.random.one_in(2);
@@ -598,12 +613,12 @@ impl Run {
                 true => self.world.kill(*machine),
                 false => self.world.cut_power(*machine),
             }
-            self.begin_again(broker);
+            self.restart_after_crash(broker);
         }
     }
 
-    /// Takes from a broker that is in sync what others have, too.
-    fn rot(&mut self, broker: i32) {
+    /// Corrupts or deletes data of an in-sync broker that other replicas also have.
+    fn corrupt_broker(&mut self, broker: i32) {
         let Member { machine, disk, .. } = &self.members[broker as usize - 1];
         let (machine, disk) = (*machine, disk.clone());
         let of_journal = self.random.one_in(4);
@@ -617,10 +632,10 @@ impl Run {
             let at = self.random.below(16 * 1024);
             disk.byte_at(path, at).filter(|byte| *byte != 0).map(|_| (path, at))
         };
-        // Chosen before all have it.
+        // The byte is chosen before the wait for full replication, so that all replicas have it.
         let place = (0..200).find_map(any_byte);
         (0..self.members.len()).for_each(|number| self.heal(number));
-        self.until_whole_for(Duration::from_millis(1_200));
+        self.wait_until_stable(Duration::from_millis(1_200));
         match place.filter(|(path, at)| disk.byte_at(path, *at).is_some()) {
             Some((path, at)) if !self.random.one_in(4) => {
                 disk.flip_bit(path, at, self.random.below(8) as u8);
@@ -637,14 +652,15 @@ impl Run {
             }
         }
         self.start(broker);
-        // Where one in sync is enough, who leaves before the controllers have heard of it leaves this one as the last with everything.
+        // With `min.insync.replicas=1`, another replica must not leave the ISR before the
+        // controller learns of the loss. This broker would then count as the last complete replica.
         self.world.run_for(Duration::from_millis(1_500));
     }
 
-    /// Flips a bit in a file of a controller that the others can do without.
-    fn rot_controller(&mut self, node: i32) {
+    /// Flips a bit in a file of a controller that the quorum can afford to lose.
+    fn corrupt_controller(&mut self, node: i32) {
         (0..self.members.len()).for_each(|number| self.heal(number));
-        self.until_whole_for(Duration::from_millis(300));
+        self.wait_until_stable(Duration::from_millis(300));
         let Member { machine, disk, .. } = &self.members[node as usize - 1];
         self.world.kill(*machine);
         let mut files = disk.files();
@@ -653,32 +669,33 @@ impl Run {
         disk.flip_bit(path, self.random.below(*bytes), self.random.below(8) as u8);
         self.shared.count(|outcome| outcome.bits_flipped += 1);
         self.start(node);
-        self.until_it_votes(node);
+        self.wait_until_voter(node);
     }
 
-    /// Waits until a controller that has just started votes with the disk that it has then.
-    fn until_it_votes(&mut self, node: i32) {
+    /// Waits until a restarted controller is a voter with its current directory ID.
+    fn wait_until_voter(&mut self, node: i32) {
         self.world.run_for(Duration::from_millis(1_500));
         self.wait("a vote", |run| {
-            let kept = run.members[node as usize - 1].kept();
-            // Its own comes first, then those of all voters.
+            let kept = run.members[node as usize - 1].controller_state();
+            // The node's own directory ID comes first, followed by those of all voters.
             let own = kept.lines().nth(2).unwrap_or_default().to_owned();
-            run.may_lose_vote(node).is_some_and(|disk| own.contains(&disk.to_string()))
+            run.expendable_voter(node).is_some_and(|disk| own.contains(&disk.to_string()))
         });
     }
 
-    /// What an operator sees may be old.
-    fn until_whole_for(&mut self, time: Duration) {
+    /// Waits until the cluster has been fully replicated for `time`, because the administrator's
+    /// view may be stale.
+    fn wait_until_stable(&mut self, time: Duration) {
         let since = Cell::new(self.world.now());
         self.wait("all copies, for a while", |run| {
-            if !run.is_complete() || !run.is_whole() {
+            if !run.all_brokers_active() || !run.is_fully_replicated() {
                 since.set(run.world.now());
             }
             run.world.now() >= since.get() + time
         });
     }
 
-    fn begin_again(&mut self, broker: i32) {
+    fn restart_after_crash(&mut self, broker: i32) {
         let ms = self.random.below(600);
         self.world.run_for(Duration::from_millis(ms));
         if self.random.one_in(3) {
@@ -687,14 +704,14 @@ impl Run {
         self.start(broker);
     }
 
-    /// The disk of a broker that is down was replaced, or a part of it is gone. What only it has stays.
+    /// Deletes all or part of a stopped broker's disk, but never data that only this broker has.
     fn lose_something(&mut self, broker: i32) {
         let (id, disk) = (BrokerId(broker), &self.members[broker as usize - 1].disk);
         let Controllers::Model(node) = &self.controllers else {
-            // The others have all that it had.
+            // The other controllers have all of this node's metadata.
             let others = self.members.iter().filter(|member| self.world.is_running(member.machine));
             let is_alone = others.count() == self.brokers as usize - 1;
-            if is_alone && let Some(lost) = self.may_lose_vote(broker) {
+            if is_alone && let Some(lost) = self.expendable_voter(broker) {
                 self.lost_log = Some((broker, lost));
                 disk.lose(Path::new("/metadata"));
                 self.shared.count(|outcome| outcome.disks_lost += 1);
@@ -702,7 +719,7 @@ impl Run {
             return;
         };
         let controller = node.controller.borrow();
-        let spared = controller.spared_by(id);
+        let spared = controller.expendable_replicas(id);
         if !controller.counts_on(id) && self.random.one_in(2) {
             disk.lose(Path::new("/data"));
         } else if !spared.is_empty() {
@@ -719,22 +736,24 @@ impl Run {
         let others = self.members.iter().map(|member| member.machine);
         let all: Vec<_> = others.chain([self.controller_machine, self.client]).collect();
         for other in all.into_iter().filter(|other| *other != machine) {
-            self.world.cut_link(machine, other, false);
-            self.world.cut_link(other, machine, false);
+            self.world.set_partitioned(machine, other, false);
+            self.world.set_partitioned(other, machine, false);
             self.world.set_link(machine, other, Link::default());
         }
         self.members[broker].disk.set_slowness(0);
     }
 
-    /// Nothing goes wrong from here on: all copies are whole again, and whoever leads has the same.
+    /// Ends the faults, waits for full replication, and checks that successive leaders return the
+    /// same records.
     fn finish(&mut self) {
         (0..self.brokers as usize).for_each(|broker| self.heal(broker));
         self.shared.phase.set(Phase::Ending);
         self.wait("what was begun", |run| run.shared.senders.get() == 0);
-        self.wait("what was sent", |run| !run.world.has_last_words());
-        self.until_done();
-        self.wait("all copies", |run| run.is_complete() && run.is_whole());
-        // What was sent over a link that was cut is sent again after seconds, though its producer has given it up.
+        self.wait("what was sent", |run| !run.world.has_lingering_connections());
+        self.wait_for_admin();
+        self.wait("all copies", |run| run.all_brokers_active() && run.is_fully_replicated());
+        // Data sent over a partitioned link is retransmitted seconds later, even if its producer
+        // has timed out.
         self.world.run_for(Duration::from_millis(3_000));
         self.shared.phase.set(Phase::Reading);
         self.wait("what is to be read", |run| run.shared.others.get() == 0);
@@ -742,7 +761,8 @@ impl Run {
         for _ in 0..self.brokers {
             let read = self.check_all();
             for (partition, records) in &read {
-                // One that its producer has given up may still be worked off, and come behind the others.
+                // A request that timed out at its producer may still be processed and appended at
+                // the end.
                 let before = all.get(partition).map_or(&[][..], Vec::as_slice);
                 assert!(
                     records.starts_with(before),
@@ -751,11 +771,11 @@ impl Run {
             }
             all = read;
             self.elect_others();
-            self.until_done();
+            self.wait_for_admin();
         }
         match self.controllers.clone() {
             Controllers::Model(node) => self.read_from_one_alone(&node, &all),
-            Controllers::Own(_) => self.read_after_a_power_cut(&all),
+            Controllers::Combined(_) => self.read_after_a_power_cut(&all),
         }
         let mut history = self.shared.history.borrow_mut();
         for (partition, records) in all {
@@ -764,18 +784,20 @@ impl Run {
         history.drained = true;
     }
 
-    /// A broker that starts while all others are down shows what was committed, although it may take nothing new.
+    /// Checks that a broker that starts while all others are down serves the committed records,
+    /// although it cannot accept new ones.
     fn read_from_one_alone(&mut self, node: &Node, committed: &Records) {
         let (topic, last) = (&TOPICS[..1], BrokerId(self.brokers));
         let leads_all = |_: &Self| {
             let controller = node.controller.borrow();
             let mut topics = controller.cluster.topics.values();
-            let wide = topics.find(|one| one.name == topic[0].0).expect("it was made");
+            let wide = topics.find(|one| one.name == topic[0].0).expect("the topic exists");
             wide.partitions.iter().all(|one| one.leader == last && *one.in_sync == [last])
         };
-        // A fetch that waits may not name a partition that has moved to its leader; the next one tells that leader how far the
-        // follower is, and the one after that is told what is committed by now.
-        self.until_whole_for(Duration::from_millis(1_700));
+        // A waiting fetch may not include a partition that has just moved to its leader. The next
+        // fetch reports the follower's position, and only the one after that returns the new high
+        // watermark.
+        self.wait_until_stable(Duration::from_millis(1_700));
         for broker in 0..self.brokers as usize - 1 {
             self.world.kill(self.members[broker].machine);
         }
@@ -787,7 +809,8 @@ impl Run {
         assert!(read.iter().all(|(partition, records)| *records == committed[partition]));
     }
 
-    /// All machines lose power at once: leaders come back by themselves, with all that was committed.
+    /// Cuts the power of all nodes at once. Leaders must return without intervention and with all
+    /// committed records.
     fn read_after_a_power_cut(&mut self, committed: &Records) {
         for broker in 0..self.brokers as usize {
             self.world.cut_power(self.members[broker].machine);
@@ -797,7 +820,9 @@ impl Run {
             self.world.run_for(Duration::from_millis(ms));
             self.start(broker);
         }
-        self.wait("all after a power cut", |run| run.is_complete() && run.is_whole());
+        self.wait("all after a power cut", |run| {
+            run.all_brokers_active() && run.is_fully_replicated()
+        });
         let read = self.check_all();
         for (partition, records) in committed {
             let found = &read[partition];
@@ -808,12 +833,13 @@ impl Run {
         }
     }
 
-    /// All records of all partitions of these topics, from whoever leads now.
+    /// Reads all partitions of `TOPICS` from their current leaders.
     fn read_all(&mut self) -> Records {
         self.read(&TOPICS, Records::new())
     }
 
-    /// The same; and whoever leads now has what is to be left of the short logs and of the group.
+    /// Like `read_all`, and also checks the short logs and the group's committed offset at the
+    /// current leaders.
     fn check_all(&mut self) -> Records {
         let all = self.read_all();
         let (shared, commits) = (Rc::clone(&self.shared), Rc::clone(&self.commits));
@@ -829,7 +855,8 @@ impl Run {
         all
     }
 
-    /// The records of these topics: as many as are `known`, or all that there are if none is.
+    /// Reads these topics. A partition that is in `known` is read up to that number of records, and
+    /// any other to its end.
     fn read(&mut self, topics: &'static [(&str, i32, usize, i32)], known: Records) -> Records {
         let (shared, found) = (Rc::clone(&self.shared), Rc::new(RefCell::new(BTreeMap::new())));
         let (client, into) = (self.client, Rc::clone(&found));

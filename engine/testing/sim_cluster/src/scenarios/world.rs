@@ -1,8 +1,8 @@
-//! One run: a broker, its clients' machines, and what goes wrong.
+//! Simulates a standalone broker and its client machines under random faults.
 
 use crate::clients::assigned::{self, Group};
 use crate::clients::members;
-use crate::clients::members::Told;
+use crate::clients::members::GroupOffsets;
 use crate::clients::movers;
 use crate::clients::pipelining;
 use crate::clients::producers::{self, Client};
@@ -30,13 +30,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const CLIENTS: u8 = 2;
-/// Times at which something goes wrong.
-const TROUBLES: u64 = 14;
+/// The number of faults injected in a run.
+const FAULT_ROUNDS: u64 = 14;
 const JOURNAL_BYTES: u64 = 1024 * 1024;
-/// Everybody is to be done so long after the last trouble.
-const ENDING: Duration = Duration::from_secs(120);
+/// The limit on each wait, such as for the clients to finish after the last fault.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How a life of the broker ended.
+/// The result of one broker process, once it has exited.
 type Ended = Rc<RefCell<Option<Result<(), String>>>>;
 
 struct Run {
@@ -46,37 +46,38 @@ struct Run {
     broker: MachineNumber,
     disk: Disk,
     clients: Vec<MachineNumber>,
-    /// What a share group works on.
+    /// The state of the share group.
     queue: Rc<Queue>,
-    /// Asks the broker to stop.
+    /// Set to make the broker shut down.
     stop: Rc<Cell<bool>>,
     ended: Ended,
     no_directory: Arc<AtomicBool>,
     follower: Option<Follower>,
-    /// Machines lose power in this run; else programs are only killed, and what acks=1 promises is kept, too.
+    /// Whether the broker loses power in this run. Otherwise it is only killed, and records
+    /// acknowledged with acks=1 must also survive.
     has_power_cuts: bool,
     has_moves: bool,
 }
 
-/// Runs one world to its end; panics at a broken promise.
+/// Runs one seed of a standalone broker.
 ///
 /// # Panics
-/// See above.
+/// If an invariant is violated.
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
     let mut run = Run::new(seed);
     let began = run.world.now();
     run.start_broker();
-    run.run_alone("the first topics", topics::make_ours);
+    run.run_alone("the first topics", topics::create_initial_topics);
     run.start_clients();
     run.follower = Follower::new(&mut run.world, seed);
-    for _ in 0..TROUBLES {
+    for _ in 0..FAULT_ROUNDS {
         let ms = 5 + run.random.below(120);
         run.world.run_for(Duration::from_millis(ms));
         scrubbing::assert_no_finding(&run.disk);
-        run.trouble();
+        run.inject_fault();
         if let Some(follower) = &mut run.follower {
-            follower.trouble(&mut run.world);
+            follower.inject_fault(&mut run.world);
         }
     }
     run.finish();
@@ -115,7 +116,7 @@ impl Run {
             ended: Rc::default(),
             no_directory: Arc::default(),
             follower: None,
-            has_moves: movers::are_in(seed),
+            has_moves: movers::enabled_for(seed),
             has_power_cuts: random.one_in(2),
             random,
         }
@@ -149,11 +150,11 @@ impl Run {
             ("group.streams.initial.rebalance.delay.ms", "0"),
         ];
         let pairs = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let mut config = Config::from_pairs(pairs).expect("settings that there are");
-        // Less than may be set, so that files of the journal are cleaned and begun anew.
+        let mut config = Config::from_pairs(pairs).expect("the settings are valid");
+        // This is below the configurable minimum, so that journal files are cleaned and reused.
         config.journal_bytes = JOURNAL_BYTES;
         let no_directory = Arc::clone(&self.no_directory);
-        let means = HostResources {
+        let resources = HostResources {
             shards,
             open_files: 4096,
             utilization: crate::load::alternating(),
@@ -165,29 +166,31 @@ impl Run {
         self.ended = Rc::default();
         let (stop, ended) = (Rc::clone(&self.stop), Rc::clone(&self.ended));
         self.world.start(self.broker, move || async move {
-            let asked = async || {
+            let stop_requested = async || {
                 while !stop.get() {
                     timer::sleep(Duration::from_millis(5)).await;
                 }
             };
-            let result = server::serve(config, means, Box::pin(asked()), Box::new(|_, _| ())).await;
+            let result =
+                server::serve(config, resources, Box::pin(stop_requested()), Box::new(|_, _| ()))
+                    .await;
             *ended.borrow_mut() = Some(result);
         });
     }
 
-    /// Lets the world go on until something is so; panics if that takes too long.
+    /// Runs the simulation until `is_over` is true. Panics on a timeout or if the broker fails.
     fn wait(&mut self, what: &str, is_over: impl Fn(&World) -> bool) {
-        let until = self.world.now() + ENDING;
+        let until = self.world.now() + WAIT_TIMEOUT;
         let ended = Rc::clone(&self.ended);
         let has_failed = || ended.borrow().as_ref().and_then(|result| result.clone().err());
         self.world.run_until(until, |world| is_over(world) || has_failed().is_some());
         if let Some(why) = has_failed() {
             panic!("{what}: the broker does not start: {why}");
         }
-        assert!(is_over(&self.world), "{what}: no end; {:#?}", self.shared.doing.borrow());
+        assert!(is_over(&self.world), "{what}: timed out; {:#?}", self.shared.doing.borrow());
     }
 
-    /// Runs a client by itself, once there is no other on its machine.
+    /// Runs one client to completion, after the other clients on its machine have finished.
     fn run_alone<F: Future<Output = ()> + 'static>(
         &mut self,
         what: &str,
@@ -201,7 +204,7 @@ impl Run {
 
     fn start_clients(&mut self) {
         let groups = Groups {
-            told: Rc::default(),
+            offsets: Rc::default(),
             queue: Rc::clone(&self.queue),
             consumers: Group::new(assigned::Protocol::Consumer),
             application: Group::new(assigned::Protocol::Streams),
@@ -209,7 +212,8 @@ impl Run {
         for (number, machine) in self.clients.clone().into_iter().enumerate() {
             let (shared, groups) = (Rc::clone(&self.shared), groups.clone());
             let acks: i16 = if self.has_power_cuts { -1 } else { 1 };
-            // Counted before they run, so that nobody takes them for done.
+            // The clients are counted before they start, so that they do not appear to have
+            // finished.
             let counts = Rc::clone(&self.shared);
             counts.senders.set(counts.senders.get() + 6 + usize::from(number == 0));
             counts.workers.set(counts.workers.get() + 2);
@@ -217,20 +221,20 @@ impl Run {
             let moves = self.has_moves && number == 0;
             self.world.start(machine, async move || {
                 if moves {
-                    spawn(movers::move_on(Rc::clone(&shared), ADDRESS));
+                    spawn(movers::move_partitions(Rc::clone(&shared), ADDRESS));
                 }
                 run_clients(shared, groups, number as u64, acks).await;
             });
         }
     }
 
-    fn trouble(&mut self) {
+    fn inject_fault(&mut self) {
         for number in 0..self.clients.len() {
             if self.random.one_in(2) {
                 self.heal(number);
             }
         }
-        // Disks stall now and then, and what is under way then is under way for long.
+        // The disk sometimes stalls, which keeps operations in flight for long.
         let slowness = if self.random.one_in(3) { self.random.below(200) } else { 0 };
         self.disk.set_slowness(slowness);
         match self.random.below(24) {
@@ -249,8 +253,8 @@ impl Run {
                 let client = self.clients[self.random.below(u64::from(CLIENTS)) as usize];
                 let broker = self.broker;
                 let (there, back) = (self.random.one_in(2), self.random.one_in(2));
-                self.world.cut_link(client, broker, there);
-                self.world.cut_link(broker, client, back || !there);
+                self.world.set_partitioned(client, broker, there);
+                self.world.set_partitioned(broker, client, back || !there);
                 self.shared.count(|outcome| outcome.cut_links += 1);
             }
             20..22 => {
@@ -271,13 +275,13 @@ impl Run {
 
     fn heal(&mut self, number: usize) {
         let client = self.clients[number];
-        self.world.cut_link(client, self.broker, false);
-        self.world.cut_link(self.broker, client, false);
+        self.world.set_partitioned(client, self.broker, false);
+        self.world.set_partitioned(self.broker, client, false);
         self.world.set_link(client, self.broker, Link::default());
         self.world.set_link(self.broker, client, Link::default());
     }
 
-    /// Ends the broker in the middle of whatever it does, perhaps of its start.
+    /// Kills the broker or cuts its power at an arbitrary point, possibly during startup.
     fn end_broker(&mut self, has_no_power: bool) {
         if has_no_power {
             self.world.cut_power(self.broker);
@@ -304,20 +308,20 @@ impl Run {
         self.start_broker();
     }
 
-    /// Nothing goes wrong from here on: everything that was begun ends, and all is read.
+    /// Ends the faults, lets all clients finish, and reads everything back.
     fn finish(&mut self) {
         self.disk.set_slowness(0);
         (0..self.clients.len()).for_each(|number| self.heal(number));
         self.shared.phase.set(Phase::Ending);
         let shared = Rc::clone(&self.shared);
         self.wait("what was begun", |_| shared.senders.get() == 0);
-        // What a client gave up may still be on its way.
-        self.wait("what was sent", |world| !world.has_last_words());
+        // A request that timed out at its client may still be in transit.
+        self.wait("what was sent", |world| !world.has_lingering_connections());
         self.shared.phase.set(Phase::Draining);
         self.wait("the work", |_| shared.workers.get() == 0);
         self.shared.phase.set(Phase::Reading);
         self.wait("what is to be read", |_| shared.others.get() == 0);
-        self.run_alone("who waits for records", wake_ups::are_told);
+        self.run_alone("who waits for records", wake_ups::check_long_polls);
         self.stop.set(true);
         let broker = self.broker;
         self.wait("the last stop", |world| !world.is_running(broker));
@@ -334,16 +338,16 @@ impl Run {
     }
 }
 
-/// What the members of each group know together.
+/// The shared checking state of each group.
 #[derive(Clone)]
 struct Groups {
-    told: Rc<Told>,
+    offsets: Rc<GroupOffsets>,
     queue: Rc<Queue>,
     consumers: Rc<Group>,
     application: Rc<Group>,
 }
 
-/// The clients of one machine.
+/// Runs the clients of one machine.
 async fn run_clients(shared: Rc<Shared>, groups: Groups, machine: u64, acks: i16) {
     let first = machine * 100;
     let protocol = if machine == 0 { Protocol::V1 } else { Protocol::V2 };
@@ -353,13 +357,13 @@ async fn run_clients(shared: Rc<Shared>, groups: Groups, machine: u64, acks: i16
     let works = |future| spawn(counted(Rc::clone(&shared), |shared| &shared.workers, future));
     let does = |future| spawn(counted(Rc::clone(&shared), |shared| &shared.others, future));
     sends(Box::pin(client(1, None).produce_on()) as Task);
-    // Two with one id: one of them is a zombie.
+    // Two producers share a transactional ID, so one of them is a zombie.
     for number in [2, 3] {
         sends(Box::pin(client(number, Some(format!("t-{machine}"))).produce_on()));
     }
     sends(Box::pin(producers::send_plainly(Rc::clone(&shared), first + 4, acks)));
     sends(Box::pin(pipelining::send_ahead(Rc::clone(&shared), first + 11, acks)));
-    sends(Box::pin(pipelining::ask_and_not_read(Rc::clone(&shared), first + 12)));
+    sends(Box::pin(pipelining::send_without_reading(Rc::clone(&shared), first + 12)));
     for number in [5, 6] {
         let id = Some(format!("w-{machine}"));
         works(Box::pin(client(number, id).work_on(machine as i32, number == 6)) as Task);
@@ -369,7 +373,7 @@ async fn run_clients(shared: Rc<Shared>, groups: Groups, machine: u64, acks: i16
     does(Box::pin(readers::read_on(Rc::clone(&shared), first + 8, TOPICS[2], machine == 0)));
     let (topic, process) = (TOPICS[2 - machine as usize], first + 13);
     does(Box::pin(sessions::read_in_sessions(Rc::clone(&shared), process, topic)));
-    does(Box::pin(members::take_part(Rc::clone(&shared), groups.told, first + 9)));
+    does(Box::pin(members::take_part(Rc::clone(&shared), groups.offsets, first + 9)));
     does(Box::pin(topics::change(Rc::clone(&shared), first + 10)));
     does(Box::pin(sharers::work_on(Rc::clone(&shared), groups.queue, first + 14)));
     if machine == 0 {
@@ -384,7 +388,7 @@ async fn run_clients(shared: Rc<Shared>, groups: Groups, machine: u64, acks: i16
 
 type Task = std::pin::Pin<Box<dyn Future<Output = ()>>>;
 
-/// Runs a client, and takes it from those that have not come to their end.
+/// Runs a client, and then decrements its counter of unfinished clients.
 async fn counted(shared: Rc<Shared>, counter: fn(&Shared) -> &Cell<usize>, client: Task) {
     client.await;
     let counter = counter(&shared);

@@ -159,14 +159,14 @@ async fn check_everything() {
     for (group, expected) in GROUPS.split(' ').zip(1..) {
         assert_eq!(offset(&mut broker, group, 0).await, Ok(Some(expected)), "{group}");
     }
-    let listed: ListGroupsResponse = broker.ask(&ListGroupsRequest::default()).await.unwrap();
+    let listed: ListGroupsResponse = broker.request(&ListGroupsRequest::default()).await.unwrap();
     assert_eq!(listed.groups.len(), GROUPS.split(' ').count(), "each group is in one partition");
     let ends = client::end_offsets(&mut broker, "orders", &[0, 1, 2]).await.unwrap();
     assert!(ends.values().all(|end| *end == 50), "{ends:?}");
     for id in OPEN {
         assert_eq!(offset(&mut broker, id, 1).await, Ok(None), "{id} is still open");
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
-        let described: DescribeTransactionsResponse = broker.ask(&request).await.unwrap();
+        let described: DescribeTransactionsResponse = broker.request(&request).await.unwrap();
         let state = &described.transaction_states[0];
         assert_eq!(state.transaction_state, "Ongoing", "{id}");
         let request = EndTxnRequest {
@@ -175,7 +175,7 @@ async fn check_everything() {
             producer_epoch: state.producer_epoch,
             committed: true,
         };
-        let ended: EndTxnResponse = broker.ask(&request).await.unwrap();
+        let ended: EndTxnResponse = broker.request(&request).await.unwrap();
         assert_eq!(ended.error_code, 0, "{id}");
         assert_eq!(offset(&mut broker, id, 1).await, Ok(Some(PENDING_OFFSET)), "{id}");
     }

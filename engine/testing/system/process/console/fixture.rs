@@ -116,7 +116,7 @@ pub(super) fn produce_order(client: &mut Client, number: i32) {
 fn produce(client: &mut Client, topic: &str, partition: i32, batch: &[u8]) {
     let frame = client.produce_frame(topic, 1, &[(partition, batch)]);
     client.send(&frame);
-    assert_eq!(client.produced().unwrap()[0].1, 0);
+    assert_eq!(client.read_produce_response().unwrap()[0].1, 0);
 }
 
 fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[i64]) {
@@ -129,7 +129,7 @@ fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[i64]) {
         topics: vec![OffsetCommitTopic { name, partitions, ..Default::default() }],
         ..Default::default()
     };
-    let response: OffsetCommitResponse = client.ask(&request, 7);
+    let response: OffsetCommitResponse = client.call(&request, 7);
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
@@ -139,7 +139,7 @@ fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[i64]) {
 pub(super) fn broker_with_data() -> Broker {
     let listeners = format!("PLAINTEXT://127.0.0.1:{}", free_port());
     let broker = Broker::start(&["--listeners", &listeners, "--message.max.bytes", "2097152"]);
-    let client = &mut broker.client().patient();
+    let client = &mut broker.client().with_long_timeout();
     client.create("orders", 3);
     client.create("odd", 2);
     (0..30).for_each(|number| produce_order(client, number));
@@ -158,7 +158,7 @@ pub(super) fn broker_with_data() -> Broker {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let joined: ConsumerGroupHeartbeatResponse = client.ask(&join, 1);
+    let joined: ConsumerGroupHeartbeatResponse = client.call(&join, 1);
     assert_eq!(joined.error_code, 0);
     broker
 }

@@ -41,7 +41,7 @@ fn the_page_explains_lag_shows_markup_as_text_and_survives_an_outage() {
 
     broker.child.kill().unwrap();
     browser.shows(&["The cluster is unreachable", "cannot reach broker", "The data below is from"]);
-    broker.kill_and_start_again();
+    broker.kill_and_restart();
     eventually(|| match browser.evaluate("$('#banner').innerText")? {
         banner if banner == "" => Ok(()),
         banner => Err(banner.to_string()),

@@ -1,17 +1,18 @@
-//! An answer as paths and values, without what may be different in every cluster.
+//! Flattens a response into paths and values, leaving out the fields that differ between any two
+//! clusters.
 
 use std::collections::BTreeMap;
 
-/// What two clusters are not to be compared by, and what stands for it.
-pub(crate) struct Own {
-    /// Topic ids as they are shown, and the topics' names.
+/// Cluster-specific values that are normalized before two responses are compared.
+pub(crate) struct ClusterSpecifics {
+    /// Each topic ID in its `Debug` form, with the topic name that replaces it.
     pub(crate) ids: Vec<(String, String)>,
-    /// The leader epoch with which a new topic begins.
+    /// The initial leader epoch of a new partition.
     pub(crate) first_epoch: i32,
 }
 
-/// Fields that say who, where and when, and not what.
-const HIDDEN: [&str; 21] = [
+/// Fields that are not compared, such as addresses, generated IDs, sizes and timestamps.
+const IGNORED_FIELDS: [&str; 21] = [
     "error_message",
     "throttle_time_ms",
     "host",
@@ -34,8 +35,8 @@ const HIDDEN: [&str; 21] = [
     "records",
     "current_leader",
 ];
-/// Fields that name an element of a list.
-const NAMES: [&str; 15] = [
+/// Fields that identify an element of a list.
+const KEY_FIELDS: [&str; 15] = [
     "name",
     "topic",
     "topic_name",
@@ -53,7 +54,8 @@ const NAMES: [&str; 15] = [
     "topic_id",
 ];
 
-/// Lists without names in the order of a hash table: they are compared in the order of what they say.
+/// Lists whose elements have no key and come in hash table order. They are sorted by content before
+/// the comparison.
 const UNORDERED: [&str; 3] = ["active_producers", "members", "acls"];
 
 enum Node {
@@ -62,7 +64,7 @@ enum Node {
     Items(Vec<Self>),
 }
 
-/// Reads what `{:#?}` wrote.
+/// Parses the output of `{:#?}`.
 fn parse(lines: &mut std::iter::Peekable<std::str::Lines<'_>>, first: &str) -> Node {
     let first = first.trim().trim_end_matches(',');
     match first.chars().last() {
@@ -89,7 +91,7 @@ fn parse(lines: &mut std::iter::Peekable<std::str::Lines<'_>>, first: &str) -> N
             }
             Node::Items(items)
         }
-        // `Some(` with its value on lines of its own.
+        // A tuple such as `Some(`, whose value follows on separate lines.
         Some('(') => {
             let line = lines.next().unwrap_or_default();
             let inner = parse(lines, line);
@@ -111,7 +113,7 @@ fn flatten(node: &Node, path: &str, out: &mut BTreeMap<String, String>) {
         }
         Node::Fields(fields) => {
             for (name, value) in fields {
-                if !HIDDEN.contains(&name.as_str()) {
+                if !IGNORED_FIELDS.contains(&name.as_str()) {
                     flatten(value, &format!("{path}.{name}"), out);
                 }
             }
@@ -140,7 +142,7 @@ fn flatten(node: &Node, path: &str, out: &mut BTreeMap<String, String>) {
 
 fn label(item: &Node) -> Option<String> {
     match item {
-        // Numbers and texts have no order that counts.
+        // A scalar is its own key, so the order of scalars is not compared.
         Node::Value(text) => Some(text.clone()),
         Node::Fields(fields) => {
             let of = |wanted: &&str| {
@@ -149,20 +151,21 @@ fn label(item: &Node) -> Option<String> {
                     _ => None,
                 })
             };
-            // Members have a name in common only where they choose it themselves.
+            // Only short member IDs, which the test chose, are the same on both clusters. Generated
+            // IDs differ.
             let is_chosen = |id: &String| id.len() < 12;
-            // Topics have an empty name where they are told by id.
-            let named = NAMES.iter().filter_map(of).find(|name| name != "\"\"");
+            // A topic that is identified by ID has an empty name.
+            let named = KEY_FIELDS.iter().filter_map(of).find(|name| name != "\"\"");
             named
                 .or_else(|| of(&"member_id").filter(is_chosen))
-                .or_else(|| NAMES.iter().find_map(of))
+                .or_else(|| KEY_FIELDS.iter().find_map(of))
         }
         Node::Items(_) => None,
     }
 }
 
-/// The answer that `text` shows, as paths and values.
-pub(crate) fn of(text: &str, own: &Own) -> BTreeMap<String, String> {
+/// Converts the `{:#?}` form of a response into normalized paths and values.
+pub(crate) fn normalize(text: &str, own: &ClusterSpecifics) -> BTreeMap<String, String> {
     let mut text = text.to_owned();
     for (id, name) in &own.ids {
         text = text.replace(id, &format!("id of {name}"));
@@ -177,7 +180,8 @@ pub(crate) fn of(text: &str, own: &Own) -> BTreeMap<String, String> {
         {
             "an id".clone_into(value);
         }
-        // What a consumer has committed is its own.
+        // Leader epochs are compared relative to the initial epoch. A committed leader epoch comes
+        // from the consumer and is left unchanged.
         let number = value.trim_start_matches("Some(LeaderEpoch(").trim_end_matches(')');
         if path.ends_with(".leader_epoch")
             && let Ok(epoch) = number.parse::<i32>()
@@ -189,7 +193,7 @@ pub(crate) fn of(text: &str, own: &Own) -> BTreeMap<String, String> {
     out
 }
 
-/// Where two answers are not the same: one line each, the lists' elements without their names first.
+/// Returns one line for each difference between two responses, in the form `path: Kafka | Weir`.
 pub(crate) fn differences(
     theirs: &BTreeMap<String, String>,
     ours: &BTreeMap<String, String>,
@@ -203,7 +207,7 @@ pub(crate) fn differences(
         }
         let of = |value: Option<&String>| value.map_or("-", String::as_str).to_owned();
         let mut line = format!("{path}: {} | {}", of(theirs_here), of(ours_here));
-        // An element that only one of them has is told once.
+        // A list element that only one response has is reported once, not once per field.
         let elements = path.match_indices(']').map(|(at, _)| &path[..=at]);
         let has = |side: &BTreeMap<String, String>, element: &str| {
             side.keys().any(|key| key.starts_with(element))

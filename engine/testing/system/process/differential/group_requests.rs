@@ -1,12 +1,12 @@
-//! The requests of groups, their offsets, and transactions.
+//! Generates random requests for classic groups, committed offsets and transactions.
 
 use super::Side;
-use super::requests::{Asked, Generator, placeholder, real};
+use super::requests::{Generator, TestRequest, placeholder, resolve_topic_id};
 use model::LeaderEpoch;
 use wire::messages::*;
 
 impl Generator {
-    pub(crate) fn offset_commit(&mut self) -> Asked {
+    pub(crate) fn offset_commit(&mut self) -> TestRequest {
         let topics = self.named(
             2,
             |g| OffsetCommitTopic {
@@ -37,23 +37,26 @@ impl Generator {
             retention_time_ms: None,
             topics,
         };
-        self.asked::<OffsetCommitRequest, OffsetCommitResponse>(
+        self.request_with_hooks::<OffsetCommitRequest, OffsetCommitResponse>(
             request,
             true,
             |request, side| {
-                own_member(
+                resolve_member(
                     &request.group_id,
                     &mut request.member_id,
                     &mut request.generation_id,
                     side,
                 );
-                request.topics.iter_mut().for_each(|t| t.topic_id = real(t.topic_id, side));
+                request
+                    .topics
+                    .iter_mut()
+                    .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
             },
             |_, _, _| {},
         )
     }
 
-    /// A topic by its name, and for newer versions by its id.
+    /// Picks a topic, identified by name and, for newer versions, by ID.
     fn commit_topic(&mut self) -> OffsetCommitTopic {
         let name = self.topic();
         OffsetCommitTopic { topic_id: placeholder(&name), name, partitions: Vec::new() }
@@ -70,7 +73,7 @@ impl Generator {
         })
     }
 
-    pub(crate) fn offset_fetch(&mut self) -> Asked {
+    pub(crate) fn offset_fetch(&mut self) -> TestRequest {
         let groups = self.some(2, |g| OffsetFetchGroup {
             group_id: g.group(),
             member_id: None,
@@ -83,20 +86,22 @@ impl Generator {
             groups,
             require_stable: self.one_in(4),
         };
-        let asked = self.asked::<OffsetFetchRequest, OffsetFetchResponse>(
+        let asked = self.request_with_hooks::<OffsetFetchRequest, OffsetFetchResponse>(
             request,
             false,
             |request, side| {
                 let topics = request.groups.iter_mut().flat_map(|group| &mut group.topics);
-                topics.flatten().for_each(|topic| topic.topic_id = real(topic.topic_id, side));
+                topics
+                    .flatten()
+                    .for_each(|topic| topic.topic_id = resolve_topic_id(topic.topic_id, side));
             },
             |_, _, _| {},
         );
-        // Version 1 has no null.
+        // OffsetFetch v1 cannot encode a null topic list.
         if asked.shown.starts_with("v1 ") { self.offset_fetch() } else { asked }
     }
 
-    pub(crate) fn offset_delete(&mut self) -> Asked {
+    pub(crate) fn offset_delete(&mut self) -> TestRequest {
         let topic = |g: &mut Self| OffsetDeleteTopic {
             name: g.topic(),
             partitions: g
@@ -110,12 +115,12 @@ impl Generator {
         self.plain::<_, OffsetDeleteResponse>(request, true)
     }
 
-    pub(crate) fn delete_groups(&mut self) -> Asked {
+    pub(crate) fn delete_groups(&mut self) -> TestRequest {
         let request = DeleteGroupsRequest { groups_names: self.some(2, Self::group) };
         self.plain::<_, DeleteGroupsResponse>(request, true)
     }
 
-    pub(crate) fn describe_groups(&mut self) -> Asked {
+    pub(crate) fn describe_groups(&mut self) -> TestRequest {
         let request = DescribeGroupsRequest {
             groups: self.some(3, Self::group),
             include_authorized_operations: self.one_in(3),
@@ -123,7 +128,7 @@ impl Generator {
         self.plain::<_, DescribeGroupsResponse>(request, false)
     }
 
-    pub(crate) fn list_groups(&mut self) -> Asked {
+    pub(crate) fn list_groups(&mut self) -> TestRequest {
         let states = ["Empty", "Stable", "empty", "Dead", "NoSuchState"];
         let types = ["classic", "Classic", "consumer", "nosuchtype"];
         let request = ListGroupsRequest {
@@ -133,7 +138,7 @@ impl Generator {
         self.plain::<_, ListGroupsResponse>(request, false)
     }
 
-    pub(crate) fn find_coordinator(&mut self) -> Asked {
+    pub(crate) fn find_coordinator(&mut self) -> TestRequest {
         let request = FindCoordinatorRequest {
             key: self.group(),
             key_type: self.pick(&[0, 0, 1, 1, 3]),
@@ -142,18 +147,19 @@ impl Generator {
         self.plain::<_, FindCoordinatorResponse>(request, false)
     }
 
-    pub(crate) fn join_group(&mut self) -> Asked {
+    pub(crate) fn join_group(&mut self) -> TestRequest {
         let protocol = |g: &mut Self| JoinGroupProtocol {
             name: g.pick(&["range", "roundrobin"]).to_owned(),
             metadata: vec![0, 1],
         };
-        // Of one that is named twice Kafka's group never recovers.
+        // A Kafka group never recovers from a join that lists a protocol twice, so the names are
+        // distinct.
         let mut protocols = self.named(2, protocol, |protocol| protocol.name.clone());
         protocols.truncate(self.pick(&[2, 2, 2, 2, 0]));
         let request = JoinGroupRequest {
             group_id: self.group(),
             session_timeout_ms: self.pick(&[1_800_000, 1_800_000, 1_800_000, 100, 3_000_000, -1]),
-            // A rebalance waits so long for those who joined before and say nothing.
+            // A rebalance waits this long for earlier members that do not rejoin.
             rebalance_timeout_ms: 5_000,
             member_id: self.pick(&["", "", "own", "own", "stranger"]).to_owned(),
             group_instance_id: None,
@@ -163,12 +169,12 @@ impl Generator {
             protocols,
             reason: None,
         };
-        self.asked::<JoinGroupRequest, JoinGroupResponse>(
+        self.request_with_hooks::<JoinGroupRequest, JoinGroupResponse>(
             request,
             true,
             |request, side| {
                 let mut generation = 0;
-                own_member(&request.group_id, &mut request.member_id, &mut generation, side);
+                resolve_member(&request.group_id, &mut request.member_id, &mut generation, side);
             },
             |answer, request, side| {
                 if matches!(answer.error_code, 0 | 79) {
@@ -179,7 +185,7 @@ impl Generator {
         )
     }
 
-    pub(crate) fn sync_group(&mut self) -> Asked {
+    pub(crate) fn sync_group(&mut self) -> TestRequest {
         let request = SyncGroupRequest {
             group_id: self.group(),
             generation_id: self.pick(&[-1, 1, 5]),
@@ -192,15 +198,15 @@ impl Generator {
                 assignment: vec![1, 2, 3],
             }],
         };
-        self.asked::<SyncGroupRequest, SyncGroupResponse>(
+        self.request_with_hooks::<SyncGroupRequest, SyncGroupResponse>(
             request,
             true,
             |request, side| {
                 let mut assigned = request.assignments[0].member_id.clone();
                 let mut generation = 0;
-                own_member(&request.group_id, &mut assigned, &mut generation, side);
+                resolve_member(&request.group_id, &mut assigned, &mut generation, side);
                 request.assignments[0].member_id = assigned;
-                own_member(
+                resolve_member(
                     &request.group_id,
                     &mut request.member_id,
                     &mut request.generation_id,
@@ -211,18 +217,18 @@ impl Generator {
         )
     }
 
-    pub(crate) fn heartbeat(&mut self) -> Asked {
+    pub(crate) fn heartbeat(&mut self) -> TestRequest {
         let request = HeartbeatRequest {
             group_id: self.group(),
             generation_id: self.pick(&[-1, 1, 5]),
             member_id: self.pick(&["", "own", "own", "stranger"]).to_owned(),
             group_instance_id: None,
         };
-        self.asked::<HeartbeatRequest, HeartbeatResponse>(
+        self.request_with_hooks::<HeartbeatRequest, HeartbeatResponse>(
             request,
             true,
             |request, side| {
-                own_member(
+                resolve_member(
                     &request.group_id,
                     &mut request.member_id,
                     &mut request.generation_id,
@@ -233,7 +239,7 @@ impl Generator {
         )
     }
 
-    pub(crate) fn leave_group(&mut self) -> Asked {
+    pub(crate) fn leave_group(&mut self) -> TestRequest {
         let request = LeaveGroupRequest {
             group_id: self.group(),
             member_id: self.pick(&["", "own", "own", "stranger"]).to_owned(),
@@ -243,15 +249,15 @@ impl Generator {
                 reason: None,
             }),
         };
-        self.asked::<LeaveGroupRequest, LeaveGroupResponse>(
+        self.request_with_hooks::<LeaveGroupRequest, LeaveGroupResponse>(
             request,
             true,
             |request, side| {
                 let mut generation = 0;
                 let group = request.group_id.clone();
-                own_member(&group, &mut request.member_id, &mut generation, side);
+                resolve_member(&group, &mut request.member_id, &mut generation, side);
                 for member in &mut request.members {
-                    own_member(&group, &mut member.member_id, &mut generation, side);
+                    resolve_member(&group, &mut member.member_id, &mut generation, side);
                 }
             },
             |_, _, _| {},
@@ -262,7 +268,7 @@ impl Generator {
         self.pick(&["t1", "t2", "t1", "t2", "unknown", ""]).to_owned()
     }
 
-    pub(crate) fn init_producer_id(&mut self) -> Asked {
+    pub(crate) fn init_producer_id(&mut self) -> TestRequest {
         let request = InitProducerIdRequest {
             transactional_id: self
                 .pick(&[None, Some("t1"), Some("t2"), Some("t1"), Some("")])
@@ -271,7 +277,7 @@ impl Generator {
             producer_id: None,
             producer_epoch: self.pick(&[None, None, None, Some(0)]),
         };
-        self.asked::<InitProducerIdRequest, InitProducerIdResponse>(
+        self.request_with_hooks::<InitProducerIdRequest, InitProducerIdResponse>(
             request,
             true,
             |_, _| {},
@@ -283,7 +289,7 @@ impl Generator {
         )
     }
 
-    pub(crate) fn add_partitions_to_txn(&mut self) -> Asked {
+    pub(crate) fn add_partitions_to_txn(&mut self) -> TestRequest {
         let request = AddPartitionsToTxnRequest {
             transactional_id: self.transactional_id(),
             producer_id: self.pick(&[-7, -7, -7, 12345]),
@@ -297,34 +303,44 @@ impl Generator {
             },
             ..Default::default()
         };
-        self.asked::<AddPartitionsToTxnRequest, AddPartitionsToTxnResponse>(
+        self.request_with_hooks::<AddPartitionsToTxnRequest, AddPartitionsToTxnResponse>(
             request,
             true,
             |r, side| {
-                own_producer(&r.transactional_id, &mut r.producer_id, &mut r.producer_epoch, side)
+                resolve_producer(
+                    &r.transactional_id,
+                    &mut r.producer_id,
+                    &mut r.producer_epoch,
+                    side,
+                )
             },
             |_, _, _| {},
         )
     }
 
-    pub(crate) fn add_offsets_to_txn(&mut self) -> Asked {
+    pub(crate) fn add_offsets_to_txn(&mut self) -> TestRequest {
         let request = AddOffsetsToTxnRequest {
             transactional_id: self.transactional_id(),
             producer_id: self.pick(&[-7, -7, -7, 12345]),
             producer_epoch: self.pick(&[-7, -7, -7, 9]),
             group_id: self.group(),
         };
-        self.asked::<AddOffsetsToTxnRequest, AddOffsetsToTxnResponse>(
+        self.request_with_hooks::<AddOffsetsToTxnRequest, AddOffsetsToTxnResponse>(
             request,
             true,
             |r, side| {
-                own_producer(&r.transactional_id, &mut r.producer_id, &mut r.producer_epoch, side)
+                resolve_producer(
+                    &r.transactional_id,
+                    &mut r.producer_id,
+                    &mut r.producer_epoch,
+                    side,
+                )
             },
             |_, _, _| {},
         )
     }
 
-    pub(crate) fn txn_offset_commit(&mut self) -> Asked {
+    pub(crate) fn txn_offset_commit(&mut self) -> TestRequest {
         let request = TxnOffsetCommitRequest {
             transactional_id: self.transactional_id(),
             group_id: self.group(),
@@ -351,28 +367,38 @@ impl Generator {
                 |topic| topic.name.clone(),
             ),
         };
-        self.asked::<TxnOffsetCommitRequest, TxnOffsetCommitResponse>(
+        self.request_with_hooks::<TxnOffsetCommitRequest, TxnOffsetCommitResponse>(
             request,
             true,
             |r, side| {
-                own_producer(&r.transactional_id, &mut r.producer_id, &mut r.producer_epoch, side)
+                resolve_producer(
+                    &r.transactional_id,
+                    &mut r.producer_id,
+                    &mut r.producer_epoch,
+                    side,
+                )
             },
             |_, _, _| {},
         )
     }
 
-    pub(crate) fn end_txn(&mut self) -> Asked {
+    pub(crate) fn end_txn(&mut self) -> TestRequest {
         let request = EndTxnRequest {
             transactional_id: self.transactional_id(),
             producer_id: self.pick(&[-7, -7, -7, 12345]),
             producer_epoch: self.pick(&[-7, -7, -7, 9]),
             committed: self.one_in(2),
         };
-        self.asked::<EndTxnRequest, EndTxnResponse>(
+        self.request_with_hooks::<EndTxnRequest, EndTxnResponse>(
             request,
             true,
             |r, side| {
-                own_producer(&r.transactional_id, &mut r.producer_id, &mut r.producer_epoch, side)
+                resolve_producer(
+                    &r.transactional_id,
+                    &mut r.producer_id,
+                    &mut r.producer_epoch,
+                    side,
+                )
             },
             |answer, request, side| {
                 if answer.error_code == 0 && answer.producer_id >= 0 {
@@ -384,8 +410,9 @@ impl Generator {
     }
 }
 
-/// The side's own member and generation for "own".
-fn own_member(group: &str, member: &mut String, generation: &mut i32, side: &Side) {
+/// Replaces the placeholder member ID "own" with the ID that this cluster assigned, and its
+/// generation 1 with the current generation.
+fn resolve_member(group: &str, member: &mut String, generation: &mut i32, side: &Side) {
     if member == "own"
         && let Some((own, current)) = side.members.get(group)
     {
@@ -396,8 +423,8 @@ fn own_member(group: &str, member: &mut String, generation: &mut i32, side: &Sid
     }
 }
 
-/// The side's own producer for -7.
-fn own_producer(id: &str, producer: &mut i64, epoch: &mut i16, side: &Side) {
+/// Replaces the placeholder -7 with the producer ID or epoch that this cluster assigned.
+fn resolve_producer(id: &str, producer: &mut i64, epoch: &mut i16, side: &Side) {
     let (own, current) = side.producers.get(id).copied().unwrap_or((4_000_000, 0));
     if *producer == -7 {
         *producer = own;

@@ -1,5 +1,6 @@
-//! Weir beside Apache Kafka: the same requests, valid and not, to both, and their answers compared. What differs on
-//! purpose stands in compat/differences.toml, with the reason.
+//! Differential test against Apache Kafka. It sends the same valid and invalid requests to both
+//! brokers and compares the responses. Intentional differences are listed, with reasons, in
+//! compat/differences.toml.
 
 mod answer;
 mod group_requests;
@@ -9,8 +10,8 @@ mod rights;
 mod sequences;
 
 use crate::common::{Broker, Client};
-use answer::{Own, differences};
-use requests::{Asked, Generator};
+use answer::{ClusterSpecifics, differences};
+use requests::{Generator, TestRequest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{
@@ -21,21 +22,21 @@ use wire::messages::{
 /// This many sequences follow the random requests.
 const SEQUENCES: u64 = 30;
 
-/// One of the two clusters.
+/// A connection to one of the two compared clusters, and the state that the cluster has assigned.
 pub(crate) struct Side {
-    /// Who asks.
+    /// The client that sends the compared requests.
     pub(crate) client: Client,
     address: String,
-    /// Who may do everything, where rights are looked at.
+    /// A super user's client. It is set only when the test runs with ACLs.
     admin: Option<Client>,
-    /// Topics that are not internal: id, partitions.
+    /// The ID and partition count of each non-internal topic.
     pub(crate) topics: BTreeMap<String, (model::TopicId, usize)>,
-    /// What it gave each transactional producer.
+    /// The producer ID and epoch assigned to each transactional ID.
     pub(crate) producers: BTreeMap<String, (i64, i16)>,
-    /// What it called each group's member, and in which generation.
+    /// The member ID and generation last assigned in each classic group.
     pub(crate) members: BTreeMap<String, (String, i32)>,
-    /// What it told members of newer groups, by group and member.
-    pub(crate) told: BTreeMap<(String, String), newer_groups::Told>,
+    /// The state of consumer, share and streams group members, by group ID and member ID.
+    pub(crate) member_states: BTreeMap<(String, String), newer_groups::MemberState>,
     pub(crate) first_epoch: i32,
 }
 
@@ -48,23 +49,26 @@ impl Side {
             topics: BTreeMap::new(),
             producers: BTreeMap::new(),
             members: BTreeMap::new(),
-            told: BTreeMap::new(),
+            member_states: BTreeMap::new(),
             first_epoch,
         }
     }
 
-    /// From now on a user asks whose rights are looked at, at another listener.
-    fn ask_as_some(&mut self, address: &str) {
+    /// Sends all further requests to the listener at `address`, as a user who is subject to ACLs.
+    fn switch_to_acl_user(&mut self, address: &str) {
         address.clone_into(&mut self.address);
         self.admin = Some(std::mem::replace(&mut self.client, Client::connect(address)));
-        self.again();
+        self.reconnect();
     }
 
-    /// A closed connection is an answer, too.
-    pub(crate) fn again(&mut self) {
+    /// Opens a new connection. The broker may close the old one in reply to an invalid request.
+    pub(crate) fn reconnect(&mut self) {
         self.client = Client::connect(&self.address);
         if self.admin.is_some() {
-            assert_eq!(self.client.log_in(rights::USER.0, rights::USER.1), model::ErrorCode::None);
+            assert_eq!(
+                self.client.authenticate(rights::USER.0, rights::USER.1),
+                model::ErrorCode::None
+            );
         }
     }
 
@@ -72,8 +76,9 @@ impl Side {
         self.admin.as_mut().unwrap_or(&mut self.client)
     }
 
-    /// Waits until all of it has started: before, it may accept and not answer, or know no controller.
-    fn until_whole(&mut self) {
+    /// Waits until the broker has fully started. Until then, it may accept connections without
+    /// responding, or know no controller.
+    fn wait_until_ready(&mut self) {
         for _ in 0..300 {
             let all = MetadataRequest { topics: None, ..Default::default() };
             let frame = self.client.frame(wire::ApiKey::Metadata, 9, |out| {
@@ -81,7 +86,7 @@ impl Side {
             });
             self.client.send(&frame);
             let Some(payload) = self.client.receive() else {
-                self.again();
+                self.reconnect();
                 std::thread::sleep(Duration::from_millis(200));
                 continue;
             };
@@ -96,8 +101,8 @@ impl Side {
         panic!("{} does not serve", self.address);
     }
 
-    /// Makes the internal topics, and waits until they are led.
-    fn begin_coordinators(&mut self) {
+    /// Triggers creation of the internal topics and waits until the coordinators are available.
+    fn wait_for_coordinators(&mut self) {
         for key_type in [0, 1] {
             for name in ["g", "h", "rare", "t1", "t2"] {
                 let request = FindCoordinatorRequest {
@@ -106,7 +111,7 @@ impl Side {
                     ..Default::default()
                 };
                 for _ in 0..100 {
-                    let found: FindCoordinatorResponse = self.client.ask(&request, 4);
+                    let found: FindCoordinatorResponse = self.client.call(&request, 4);
                     if found.coordinators[0].error_code == 0 {
                         break;
                     }
@@ -117,9 +122,9 @@ impl Side {
         std::thread::sleep(Duration::from_secs(1));
     }
 
-    fn look(&mut self) {
+    fn refresh_topics(&mut self) {
         let all = MetadataRequest { topics: None, ..Default::default() };
-        let response: MetadataResponse = self.admin().ask(&all, 12);
+        let response: MetadataResponse = self.admin().call(&all, 12);
         let topic = |topic: wire::messages::MetadataTopic| {
             (topic.name.unwrap_or_default(), (topic.topic_id, topic.partitions.len()))
         };
@@ -127,11 +132,14 @@ impl Side {
         self.topics = public.map(topic).collect();
     }
 
-    fn own(&self) -> Own {
+    fn specifics(&self) -> ClusterSpecifics {
         let shown = |(name, (id, _)): (&String, &(model::TopicId, usize))| {
             (format!("{id:?}"), name.clone())
         };
-        Own { ids: self.topics.iter().map(shown).collect(), first_epoch: self.first_epoch }
+        ClusterSpecifics {
+            ids: self.topics.iter().map(shown).collect(),
+            first_epoch: self.first_epoch,
+        }
     }
 
     fn counts(&self) -> BTreeMap<String, usize> {
@@ -139,27 +147,27 @@ impl Side {
     }
 
     fn delete_all(&mut self) {
-        self.look();
+        self.refresh_topics();
         let request = DeleteTopicsRequest {
             topic_names: self.topics.keys().cloned().collect(),
             timeout_ms: 10_000,
             ..Default::default()
         };
-        let _: DeleteTopicsResponse = self.admin().ask(&request, 5);
-        self.look();
+        let _: DeleteTopicsResponse = self.admin().call(&request, 5);
+        self.refresh_topics();
     }
 }
 
-/// What is different on purpose, or known to be.
-struct Known {
+/// An intentional or known difference from compat/differences.toml.
+struct KnownDifference {
     api: String,
-    /// Has to be in the request as it is shown.
+    /// A substring of the request's description.
     request: String,
-    /// Has to be in the line of the difference, after what is in brackets was taken out.
+    /// A substring of the difference's line, after list keys in brackets are removed.
     differs: String,
 }
 
-fn known() -> Vec<Known> {
+fn known() -> Vec<KnownDifference> {
     let text = include_str!("../../compat/differences.toml");
     let table: toml::Table = text.parse().unwrap();
     let entry = |entry: &toml::Value| {
@@ -169,7 +177,7 @@ fn known() -> Vec<Known> {
             !text("api").is_empty() && !text("differs").is_empty(),
             "{entry:?} excuses a class of requests"
         );
-        Known {
+        KnownDifference {
             api: text("api").to_owned(),
             request: text("request").to_owned(),
             differs: text("differs").to_owned(),
@@ -178,7 +186,7 @@ fn known() -> Vec<Known> {
     table["difference"].as_array().unwrap().iter().map(entry).collect()
 }
 
-/// A path without the names of the lists' elements.
+/// Removes the bracketed list keys from a path.
 fn without_names(line: &str) -> String {
     let (mut out, mut depth) = (String::new(), 0);
     for character in line.chars() {
@@ -203,18 +211,18 @@ fn every_excused_difference_is_named() {
 
 #[test]
 #[ignore = "needs Apache Kafka: cargo xtask differential"]
-fn answers_are_those_of_apache_kafka() {
+fn responses_match_apache_kafka() {
     let kafka = std::env::var("WEIR_KAFKA").expect("the address of an Apache Kafka");
     let (seed, runs) = (number("WEIR_SEED", 1), number("WEIR_RUNS", 3000));
-    // Requests with this part are told with both answers.
+    // Requests whose description contains this text are printed with both responses.
     let story = std::env::var("WEIR_STORY").ok();
     let only = std::env::var("WEIR_ONLY").unwrap_or_default();
-    // Where users log in whose rights are looked at: at Kafka, and here.
+    // The SASL listeners, on Kafka and on Weir, for the user who is subject to ACLs.
     let their_some = std::env::var("WEIR_KAFKA_SOME").ok();
     let our_some = their_some.as_ref().map(|_| free_address());
     let listeners = format!("127.0.0.1:0,SOME://{}", our_some.as_deref().unwrap_or_default());
     let jaas = format!("M required user_{}=\"{}\";", rights::USER.0, rights::USER.1);
-    let with_rights = [
+    let acl_args = [
         ["--listeners", &listeners],
         ["--listener.security.protocol.map", "SOME:SASL_PLAINTEXT"],
         ["--sasl.enabled.mechanisms", "PLAIN"],
@@ -222,7 +230,7 @@ fn answers_are_those_of_apache_kafka() {
         ["--authorizer.class.name", "StandardAuthorizer"],
         ["--super.users", "User:ANONYMOUS"],
     ];
-    let with_rights = if their_some.is_some() { with_rights.concat() } else { Vec::new() };
+    let acl_args = if their_some.is_some() { acl_args.concat() } else { Vec::new() };
     let settings = [
         "--weir.shards",
         "2",
@@ -241,37 +249,39 @@ fn answers_are_those_of_apache_kafka() {
         "--group.streams.initial.rebalance.delay.ms",
         "0",
     ];
-    let broker = Broker::start(&[&settings[..], &with_rights].concat());
+    let broker = Broker::start(&[&settings[..], &acl_args].concat());
     let mut theirs = Side::new(&kafka, 0);
     let mut ours = Side::new(&broker.address, 1);
     let served = |side: &mut Side| -> BTreeMap<i16, (i16, i16)> {
-        let answer: ApiVersionsResponse = side.client.ask(&ApiVersionsRequest::default(), 0);
+        let answer: ApiVersionsResponse = side.client.call(&ApiVersionsRequest::default(), 0);
         answer.api_keys.iter().map(|a| (a.api_key, (a.min_version, a.max_version))).collect()
     };
-    theirs.until_whole();
+    theirs.wait_until_ready();
     let (their_apis, our_apis) = (served(&mut theirs), served(&mut ours));
     for side in [&mut theirs, &mut ours] {
         side.delete_all();
-        side.begin_coordinators();
+        side.wait_for_coordinators();
     }
     let mut random = runtime::random::Random::new(seed);
     if let Some((theirs_at, ours_at)) = their_some.as_ref().zip(our_some.as_ref()) {
-        theirs.ask_as_some(theirs_at);
-        ours.ask_as_some(ours_at);
+        theirs.switch_to_acl_user(theirs_at);
+        ours.switch_to_acl_user(ours_at);
     }
     let known = known();
     let mut generator = Generator::new(seed, &their_apis, &our_apis);
-    // By API and difference: how often, and the first request that showed it.
+    // For each API and difference, the number of occurrences and the first request that showed it.
     let mut found: BTreeMap<(String, String), (u64, String)> = BTreeMap::new();
     let mut asked: BTreeMap<String, u64> = BTreeMap::new();
-    let mut requests: Vec<Asked> = (0..runs).map(|_| generator.next()).collect();
+    let mut requests: Vec<TestRequest> = (0..runs).map(|_| generator.next()).collect();
     // The sequences come last, so they do not change which random requests a seed produces.
     for number in (0..SEQUENCES).filter(|_| their_some.is_none()) {
         requests.extend(generator.sequence(number));
     }
-    for (run, Asked { api, shown, changes, ask }) in requests.into_iter().enumerate() {
+    for (run, TestRequest { api, shown, mutates: changes, send: ask }) in
+        requests.into_iter().enumerate()
+    {
         if their_some.is_some() && run % 200 == 0 {
-            rights::renew(&mut random, [theirs.admin(), ours.admin()]);
+            rights::replace_acls(&mut random, [theirs.admin(), ours.admin()]);
             std::thread::sleep(Duration::from_millis(300));
         }
         *asked.entry(api.clone()).or_default() += 1;
@@ -281,7 +291,8 @@ fn answers_are_those_of_apache_kafka() {
             println!("run {run}: {api} {shown}\n  Kafka {theirs}\n  Weir  {ours}");
         }
         let mut differ = compare(&answers, &theirs, &ours);
-        // Kafka's broker learns from its controller a moment after the answer.
+        // Kafka's broker applies metadata shortly after the controller responds, so retry read-only
+        // requests that differ.
         for _ in 0..6 {
             // A request that Kafka never responds to would cost the whole timeout again.
             if differ.is_empty() || changes || answers[0] == "closed" {
@@ -294,8 +305,8 @@ fn answers_are_those_of_apache_kafka() {
         if changes {
             for _ in 0..40 {
                 std::thread::sleep(Duration::from_millis(25));
-                theirs.look();
-                ours.look();
+                theirs.refresh_topics();
+                ours.refresh_topics();
                 if theirs.counts() == ours.counts() {
                     break;
                 }
@@ -335,5 +346,8 @@ fn free_address() -> String {
 
 fn compare(answers: &[String; 2], theirs: &Side, ours: &Side) -> Vec<String> {
     let [a, b] = answers;
-    differences(&answer::of(a, &theirs.own()), &answer::of(b, &ours.own()))
+    differences(
+        &answer::normalize(a, &theirs.specifics()),
+        &answer::normalize(b, &ours.specifics()),
+    )
 }

@@ -1,7 +1,8 @@
-//! Requests of consumer groups, share groups and streams groups: members that come as they should, and others.
+//! Generates random requests for consumer, share and streams groups, from both well-behaved and
+//! misbehaving members.
 
 use super::Side;
-use super::requests::{Asked, Generator, real};
+use super::requests::{Generator, TestRequest, resolve_topic_id};
 use model::TopicId;
 use wire::messages::*;
 
@@ -9,49 +10,55 @@ const CONSUMERS: &str = "consumers";
 const SHARERS: &str = "sharers";
 const STREAMS: &str = "streams";
 
-/// The epoch that the member was told last, and the one before.
-const OWN: i32 = -7;
-const BEFORE: i32 = -8;
-/// Stands for all that the member was told to have.
+/// Placeholders for the member's current epoch and for its previous epoch.
+const CURRENT_EPOCH: i32 = -7;
+const PREVIOUS_EPOCH: i32 = -8;
+/// Placeholder for the member's whole current assignment.
 const OWN_PARTITIONS: TopicId = TopicId([0xdd; 16]);
-/// Members are not to be out of their groups while others are asked.
+/// Long enough that no member is removed from its group during the test.
 const REBALANCE_TIMEOUT_MS: i32 = 1_800_000;
 
-/// What a side told a member.
+/// The epoch and assignment that a cluster last returned to a member.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct MemberState {
     epoch: i32,
-    /// The epoch that it was told before that.
-    before: i32,
+    /// The member epoch before the current one.
+    previous_epoch: i32,
     partitions: Vec<TopicIdPartitions>,
     tasks: Vec<TaskIds>,
 }
 
-fn own_epoch(group: &str, member: &str, epoch: &mut i32, side: &Side) {
-    let told = side.told.get(&(group.to_owned(), member.to_owned()));
+fn resolve_epoch(group: &str, member: &str, epoch: &mut i32, side: &Side) {
+    let told = side.member_states.get(&(group.to_owned(), member.to_owned()));
     match *epoch {
-        OWN => *epoch = told.map_or(0, |told| told.epoch),
-        BEFORE => *epoch = told.map_or(-1, |told| told.before),
+        CURRENT_EPOCH => *epoch = told.map_or(0, |told| told.epoch),
+        PREVIOUS_EPOCH => *epoch = told.map_or(-1, |told| told.previous_epoch),
         _ => {}
     }
 }
 
-/// Notes what a member was told, or that it is gone; returns where it is noted.
-fn note<'s>(group: &str, member: &str, epoch: i32, side: &'s mut Side) -> Option<&'s mut Told> {
+/// Records a member's new epoch and returns its state. A negative epoch means that the member left,
+/// and removes it.
+fn record_epoch<'s>(
+    group: &str,
+    member: &str,
+    epoch: i32,
+    side: &'s mut Side,
+) -> Option<&'s mut MemberState> {
     let key = (group.to_owned(), member.to_owned());
     if epoch < 0 {
-        side.told.remove(&key);
+        side.member_states.remove(&key);
         return None;
     }
-    let told = side.told.entry(key).or_default();
+    let told = side.member_states.entry(key).or_default();
     if told.epoch != epoch {
-        (told.before, told.epoch) = (told.epoch, epoch);
+        (told.previous_epoch, told.epoch) = (told.epoch, epoch);
     }
     Some(told)
 }
 
 impl Generator {
-    /// Mostly of the kind that is asked for.
+    /// Picks a group ID, usually that of the group with the requested type.
     fn group_of(&mut self, kind: &str) -> String {
         let others = [CONSUMERS, SHARERS, STREAMS, "another", ""];
         if self.one_in(12) { self.pick(&others).to_owned() } else { kind.to_owned() }
@@ -62,7 +69,21 @@ impl Generator {
     }
 
     fn epoch(&mut self) -> i32 {
-        self.pick(&[0, 0, 0, OWN, OWN, OWN, OWN, OWN, BEFORE, -1, -2, -3, 99])
+        self.pick(&[
+            0,
+            0,
+            0,
+            CURRENT_EPOCH,
+            CURRENT_EPOCH,
+            CURRENT_EPOCH,
+            CURRENT_EPOCH,
+            CURRENT_EPOCH,
+            PREVIOUS_EPOCH,
+            -1,
+            -2,
+            -3,
+            99,
+        ])
     }
 
     fn subscription(&mut self) -> Option<Vec<String>> {
@@ -72,7 +93,7 @@ impl Generator {
         names.map(|names| names.iter().map(|name| (*name).to_owned()).collect())
     }
 
-    pub(crate) fn consumer_heartbeat(&mut self) -> Asked {
+    pub(crate) fn consumer_heartbeat(&mut self) -> TestRequest {
         let member_epoch = self.epoch();
         let joins = member_epoch == 0 && !self.one_in(6);
         let all = TopicIdPartitions { topic_id: OWN_PARTITIONS, partitions: Vec::new() };
@@ -99,24 +120,24 @@ impl Generator {
                 false => self.pick(&[true, true, true, false]).then(|| vec![all]),
             },
         };
-        self.asked::<ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse>(
+        self.request_with_hooks::<ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse>(
             request,
             true,
             |request, side| {
                 let (group, member) = (&request.group_id, &request.member_id);
-                own_epoch(group, member, &mut request.member_epoch, side);
+                resolve_epoch(group, member, &mut request.member_epoch, side);
                 let is_own = |all: &Vec<TopicIdPartitions>| {
                     all.first().is_some_and(|first| first.topic_id == OWN_PARTITIONS)
                 };
                 if request.topic_partitions.as_ref().is_some_and(is_own) {
-                    let told = side.told.get(&(group.clone(), member.clone()));
+                    let told = side.member_states.get(&(group.clone(), member.clone()));
                     request.topic_partitions = told.map(|told| told.partitions.clone());
                 }
             },
             |answer, request, side| {
                 if answer.error_code == 0 {
                     let member = answer.member_id.as_ref().unwrap_or(&request.member_id);
-                    let told = note(&request.group_id, member, answer.member_epoch, side);
+                    let told = record_epoch(&request.group_id, member, answer.member_epoch, side);
                     if let (Some(told), Some(assigned)) = (told, &answer.assignment) {
                         told.partitions.clone_from(&assigned.topic_partitions);
                     }
@@ -125,7 +146,7 @@ impl Generator {
         )
     }
 
-    pub(crate) fn share_heartbeat(&mut self) -> Asked {
+    pub(crate) fn share_heartbeat(&mut self) -> TestRequest {
         let member_epoch = self.epoch();
         let joins = member_epoch == 0 && !self.one_in(6);
         let request = ShareGroupHeartbeatRequest {
@@ -139,22 +160,22 @@ impl Generator {
                 None
             },
         };
-        self.asked::<ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse>(
+        self.request_with_hooks::<ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse>(
             request,
             true,
             |request, side| {
                 let (group, member) = (&request.group_id, &request.member_id);
-                own_epoch(group, member, &mut request.member_epoch, side);
+                resolve_epoch(group, member, &mut request.member_epoch, side);
             },
             |answer, request, side| {
                 if answer.error_code == 0 {
-                    note(&request.group_id, &request.member_id, answer.member_epoch, side);
+                    record_epoch(&request.group_id, &request.member_id, answer.member_epoch, side);
                 }
             },
         )
     }
 
-    pub(crate) fn streams_heartbeat(&mut self) -> Asked {
+    pub(crate) fn streams_heartbeat(&mut self) -> TestRequest {
         let member_epoch = self.epoch();
         let joins = member_epoch == 0 && !self.one_in(6);
         let subtopology = Subtopology {
@@ -177,13 +198,13 @@ impl Generator {
             client_tags: joins.then(Vec::new),
             ..Default::default()
         };
-        self.asked::<StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse>(
+        self.request_with_hooks::<StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse>(
             request,
             true,
             |request, side| {
                 let (group, member) = (&request.group_id, &request.member_id);
-                own_epoch(group, member, &mut request.member_epoch, side);
-                let told = side.told.get(&(group.clone(), member.clone()));
+                resolve_epoch(group, member, &mut request.member_epoch, side);
+                let told = side.member_states.get(&(group.clone(), member.clone()));
                 if let (Some(told), true, Some(tasks)) =
                     (told, request.member_epoch > 0, &mut request.active_tasks)
                 {
@@ -193,7 +214,7 @@ impl Generator {
             |answer, request, side| {
                 if answer.error_code == 0 {
                     let (group, member) = (&request.group_id, &request.member_id);
-                    let told = note(group, member, answer.member_epoch, side);
+                    let told = record_epoch(group, member, answer.member_epoch, side);
                     if let (Some(told), Some(tasks)) = (told, &answer.active_tasks) {
                         told.tasks.clone_from(tasks);
                     }
@@ -202,7 +223,7 @@ impl Generator {
         )
     }
 
-    pub(crate) fn describe_newer_groups(&mut self) -> Asked {
+    pub(crate) fn describe_newer_groups(&mut self) -> TestRequest {
         let kind = self.pick(&[CONSUMERS, SHARERS, STREAMS]);
         let group_ids = self.some(2, |g| g.group_of(kind));
         let include_authorized_operations = self.one_in(4);
@@ -222,10 +243,12 @@ impl Generator {
         }
     }
 
-    /// A consumer of the newer protocol commits and asks, with its epoch or another.
-    pub(crate) fn offsets_of_members(&mut self) -> Asked {
+    /// Generates an OffsetCommit or OffsetFetch request from a consumer group member, with a valid
+    /// or invalid epoch.
+    pub(crate) fn offsets_of_members(&mut self) -> TestRequest {
         let (group_id, member_id) = (self.group_of(CONSUMERS), self.member());
-        let epoch = self.pick(&[OWN, OWN, OWN, BEFORE, -1, 0, 99]);
+        let epoch =
+            self.pick(&[CURRENT_EPOCH, CURRENT_EPOCH, CURRENT_EPOCH, PREVIOUS_EPOCH, -1, 0, 99]);
         if self.one_in(2) {
             let topics = self.offset_topics();
             let group = OffsetFetchGroup {
@@ -240,15 +263,15 @@ impl Generator {
                 groups: vec![group],
                 ..Default::default()
             };
-            return self.asked::<OffsetFetchRequest, OffsetFetchResponse>(
+            return self.request_with_hooks::<OffsetFetchRequest, OffsetFetchResponse>(
                 request,
                 true,
                 |request, side| {
                     for group in &mut request.groups {
                         let member = group.member_id.clone().unwrap_or_default();
-                        own_epoch(&group.group_id, &member, &mut group.member_epoch, side);
+                        resolve_epoch(&group.group_id, &member, &mut group.member_epoch, side);
                         for topic in group.topics.iter_mut().flatten() {
-                            topic.topic_id = real(topic.topic_id, side);
+                            topic.topic_id = resolve_topic_id(topic.topic_id, side);
                         }
                     }
                 },
@@ -271,19 +294,22 @@ impl Generator {
             topics: vec![topic],
             ..Default::default()
         };
-        self.asked::<OffsetCommitRequest, OffsetCommitResponse>(
+        self.request_with_hooks::<OffsetCommitRequest, OffsetCommitResponse>(
             request,
             true,
             |request, side| {
                 let (group, member) = (&request.group_id, &request.member_id);
-                own_epoch(group, member, &mut request.generation_id, side);
-                request.topics.iter_mut().for_each(|t| t.topic_id = real(t.topic_id, side));
+                resolve_epoch(group, member, &mut request.generation_id, side);
+                request
+                    .topics
+                    .iter_mut()
+                    .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
             },
             |_, _, _| {},
         )
     }
 
-    pub(crate) fn share_offsets(&mut self) -> Asked {
+    pub(crate) fn share_offsets(&mut self) -> TestRequest {
         let group_id = self.group_of(SHARERS);
         match self.below(4) {
             0 => {
@@ -323,8 +349,9 @@ impl Generator {
         }
     }
 
-    /// Share sessions, and acknowledgements of what was never given.
-    pub(crate) fn share_session(&mut self) -> Asked {
+    /// Generates share session requests, including acknowledgements of records that were never
+    /// acquired.
+    pub(crate) fn share_session(&mut self) -> TestRequest {
         let (group_id, member_id) = (Some(self.group_of(SHARERS)), Some(self.member()));
         let share_session_epoch = self.pick(&[0, 0, 1, 2, -1, -2, 7]);
         let said = |g: &mut Self| AcknowledgementBatch {
@@ -350,11 +377,14 @@ impl Generator {
                 topics,
                 ..Default::default()
             };
-            return self.asked::<ShareAcknowledgeRequest, ShareAcknowledgeResponse>(
+            return self.request_with_hooks::<ShareAcknowledgeRequest, ShareAcknowledgeResponse>(
                 request,
                 true,
                 |request, side| {
-                    request.topics.iter_mut().for_each(|t| t.topic_id = real(t.topic_id, side));
+                    request
+                        .topics
+                        .iter_mut()
+                        .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
                 },
                 |_, _, _| {},
             );
@@ -369,11 +399,14 @@ impl Generator {
             topics,
             ..Default::default()
         };
-        self.asked::<ShareFetchRequest, ShareFetchResponse>(
+        self.request_with_hooks::<ShareFetchRequest, ShareFetchResponse>(
             request,
             true,
             |request, side| {
-                request.topics.iter_mut().for_each(|t| t.topic_id = real(t.topic_id, side));
+                request
+                    .topics
+                    .iter_mut()
+                    .for_each(|t| t.topic_id = resolve_topic_id(t.topic_id, side));
             },
             |_, _, _| {},
         )

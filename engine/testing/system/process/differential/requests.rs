@@ -1,4 +1,4 @@
-//! Requests as programs send them, and as they do not: made at random, the same for both clusters.
+//! Generates random valid and invalid requests, which are sent to both clusters.
 
 use super::Side;
 use model::{BatchBuilder, Compression, LeaderEpoch, Producer, ProducerId, TopicId};
@@ -8,14 +8,15 @@ use std::fmt::Debug;
 use wire::messages::*;
 use wire::{ApiKey, header, produce};
 
-/// A request that is asked of both.
-pub(crate) struct Asked {
+/// A generated request that is sent to both clusters.
+pub(crate) struct TestRequest {
     pub(crate) api: String,
-    /// As it is told.
+    /// A description of the request, for reports and for matching known differences.
     pub(crate) shown: String,
-    /// It may change something: it is asked once.
-    pub(crate) changes: bool,
-    pub(crate) ask: Box<dyn Fn(&mut Side) -> String>,
+    /// Whether the request may change state. Such a request is not repeated when the responses
+    /// differ.
+    pub(crate) mutates: bool,
+    pub(crate) send: Box<dyn Fn(&mut Side) -> String>,
 }
 
 type Versions = BTreeMap<i16, (i16, i16)>;
@@ -98,8 +99,8 @@ pub(crate) fn placeholder(name: &str) -> TopicId {
     TopicId(id)
 }
 
-/// The side's own id of a topic for the placeholder of its name.
-pub(crate) fn real(id: TopicId, side: &Side) -> TopicId {
+/// Maps a placeholder topic ID to this cluster's ID of that topic.
+pub(crate) fn resolve_topic_id(id: TopicId, side: &Side) -> TopicId {
     let found = side.topics.iter().find(|(name, _)| placeholder(name) == id);
     found.map_or(id, |(_, (id, _))| *id)
 }
@@ -139,8 +140,8 @@ impl Generator {
         if self.one_in(60) { "n".repeat(250) } else { name.to_owned() }
     }
 
-    /// What is to be deleted or changed is none of the brokers' own.
-    pub(crate) fn own_topic(&mut self) -> String {
+    /// Picks a topic that is not internal, for requests that delete or alter it.
+    pub(crate) fn user_topic(&mut self) -> String {
         let topic = self.topic();
         if topic.starts_with("__") { "a".to_owned() } else { topic }
     }
@@ -158,7 +159,7 @@ impl Generator {
         (0..count.min(most)).map(|_| make(self)).collect()
     }
 
-    /// At least one, each of another name.
+    /// Generates between one and `most` items with distinct names.
     pub(crate) fn named<T>(
         &mut self,
         most: usize,
@@ -173,7 +174,7 @@ impl Generator {
         found.into_values().collect()
     }
 
-    /// Some of the partitions that there can be.
+    /// Picks one or two distinct partition indexes, which may be invalid.
     pub(crate) fn partitions(&mut self) -> Vec<i32> {
         self.named(2, Self::partition, ToString::to_string)
     }
@@ -184,9 +185,9 @@ impl Generator {
         (name.to_owned(), (!self.one_in(15)).then(|| value.to_owned()))
     }
 
-    /// The next request.
-    pub(crate) fn next(&mut self) -> Asked {
-        let makers: [(usize, fn(&mut Self) -> Asked); 43] = [
+    /// Generates the next request, choosing its API by weight.
+    pub(crate) fn next(&mut self) -> TestRequest {
+        let makers: [(usize, fn(&mut Self) -> TestRequest); 43] = [
             (8, Self::create_topics),
             (3, Self::delete_topics),
             (3, Self::create_partitions),
@@ -242,18 +243,21 @@ impl Generator {
         unreachable!("the weights add up")
     }
 
-    pub(crate) fn asked<Q: Message + Debug + Clone + 'static, A: Message + Debug + 'static>(
+    pub(crate) fn request_with_hooks<
+        Q: Message + Debug + Clone + 'static,
+        A: Message + Debug + 'static,
+    >(
         &mut self,
         request: Q,
         changes: bool,
-        own: fn(&mut Q, &Side),
+        resolve: fn(&mut Q, &Side),
         after: fn(&A, &Q, &mut Side),
-    ) -> Asked {
+    ) -> TestRequest {
         let version = self.version(Q::KEY);
         let shown = format!("v{version} {request:?}");
         let ask = move |side: &mut Side| {
             let mut request = request.clone();
-            own(&mut request, side);
+            resolve(&mut request, side);
             for _ in 0..40 {
                 let mut frame =
                     side.client.frame(Q::KEY, version, |out| request.encode(out, version));
@@ -262,7 +266,7 @@ impl Generator {
                 }
                 side.client.send(&frame);
                 let Some(payload) = side.client.receive() else {
-                    side.again();
+                    side.reconnect();
                     return "closed".to_owned();
                 };
                 let (_, mut body) =
@@ -270,7 +274,8 @@ impl Generator {
                 match A::decode(&mut body, version) {
                     Ok(answer) => {
                         let text = format!("{answer:#?}");
-                        // It loads, begins to lead, or ends a transaction: clients ask again.
+                        // Retry as clients do on NOT_LEADER_OR_FOLLOWER,
+                        // COORDINATOR_LOAD_IN_PROGRESS and CONCURRENT_TRANSACTIONS.
                         if [6, 14, 51].iter().all(|e| !text.contains(&format!("error_code: {e},")))
                         {
                             after(&answer, &request, side);
@@ -283,18 +288,23 @@ impl Generator {
             }
             "never ready".to_owned()
         };
-        Asked { api: Q::KEY.api().name.to_owned(), shown, changes, ask: Box::new(ask) }
+        TestRequest {
+            api: Q::KEY.api().name.to_owned(),
+            shown,
+            mutates: changes,
+            send: Box::new(ask),
+        }
     }
 
     pub(crate) fn plain<Q: Message + Debug + Clone + 'static, A: Message + Debug + 'static>(
         &mut self,
         request: Q,
         changes: bool,
-    ) -> Asked {
-        self.asked::<Q, A>(request, changes, |_, _| {}, |_, _, _| {})
+    ) -> TestRequest {
+        self.request_with_hooks::<Q, A>(request, changes, |_, _| {}, |_, _, _| {})
     }
 
-    pub(crate) fn create_topics(&mut self) -> Asked {
+    pub(crate) fn create_topics(&mut self) -> TestRequest {
         let topics = self.some(3, |g| {
             let assigned = g.one_in(6);
             let assignments = if assigned {
@@ -331,31 +341,31 @@ impl Generator {
         self.plain::<_, CreateTopicsResponse>(request, true)
     }
 
-    pub(crate) fn delete_topics(&mut self) -> Asked {
+    pub(crate) fn delete_topics(&mut self) -> TestRequest {
         let topics = self.some(3, |g| match g.below(4) {
-            0 => DeleteTopicState { name: None, topic_id: placeholder(&g.own_topic()) },
+            0 => DeleteTopicState { name: None, topic_id: placeholder(&g.user_topic()) },
             1 if g.one_in(3) => DeleteTopicState { name: None, topic_id: TopicId::ZERO },
             2 if g.one_in(3) => DeleteTopicState {
-                name: Some(g.own_topic()),
-                topic_id: placeholder(&g.own_topic()),
+                name: Some(g.user_topic()),
+                topic_id: placeholder(&g.user_topic()),
             },
-            _ => DeleteTopicState { name: Some(g.own_topic()), topic_id: TopicId::ZERO },
+            _ => DeleteTopicState { name: Some(g.user_topic()), topic_id: TopicId::ZERO },
         });
-        let topic_names = self.some(3, Self::own_topic);
+        let topic_names = self.some(3, Self::user_topic);
         let request = DeleteTopicsRequest { topics, topic_names, timeout_ms: 10_000 };
-        self.asked::<_, DeleteTopicsResponse>(
+        self.request_with_hooks::<_, DeleteTopicsResponse>(
             request,
             true,
             |request, side| {
                 for topic in &mut request.topics {
-                    topic.topic_id = real(topic.topic_id, side);
+                    topic.topic_id = resolve_topic_id(topic.topic_id, side);
                 }
             },
             |_, _, _| {},
         )
     }
 
-    pub(crate) fn create_partitions(&mut self) -> Asked {
+    pub(crate) fn create_partitions(&mut self) -> TestRequest {
         let topics = self.some(2, |g| {
             let count = g.pick(&[1, 2, 3, 4, 5, 0, -1]);
             let assignments = g.one_in(5).then(|| {
@@ -371,7 +381,7 @@ impl Generator {
         self.plain::<_, CreatePartitionsResponse>(request, true)
     }
 
-    pub(crate) fn metadata(&mut self) -> Asked {
+    pub(crate) fn metadata(&mut self) -> TestRequest {
         let by_id = self.one_in(4);
         let topics = (!self.one_in(6)).then(|| {
             self.some(3, |g| {
@@ -390,17 +400,18 @@ impl Generator {
             include_cluster_authorized_operations: self.one_in(4),
             include_topic_authorized_operations: self.one_in(4),
         };
-        let mut asked = self.asked::<MetadataRequest, MetadataResponse>(
+        let mut asked = self.request_with_hooks::<MetadataRequest, MetadataResponse>(
             request,
             false,
             |request, side| {
                 for topic in request.topics.iter_mut().flatten() {
-                    topic.topic_id = real(topic.topic_id, side);
+                    topic.topic_id = resolve_topic_id(topic.topic_id, side);
                 }
             },
             |_, _, _| {},
         );
-        // Ids are there from v10 on, null for all from v1: before, such a request cannot be written.
+        // Topic IDs need v10, and a null topic list needs v1. Use another request if this one
+        // cannot be encoded.
         let version = asked.shown.split(' ').next().map_or(0, |v| v[1..].parse::<i16>().unwrap());
         if by_id && version < 10 || version == 0 {
             asked = self.describe_cluster();
@@ -408,9 +419,9 @@ impl Generator {
         asked
     }
 
-    pub(crate) fn describe_configs(&mut self) -> Asked {
+    pub(crate) fn describe_configs(&mut self) -> TestRequest {
         if self.one_in(8) {
-            // Of a broker: what types they are, whatever they are set to.
+            // Describe broker configs to compare their types, whatever their values are.
             let names = BROKER_SETTINGS.map(str::to_owned).to_vec();
             let resource = DescribeConfigsResource {
                 resource_type: 4,
@@ -436,10 +447,10 @@ impl Generator {
         self.plain::<_, DescribeConfigsResponse>(request, false)
     }
 
-    pub(crate) fn incremental_alter_configs(&mut self) -> Asked {
+    pub(crate) fn incremental_alter_configs(&mut self) -> TestRequest {
         let resources = self.some(2, |g| IncrementalConfigsResource {
             resource_type: g.pick(&[2, 2, 2, 2, 2, 2, 2, 3]),
-            resource_name: g.own_topic(),
+            resource_name: g.user_topic(),
             configs: g.some(3, |g| {
                 let (name, value) = g.setting();
                 let config_operation = g.pick(&[0, 0, 0, 1, 1, 2, 3, 4]);
@@ -451,10 +462,10 @@ impl Generator {
         self.plain::<_, IncrementalAlterConfigsResponse>(request, true)
     }
 
-    pub(crate) fn alter_configs(&mut self) -> Asked {
+    pub(crate) fn alter_configs(&mut self) -> TestRequest {
         let resources = self.some(2, |g| AlterConfigsResource {
             resource_type: g.pick(&[2, 2, 2, 2, 2, 2, 2, 3]),
-            resource_name: g.own_topic(),
+            resource_name: g.user_topic(),
             configs: g
                 .some(3, Self::setting)
                 .into_iter()
@@ -494,13 +505,13 @@ impl Generator {
         batch
     }
 
-    pub(crate) fn produce(&mut self) -> Asked {
+    pub(crate) fn produce(&mut self) -> TestRequest {
         let topic = self.topic();
         let acks = self.pick(&[1, -1, -1, 1, 2, -2]);
         let batches: BTreeMap<i32, Vec<u8>> =
             self.some(3, |g| (g.partition(), g.batch(None))).into_iter().collect();
         let (low, high) = self.versions[&key_of(ApiKey::Produce)];
-        // From v13 on topics are named by id.
+        // From v13 on, topics are identified by ID.
         let version = low + self.below((high.min(12) - low + 1) as usize) as i16;
         let shown = format!("v{version} acks={acks} {topic:?} {batches:02x?}");
         let ask = move |side: &mut Side| {
@@ -511,7 +522,7 @@ impl Generator {
             });
             side.client.send(&frame);
             let Some(payload) = side.client.receive() else {
-                side.again();
+                side.reconnect();
                 return "closed".to_owned();
             };
             let (_, body) =
@@ -528,10 +539,10 @@ impl Generator {
                 Err(error) => format!("not readable: {error}"),
             }
         };
-        Asked { api: "Produce".to_owned(), shown, changes: true, ask: Box::new(ask) }
+        TestRequest { api: "Produce".to_owned(), shown, mutates: true, send: Box::new(ask) }
     }
 
-    pub(crate) fn transactional_produce(&mut self) -> Asked {
+    pub(crate) fn transactional_produce(&mut self) -> TestRequest {
         let (topic, id) = (self.topic(), self.pick(&["t1", "t2"]).to_owned());
         let partition = self.partition();
         let marks = self.batch(Some(Producer { id: ProducerId(1), epoch: 0 })).len();
@@ -551,14 +562,15 @@ impl Generator {
                 let name = model::TopicRef::Name(&topic);
                 let batches = std::iter::once((partition, &batch[..]));
                 produce::put_request(&mut plain, version, -1, 10_000, name, batches);
-                // A flexible request begins with its transactional id, null: here it is one.
+                // The request starts with a null transactional ID of one byte. Replace it with the
+                // real ID.
                 out.push(id.len() as u8 + 1);
                 out.extend_from_slice(id.as_bytes());
                 out.extend_from_slice(&plain[1..]);
             });
             side.client.send(&frame);
             let Some(payload) = side.client.receive() else {
-                side.again();
+                side.reconnect();
                 return "closed".to_owned();
             };
             let (_, body) =
@@ -572,10 +584,10 @@ impl Generator {
             });
             text
         };
-        Asked { api: "Produce".to_owned(), shown, changes: true, ask: Box::new(ask) }
+        TestRequest { api: "Produce".to_owned(), shown, mutates: true, send: Box::new(ask) }
     }
 
-    pub(crate) fn delete_records(&mut self) -> Asked {
+    pub(crate) fn delete_records(&mut self) -> TestRequest {
         let topics = self.some(2, |g| DeleteRecordsTopic {
             name: g.topic(),
             partitions: g.some(2, |g| DeleteRecordsPartition {
@@ -587,7 +599,7 @@ impl Generator {
         self.plain::<_, DeleteRecordsResponse>(request, true)
     }
 
-    pub(crate) fn list_offsets(&mut self) -> Asked {
+    pub(crate) fn list_offsets(&mut self) -> TestRequest {
         let topic = |g: &mut Self| ListOffsetsTopic {
             name: g.topic(),
             partitions: g.some(2, |g| ListOffsetsPartition {
@@ -606,7 +618,7 @@ impl Generator {
         self.plain::<_, ListOffsetsResponse>(request, false)
     }
 
-    pub(crate) fn offset_for_leader_epoch(&mut self) -> Asked {
+    pub(crate) fn offset_for_leader_epoch(&mut self) -> TestRequest {
         let topics = self.some(2, |g| OffsetForLeaderTopic {
             topic: g.topic(),
             partitions: g.some(2, |g| OffsetForLeaderPartition {
@@ -616,7 +628,7 @@ impl Generator {
             }),
         });
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        self.asked::<_, OffsetForLeaderEpochResponse>(
+        self.request_with_hooks::<_, OffsetForLeaderEpochResponse>(
             request,
             false,
             |request, side| {
@@ -630,7 +642,7 @@ impl Generator {
         )
     }
 
-    pub(crate) fn describe_producers(&mut self) -> Asked {
+    pub(crate) fn describe_producers(&mut self) -> TestRequest {
         let topic = |g: &mut Self| DescribeProducersTopic {
             name: g.topic(),
             partition_indexes: g.partitions(),
@@ -639,13 +651,13 @@ impl Generator {
         self.plain::<_, DescribeProducersResponse>(DescribeProducersRequest { topics }, false)
     }
 
-    pub(crate) fn describe_transactions(&mut self) -> Asked {
+    pub(crate) fn describe_transactions(&mut self) -> TestRequest {
         let transactional_ids = self.some(2, Self::transactional_id);
         let request = DescribeTransactionsRequest { transactional_ids };
         self.plain::<_, DescribeTransactionsResponse>(request, false)
     }
 
-    pub(crate) fn list_transactions(&mut self) -> Asked {
+    pub(crate) fn list_transactions(&mut self) -> TestRequest {
         let states = ["Ongoing", "Empty", "CompleteCommit", "ongoing", "NoSuchState"];
         let request = ListTransactionsRequest {
             state_filters: self.some(2, |g| g.pick(&states).to_owned()),
@@ -658,7 +670,7 @@ impl Generator {
         self.plain::<_, ListTransactionsResponse>(request, false)
     }
 
-    pub(crate) fn describe_topic_partitions(&mut self) -> Asked {
+    pub(crate) fn describe_topic_partitions(&mut self) -> TestRequest {
         let request = DescribeTopicPartitionsRequest {
             topics: self.some(3, |g| TopicPartitionsTopic { name: g.topic() }),
             response_partition_limit: self.pick(&[2000, 1, 2]),
@@ -670,7 +682,7 @@ impl Generator {
         self.plain::<_, DescribeTopicPartitionsResponse>(request, false)
     }
 
-    pub(crate) fn describe_cluster(&mut self) -> Asked {
+    pub(crate) fn describe_cluster(&mut self) -> TestRequest {
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: self.one_in(2),
             ..Default::default()
@@ -678,7 +690,7 @@ impl Generator {
         self.plain::<_, DescribeClusterResponse>(request, false)
     }
 
-    pub(crate) fn elect_leaders(&mut self) -> Asked {
+    pub(crate) fn elect_leaders(&mut self) -> TestRequest {
         let topic_partitions = self.some(2, |g| ElectLeadersTopic {
             topic: g.topic(),
             partitions: g.some(2, Self::partition),
@@ -691,7 +703,7 @@ impl Generator {
         self.plain::<_, ElectLeadersResponse>(request, true)
     }
 
-    pub(crate) fn reassignments(&mut self) -> Asked {
+    pub(crate) fn reassignments(&mut self) -> TestRequest {
         if self.one_in(2) {
             let topics = self.some(2, |g| ReassignmentsTopic {
                 name: g.topic(),
@@ -718,7 +730,7 @@ impl Generator {
     }
 
     /// Only validates, because a stored quota would throttle the requests that follow.
-    fn alter_client_quotas(&mut self) -> Asked {
+    fn alter_client_quotas(&mut self) -> TestRequest {
         let entity = self.some(1, |g| QuotaEntity {
             entity_type: g.pick(&["user", "user", "client-id", "ip", "nosuch"]).to_owned(),
             entity_name: g.pick(&[None, Some("192.0.2.1"), Some("")]).map(str::to_owned),
@@ -741,7 +753,7 @@ impl Generator {
         self.plain::<_, AlterClientQuotasResponse>(request, false)
     }
 
-    pub(crate) fn security(&mut self) -> Asked {
+    pub(crate) fn security(&mut self) -> TestRequest {
         match self.below(7) {
             0 => {
                 let request = DescribeAclsRequest {

@@ -1,4 +1,4 @@
-//! Rules for a user whose rights are looked at: made at random, the same for both clusters.
+//! Generates random ACLs for the test user and installs them on both clusters.
 
 use crate::common::Client;
 use runtime::random::Random;
@@ -7,14 +7,14 @@ use wire::messages::{
     DeleteAclsResponse,
 };
 
-/// Who asks, and how it logs in.
+/// The name and password of the user who is subject to ACLs.
 pub(crate) const USER: (&str, &str) = ("some", "s-secret");
 
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
 const TRANSACTIONAL_ID: i8 = 5;
-/// What rules may speak of: type, name, the operations that it knows.
+/// The resources that ACLs can refer to: resource type, name and candidate operations.
 const ALL: [(i8, &str, &[i8]); 14] = [
     (TOPIC, "a", &[3, 4, 5, 6, 7, 8, 10, 11]),
     (TOPIC, "b", &[3, 4, 5, 6, 7, 8, 10, 11]),
@@ -32,8 +32,8 @@ const ALL: [(i8, &str, &[i8]); 14] = [
     (TRANSACTIONAL_ID, "*", &[8]),
 ];
 
-/// Replaces all rules of both by the same new ones.
-pub(crate) fn renew(random: &mut Random, sides: [&mut Client; 2]) {
+/// Replaces all ACLs on both clusters with the same new random set.
+pub(crate) fn replace_acls(random: &mut Random, sides: [&mut Client; 2]) {
     let mut one_in = |bound: u64| random.next_u64().is_multiple_of(bound);
     let mut creations = Vec::new();
     for (resource_type, name, operations) in ALL {
@@ -63,9 +63,9 @@ pub(crate) fn renew(random: &mut Random, sides: [&mut Client; 2]) {
     let create = CreateAclsRequest { creations };
     for client in sides {
         let gone: DeleteAclsResponse =
-            client.ask(&DeleteAclsRequest { filters: vec![all.clone()] }, 3);
+            client.call(&DeleteAclsRequest { filters: vec![all.clone()] }, 3);
         assert_eq!(gone.filter_results[0].error_code, 0);
-        let made: CreateAclsResponse = client.ask(&create, 3);
+        let made: CreateAclsResponse = client.call(&create, 3);
         assert!(made.results.iter().all(|result| result.error_code == 0), "{made:?}");
     }
 }

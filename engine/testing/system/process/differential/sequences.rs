@@ -1,6 +1,6 @@
 //! Sequences of requests on a fresh topic and group, for behaviour that only shows after several steps.
 
-use super::requests::{Asked, Generator, NOT_UTF8, placeholder, real};
+use super::requests::{Generator, NOT_UTF8, TestRequest, placeholder, resolve_topic_id};
 use wire::messages::*;
 
 /// Marks a request of a sequence. Only an entry of differences.toml that names its request can excuse it.
@@ -8,7 +8,7 @@ pub(crate) const IN_SEQUENCE: &str = "in a sequence: ";
 
 impl Generator {
     /// Creates a topic, commits an offset, removes the offset in one of three ways, and then examines the group.
-    pub(crate) fn sequence(&mut self, number: u64) -> Vec<Asked> {
+    pub(crate) fn sequence(&mut self, number: u64) -> Vec<TestRequest> {
         let topic = format!("sequence-{number}");
         let group = format!("{topic}{}", self.pick(&["", NOT_UTF8]));
         let new =
@@ -55,7 +55,7 @@ impl Generator {
         steps
     }
 
-    fn commit_to(&mut self, topic: &str, group: &str) -> Asked {
+    fn commit_to(&mut self, topic: &str, group: &str) -> TestRequest {
         let committed_metadata = Some(self.pick(&["", NOT_UTF8]).to_owned());
         let partitions = vec![OffsetCommitPartition { committed_metadata, ..Default::default() }];
         let topic =
@@ -65,16 +65,18 @@ impl Generator {
             topics: vec![topic],
             ..Default::default()
         };
-        self.asked::<_, OffsetCommitResponse>(
+        self.request_with_hooks::<_, OffsetCommitResponse>(
             commit,
             true,
-            |request, side| request.topics[0].topic_id = real(request.topics[0].topic_id, side),
+            |request, side| {
+                request.topics[0].topic_id = resolve_topic_id(request.topics[0].topic_id, side)
+            },
             |_, _, _| {},
         )
     }
 
     /// Sets, appends to or subtracts from a list-valued setting, and reads the result.
-    fn change_a_list(&mut self, topic: &str, may_repeat: bool) -> [Asked; 2] {
+    fn change_a_list(&mut self, topic: &str, may_repeat: bool) -> [TestRequest; 2] {
         let policies = ["compact", "delete", "compact,delete", "delete, compact", "delete,delete"];
         let replicas = ["0:1", "0:1,1:1", "1:1, 0:1", "*", "0", "0:1,0:1"];
         let (name, values) = self.pick(&[

@@ -39,7 +39,7 @@ pub(super) fn write(
     plan["tiering"] = tiering.map(|both| both.json(args)).unwrap_or_default();
     output.write("plan.json", &pretty(&plan))?;
     show(&as_text(&summary, &sections), output.dir());
-    Ok(if summary.is_unreliable { ExitStatus::Invalid } else { ExitStatus::Fine })
+    Ok(if summary.is_unreliable { ExitStatus::Invalid } else { ExitStatus::Success })
 }
 
 fn as_markdown(summary: &Summary, sections: &[Section]) -> String {

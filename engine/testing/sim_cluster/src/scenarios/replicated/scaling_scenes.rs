@@ -16,8 +16,8 @@ fn a_partition_that_returns_to_another_shard_is_not_missing_what_went() {
     let mut run = calm();
     run.scaling = Some((2, Utilization::Scripted(|_| LOAD.get(), Duration::from_millis(2))));
     assert!(run.model().create("back", 2, 3, 1));
-    run.until_whole_for(Duration::from_millis(100));
-    run.visit(async |mut leaders| {
+    run.wait_until_stable(Duration::from_millis(100));
+    run.run_client(async |mut leaders| {
         for index in 0..2 {
             leaders.produce("back", index, -1, &one_record(7)).await.unwrap();
         }
@@ -25,10 +25,10 @@ fn a_partition_that_returns_to_another_shard_is_not_missing_what_went() {
     // One of the two partitions is now handed over to shard 1, whose journal records its end.
     run.restart_with(1, |_| ());
     (0..2).for_each(|index| run.model().begin_move("back", index, &[BrokerId(2)]));
-    run.until_whole_for(Duration::from_millis(100));
+    run.wait_until_stable(Duration::from_millis(100));
     LOAD.set(0.0);
     run.world.run_for(Duration::from_millis(120));
-    run.world.cut_link(run.members[0].machine, run.members[1].machine, true);
+    run.world.set_partitioned(run.members[0].machine, run.members[1].machine, true);
     (0..2).for_each(|index| run.model().begin_move("back", index, &[BrokerId(2), BrokerId(1)]));
     run.world.run_for(Duration::from_millis(100));
     assert!(run.has_all_after_a_crash(|_| ()));

@@ -1,4 +1,4 @@
-//! What seeds meet too seldom, played step by step on whole brokers.
+//! Scripted scenarios on complete brokers, for situations that random seeds rarely reach.
 
 use super::*;
 use crate::clients::leaders::{GROUP_KEY, TRANSACTION_KEY};
@@ -8,10 +8,10 @@ use wire::header::read_response_header;
 use wire::messages::*;
 use wire::{ApiKey, fetch, produce};
 
-/// The partition of this number is led by the broker of the next, at first.
+/// A topic whose partition `n` is initially led by broker `n + 1`.
 pub(super) const WIDE: &str = TOPICS[0].0;
 
-/// Three brokers to which nothing happens by chance.
+/// Starts three brokers without random faults.
 pub(super) fn calm() -> Run {
     calmed(Run::new(0, false))
 }
@@ -19,13 +19,15 @@ pub(super) fn calm() -> Run {
 pub(super) fn calmed(mut run: Run) -> Run {
     run.shared.phase.set(Phase::Ending);
     run.set_up();
-    run.until_whole_for(Duration::from_millis(200));
+    run.wait_until_stable(Duration::from_millis(200));
     run
 }
 
 impl Run {
     pub(super) fn model(&self) -> std::cell::RefMut<'_, Controller> {
-        let Controllers::Model(node) = &self.controllers else { panic!("they are their own") };
+        let Controllers::Model(node) = &self.controllers else {
+            panic!("this run has no controller model")
+        };
         node.controller.borrow_mut()
     }
 
@@ -33,8 +35,8 @@ impl Run {
         Peer::at(&self.shared, (address_of(broker), 9092).into())
     }
 
-    /// Runs a client to its end; `meanwhile` is done once it has begun.
-    pub(super) fn visit_while<T: 'static>(
+    /// Runs a client to completion, and calls `meanwhile` after starting it.
+    pub(super) fn run_client_while<T: 'static>(
         &mut self,
         client: impl AsyncFnOnce(Leaders) -> T + 'static,
         meanwhile: impl FnOnce(&mut Self),
@@ -45,17 +47,18 @@ impl Run {
         self.world.start(self.client, visit);
         meanwhile(self);
         self.wait("a client", |run| !run.world.is_running(run.client));
-        found.take().expect("it has ended")
+        found.take().expect("the client has finished")
     }
 
-    pub(super) fn visit<T: 'static>(
+    pub(super) fn run_client<T: 'static>(
         &mut self,
         client: impl AsyncFnOnce(Leaders) -> T + 'static,
     ) -> T {
-        self.visit_while(client, |_| ())
+        self.run_client_while(client, |_| ())
     }
 
-    /// What the first broker tells the controller after a power cut, and this change of its disk.
+    /// Cuts the power of broker 1, applies `change` to its disk and restarts it. Returns whether it
+    /// registers with its previous broker epoch, which claims that it lost no records.
     pub(super) fn has_all_after_a_crash(&mut self, change: impl FnOnce(&Disk)) -> bool {
         let epoch = |run: &Self| run.model().cluster.brokers[&BrokerId(1)].epoch;
         let before = epoch(self);
@@ -66,7 +69,8 @@ impl Run {
         self.model().previous_epoch == before
     }
 
-    /// Stops a broker as an operator does, changes its disk, and waits until it is in sync again.
+    /// Shuts a broker down cleanly, applies `change` to its disk, restarts it and waits until it is
+    /// in sync.
     pub(super) fn restart_with(&mut self, broker: i32, change: impl FnOnce(&Disk)) {
         let member = &self.members[broker as usize - 1];
         let (machine, disk) = (member.machine, member.disk.clone());
@@ -74,14 +78,14 @@ impl Run {
         self.wait("a stop", |run| !run.world.is_running(machine));
         change(&disk);
         self.start(broker);
-        self.until_whole_for(Duration::from_millis(600));
+        self.wait_until_stable(Duration::from_millis(600));
     }
 }
 
 #[test]
-fn a_batch_that_has_rotted_is_read_from_every_leader() {
+fn corrupt_batch_is_repaired_and_readable_from_every_leader() {
     let mut run = calm();
-    run.visit(async |mut leaders| {
+    run.run_client(async |mut leaders| {
         for value in 0..500 {
             leaders.produce(WIDE, 0, -1, &one_record(value)).await.unwrap();
         }
@@ -93,31 +97,32 @@ fn a_batch_that_has_rotted_is_read_from_every_leader() {
         let (longest, _) = files.iter().max_by_key(|(_, bytes)| *bytes).unwrap();
         disk.flip_bit(longest, 3 * one_record(0).len() as u64 - 3, 0);
     });
-    assert!(run.world.now() < began + Duration::from_secs(5), "it is mended, not copied anew");
+    assert!(run.world.now() < began + Duration::from_secs(5), "the replica is repaired in place");
     for _ in 0..run.brokers {
         run.elect_others();
-        run.until_whole_for(Duration::from_millis(100));
+        run.wait_until_stable(Duration::from_millis(100));
         assert_eq!(run.read_all(), before);
     }
 }
 
 #[test]
-fn who_leads_with_rot_shows_no_aborted_record_and_knows_all_once_it_is_mended() {
-    // One in sync is enough, so nobody else may lead.
+fn corrupt_leader_exposes_no_aborted_record_and_recovers_after_repair() {
+    // This topic has `min.insync.replicas=1`, so no other replica is eligible to lead.
     const TOPIC: &str = TOPICS[1].0;
     let mut run = calm();
-    run.visit(async |mut leaders| {
+    run.run_client(async |mut leaders| {
         let producer = producer_of(&mut leaders, "t").await;
         assert!(leaders.send_in("t", producer, 0, (TOPIC, 0), 0).await.1);
         leaders.produce(TOPIC, 0, -1, &one_record(u64::MAX)).await.unwrap();
         leaders.end("t", producer, false, 0).await.unwrap();
     });
-    run.until_whole_for(Duration::from_millis(600));
+    run.wait_until_stable(Duration::from_millis(600));
     let before = run.read_all();
     assert_eq!(before[&name_of(TOPIC, 0)], [(1, u64::MAX)]);
     run.world.kill(run.members[1].machine);
     run.world.run_for(Duration::from_secs(1));
-    // The second time it has noted its producers, and what it does not know of them.
+    // In the second round, the broker has a producer snapshot that also records which state is
+    // unknown.
     for is_first in [true, false] {
         let Member { machine, disk, stop, .. } = &run.members[0];
         let (machine, disk) = (*machine, disk.clone());
@@ -136,7 +141,7 @@ fn who_leads_with_rot_shows_no_aborted_record_and_knows_all_once_it_is_mended() 
         run.start(1);
         run.world.run_for(Duration::from_secs(12));
         let mut peer = run.peer_of(1);
-        let got = run.visit(async move |_| {
+        let got = run.run_client(async move |_| {
             loop {
                 let got = peer.fetch(TOPIC, &[(0, 0)], true, 1).await.unwrap();
                 if got[0].error != ErrorCode::NotLeaderOrFollower {
@@ -149,7 +154,7 @@ fn who_leads_with_rot_shows_no_aborted_record_and_knows_all_once_it_is_mended() 
     }
     run.start(2);
     let mut peer = run.peer_of(1);
-    let got = run.visit(async move |_| {
+    let got = run.run_client(async move |_| {
         loop {
             match peer.fetch(TOPIC, &[(0, 0)], true, 1 << 20).await.unwrap().remove(0) {
                 got if got.error == ErrorCode::None => break got,
@@ -169,16 +174,16 @@ pub(super) async fn producer_of(leaders: &mut Leaders, id: &str) -> Producer {
 }
 
 #[test]
-fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
+fn leader_change_during_transaction_verification_returns_retriable_errors() {
     const VERSION: i16 = 12;
     let mut run = calm();
-    let (producer, at) = run.visit(async |mut leaders| {
+    let (producer, at) = run.run_client(async |mut leaders| {
         let producer = producer_of(&mut leaders, "t").await;
         (producer, leaders.coordinator_of(TRANSACTION_KEY, "t").await.unwrap().address().ip())
     });
     let coordinator = (1..=3).find(|id| address_of(*id) == at).unwrap();
-    let (away, asked) = (run.members[coordinator as usize - 1].machine, coordinator % 3 + 1);
-    let mut peer = run.peer_of(asked);
+    let (away, target) = (run.members[coordinator as usize - 1].machine, coordinator % 3 + 1);
+    let mut peer = run.peer_of(target);
     run.world.pause(away, Duration::from_millis(100));
     let to_all = async move |_| {
         let batch = batch_of(&1u64.to_be_bytes(), Some((producer, 0, true)));
@@ -192,14 +197,14 @@ fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
         produce::read_response(body, VERSION, |_, _, error, _| errors.push(error)).unwrap();
         errors
     };
-    let errors = run.visit_while(to_all, |run| {
+    let errors = run.run_client_while(to_all, |run| {
         run.world.run_for(Duration::from_millis(20));
         run.elect_others();
     });
     assert!(errors.iter().copied().all(ErrorCode::is_retriable), "{errors:?}");
 }
 
-/// A marker for the first partition, as a coordinator on another broker sends it.
+/// Sends a commit marker for partition 0, as a coordinator on another broker would.
 pub(super) async fn commit_by_hand(
     leaders: &mut Leaders,
     producer: Producer,
@@ -217,14 +222,14 @@ pub(super) async fn commit_by_hand(
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
     let leader = leaders.of(WIDE, 0).await.unwrap();
-    let told: WriteTxnMarkersResponse = leader.ask(&request, 2).await.unwrap();
-    ErrorCode::from_code(told.markers[0].topics[0].partitions[0].error_code)
+    let response: WriteTxnMarkersResponse = leader.request(&request, 2).await.unwrap();
+    ErrorCode::from_code(response.markers[0].topics[0].partitions[0].error_code)
 }
 
 #[test]
 fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
     let mut run = calm();
-    let committed = run.visit(async |mut leaders| {
+    let committed = run.run_client(async |mut leaders| {
         let first = producer_of(&mut leaders, "t").await;
         let (committed, _) = leaders.send_in("t", first, 0, (WIDE, 0), 0).await;
         let next = leaders.end("t", first, true, 0).await.unwrap();
@@ -239,19 +244,22 @@ fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
 }
 
 #[test]
-fn a_sync_that_is_due_on_a_failed_disk_does_not_hold_up_its_shard() {
+fn fsync_due_on_failed_disk_does_not_block_its_shard() {
     const EIO: i32 = 5;
     let (ended, ends) = std::sync::mpsc::channel();
-    // A shard that never yields stops the world's clock, too.
+    // A real-time timeout is needed, because a shard that never yields also stops the simulated
+    // clock.
     runtime::thread::spawn("world", None, move || {
         let mut run = Run::new(0, false);
-        run.wear = Wear::Refusals;
+        run.extra_faults = ExtraFaults::DiskErrors;
         let mut run = calmed(run);
         run.model().set(WIDE, "flush.ms", "5");
         run.world.run_for(Duration::from_millis(50));
-        run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(0)).await.unwrap());
+        run.run_client(async |mut leaders| {
+            leaders.produce(WIDE, 0, -1, &one_record(0)).await.unwrap()
+        });
         run.members[0].disk.set_failing(Some(EIO));
-        run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(1)).await);
+        run.run_client(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(1)).await);
         run.world.run_for(Duration::from_millis(100));
         ended.send(()).unwrap();
     })
@@ -260,13 +268,13 @@ fn a_sync_that_is_due_on_a_failed_disk_does_not_hold_up_its_shard() {
 }
 
 #[test]
-fn a_coordinator_that_has_missed_the_leadership_of_another_begins_anew() {
+fn coordinator_that_missed_an_intervening_leader_reloads() {
     let mut run = calm();
-    let producer = run.visit(async |mut leaders| producer_of(&mut leaders, "t").await);
-    // There and back, whether two take turns or three.
+    let producer = run.run_client(async |mut leaders| producer_of(&mut leaders, "t").await);
+    // Six elections restore the original leader, whether two or three replicas take turns.
     (0..6).for_each(|_| run.elect_others());
-    run.until_whole_for(Duration::from_millis(100));
-    let committed = run.visit(async move |mut leaders| {
+    run.wait_until_stable(Duration::from_millis(100));
+    let committed = run.run_client(async move |mut leaders| {
         assert_eq!(commit_by_hand(&mut leaders, producer, 1, 0).await, ErrorCode::None);
         let (committed, _) = leaders.send_in("t", producer, 0, (WIDE, 0), 0).await;
         leaders.end("t", producer, true, 0).await.unwrap();
@@ -276,10 +284,10 @@ fn a_coordinator_that_has_missed_the_leadership_of_another_begins_anew() {
 }
 
 #[test]
-fn who_waits_to_join_is_told_when_its_group_moves_away() {
+fn pending_join_gets_retriable_error_when_coordinator_moves() {
     let mut run = calm();
     assert!(run.model().create_on(&[1], "__consumer_offsets", 1, 1, 1));
-    run.until_whole_for(Duration::from_millis(100));
+    run.wait_until_stable(Duration::from_millis(100));
     let joins = async |mut leaders: Leaders| {
         let request = JoinGroupRequest {
             group_id: "g".to_owned(),
@@ -290,17 +298,21 @@ fn who_waits_to_join_is_told_when_its_group_moves_away() {
             ..Default::default()
         };
         let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
-        coordinator.ask::<_, JoinGroupResponse>(&request, 3).await.expect("an answer").error_code
+        coordinator
+            .request::<_, JoinGroupResponse>(&request, 3)
+            .await
+            .expect("a response")
+            .error_code
     };
-    let told = run.visit_while(joins, |run| {
+    let told = run.run_client_while(joins, |run| {
         run.world.run_for(Duration::from_millis(20));
         run.model().begin_move("__consumer_offsets", 0, &[BrokerId(2)]);
     });
     assert!(ErrorCode::from_code(told).is_retriable(), "{told}");
 }
 
-/// What a new member of a share group is given of a partition.
-async fn given_to(leaders: &mut Leaders, member: &str, topic_id: TopicId, index: i32) -> usize {
+/// The number of record ranges that a new share group member acquires from a partition.
+async fn acquired_by(leaders: &mut Leaders, member: &str, topic_id: TopicId, index: i32) -> usize {
     let partitions = vec![ShareFetchPartition { partition_index: index, ..Default::default() }];
     let request = ShareFetchRequest {
         group_id: Some("g".to_owned()),
@@ -311,25 +323,25 @@ async fn given_to(leaders: &mut Leaders, member: &str, topic_id: TopicId, index:
         ..Default::default()
     };
     let leader = leaders.of(WIDE, index).await.unwrap();
-    let told: ShareFetchResponse = leader.ask(&request, 2).await.unwrap();
-    let partitions = told.responses.iter().flat_map(|topic| &topic.partitions);
+    let response: ShareFetchResponse = leader.request(&request, 2).await.unwrap();
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|one| one.acquired_records.len()).sum()
 }
 
-/// With the topics that their coordinators need.
+/// A fault-free cluster with the internal topics that share groups need.
 fn calm_with_share_groups() -> Run {
     let mut run = calm();
     for topic in ["__consumer_offsets", "__share_group_state"] {
         assert!(run.model().create(topic, 1, 3, 2));
     }
-    run.until_whole_for(Duration::from_millis(600));
+    run.wait_until_stable(Duration::from_millis(600));
     run
 }
 
 #[test]
-fn every_leader_follows_a_share_group_that_is_reset() {
+fn share_group_offset_reset_applies_on_every_leader() {
     let mut run = calm_with_share_groups();
-    run.visit(async |mut leaders| {
+    run.run_client(async |mut leaders| {
         for index in 0..3 {
             leaders.produce(WIDE, index, -1, &one_record(0)).await.unwrap();
         }
@@ -340,31 +352,32 @@ fn every_leader_follows_a_share_group_that_is_reset() {
         let reset = AlterShareGroupOffsetsRequest { group_id: "g".to_owned(), topics };
         for (member, beside) in [("a", "b"), ("c", "d")] {
             let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
-            let told: AlterShareGroupOffsetsResponse = coordinator.ask(&reset, 0).await.unwrap();
-            let topic = told.responses[0].topic_id;
+            let response: AlterShareGroupOffsetsResponse =
+                coordinator.request(&reset, 0).await.unwrap();
+            let topic = response.responses[0].topic_id;
             for index in 0..3 {
-                assert_eq!(given_to(&mut leaders, member, topic, index).await, 1, "{member}");
-                assert_eq!(given_to(&mut leaders, beside, topic, index).await, 0, "{beside}");
+                assert_eq!(acquired_by(&mut leaders, member, topic, index).await, 1, "{member}");
+                assert_eq!(acquired_by(&mut leaders, beside, topic, index).await, 0, "{beside}");
             }
         }
     });
 }
 
 #[test]
-fn who_is_in_no_share_group_leaves_no_state_at_any_leader() {
+fn share_fetch_by_non_member_writes_no_share_state() {
     let mut run = calm_with_share_groups();
-    run.visit(async |mut leaders| {
+    run.run_client(async |mut leaders| {
         for index in 0..3 {
-            given_to(&mut leaders, "a", TopicId::from_random([1; 16]), index).await;
+            acquired_by(&mut leaders, "a", TopicId::from_random([1; 16]), index).await;
         }
         assert_eq!(leaders.end_of("__share_group_state", 0).await, 0);
     });
 }
 
 #[test]
-fn a_share_group_leaves_no_state_of_a_topic_that_it_does_not_want() {
+fn share_fetch_of_unsubscribed_topic_writes_no_share_state() {
     let mut run = calm_with_share_groups();
-    run.visit(async |mut leaders| {
+    run.run_client(async |mut leaders| {
         let join = ShareGroupHeartbeatRequest {
             group_id: "g".to_owned(),
             member_id: "a".to_owned(),
@@ -372,10 +385,10 @@ fn a_share_group_leaves_no_state_of_a_topic_that_it_does_not_want() {
             ..Default::default()
         };
         let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
-        let told: ShareGroupHeartbeatResponse = coordinator.ask(&join, 1).await.unwrap();
-        assert_eq!(told.error_code, 0);
+        let response: ShareGroupHeartbeatResponse = coordinator.request(&join, 1).await.unwrap();
+        assert_eq!(response.error_code, 0);
         for index in 0..3 {
-            given_to(&mut leaders, "a", TopicId::from_random([1; 16]), index).await;
+            acquired_by(&mut leaders, "a", TopicId::from_random([1; 16]), index).await;
         }
         assert_eq!(leaders.end_of("__share_group_state", 0).await, 0);
     });
@@ -388,10 +401,10 @@ fn changes_of_one_share_state_in_one_request_fail_together() {
     let (topic_id, partitions) = (TopicId::from_random([1; 16]), vec![by(5), by(4)]);
     let topics = vec![WriteStateTopic { topic_id, partitions }];
     let write = WriteShareGroupStateRequest { group_id: "g".to_owned(), topics };
-    let told: WriteShareGroupStateResponse = run.visit(async move |mut leaders| {
-        leaders.of("__share_group_state", 0).await.unwrap().ask(&write, 1).await.unwrap()
+    let response: WriteShareGroupStateResponse = run.run_client(async move |mut leaders| {
+        leaders.of("__share_group_state", 0).await.unwrap().request(&write, 1).await.unwrap()
     });
-    assert_eq!(told.results[0].partitions[0].error_code, ErrorCode::FencedLeaderEpoch.code());
+    assert_eq!(response.results[0].partitions[0].error_code, ErrorCode::FencedLeaderEpoch.code());
 }
 
 #[test]
@@ -401,14 +414,14 @@ fn states_of_share_groups_that_are_not_compacted_are_pruned() {
     run.settings = vec![("share.coordinator.state.topic.prune.interval.ms", "500".to_owned())];
     let (mut run, topic_id) = (calmed(run), TopicId::from_random([1; 16]));
     assert!(run.model().create(STATES, 1, 3, 2));
-    run.until_whole_for(Duration::from_millis(600));
-    run.visit(async move |mut leaders| {
+    run.wait_until_stable(Duration::from_millis(600));
+    run.run_client(async move |mut leaders| {
         for start_offset in 1..=9 {
             let partitions = vec![WriteStatePartition { start_offset, ..Default::default() }];
             let topics = vec![WriteStateTopic { topic_id, partitions }];
             let write = WriteShareGroupStateRequest { group_id: "g".to_owned(), topics };
             let coordinator = leaders.of(STATES, 0).await.unwrap();
-            coordinator.ask::<_, WriteShareGroupStateResponse>(&write, 1).await.unwrap();
+            coordinator.request::<_, WriteShareGroupStateResponse>(&write, 1).await.unwrap();
         }
     });
     run.world.run_for(Duration::from_secs(2));
@@ -416,26 +429,26 @@ fn states_of_share_groups_that_are_not_compacted_are_pruned() {
     while run.model().leader_of(STATES, 0) == before {
         run.elect_others();
     }
-    run.until_whole_for(Duration::from_millis(200));
-    run.visit(async move |mut leaders| {
+    run.wait_until_stable(Duration::from_millis(200));
+    run.run_client(async move |mut leaders| {
         assert!(leaders.end_of(STATES, 0).await - leaders.start_of(STATES, 0).await <= 2);
         let topics = vec![ReadStateTopic { topic_id, partitions: vec![Default::default()] }];
         let read = ReadShareGroupStateRequest { group_id: "g".to_owned(), topics };
         let coordinator = leaders.of(STATES, 0).await.unwrap();
-        let told: ReadShareGroupStateResponse = coordinator.ask(&read, 0).await.unwrap();
-        assert_eq!(told.results[0].partitions[0].start_offset, 9);
+        let response: ReadShareGroupStateResponse = coordinator.request(&read, 0).await.unwrap();
+        assert_eq!(response.results[0].partitions[0].start_offset, 9);
     });
 }
 
 #[test]
-fn two_go_on_after_a_power_cut_of_all() {
+fn two_of_three_nodes_recover_after_all_lose_power() {
     let mut run = calmed(Run::new(0, true));
-    run.visit(async |mut leaders| {
+    run.run_client(async |mut leaders| {
         for index in 0..3 {
             leaders.produce(WIDE, index, -1, &one_record(7)).await.unwrap();
         }
     });
-    // Whichever of the other two is heard of first: only they have everything.
+    // Whichever of the other two nodes is noticed first, only they have all the records.
     run.world.cut_power(run.members[2].machine);
     run.world.run_for(Duration::from_secs(2));
     (0..2).for_each(|number| run.world.cut_power(run.members[number].machine));
@@ -446,11 +459,11 @@ fn two_go_on_after_a_power_cut_of_all() {
 }
 
 #[test]
-fn who_may_lack_something_after_a_crash_says_so() {
+fn broker_that_may_have_lost_records_registers_as_unclean() {
     let mut run = calm();
-    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    run.run_client(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
     let has_all_after = |run: &mut Run, change: &dyn Fn(&Disk)| {
-        run.until_whole_for(Duration::from_millis(600));
+        run.wait_until_stable(Duration::from_millis(600));
         run.has_all_after_a_crash(change)
     };
     assert!(has_all_after(&mut run, &|_| ()));
@@ -462,11 +475,11 @@ fn who_may_lack_something_after_a_crash_says_so() {
 }
 
 #[test]
-fn what_was_read_of_acks_1_survives_a_power_cut_of_its_leader() {
-    // A power cut may spare what is not synced.
+fn consumed_acks_1_record_survives_a_power_cut_of_its_leader() {
+    // Several seeds are needed, because a power cut may keep unsynced data.
     for seed in 0..6 {
         let mut run = calmed(Run::new(seed, true));
-        run.visit(async |mut leaders| {
+        run.run_client(async |mut leaders| {
             for value in 0..60 {
                 leaders.produce(WIDE, value % 3, 1, &one_record(value as u64)).await.unwrap();
             }
@@ -478,13 +491,13 @@ fn what_was_read_of_acks_1_survives_a_power_cut_of_its_leader() {
 }
 
 #[test]
-fn a_group_hears_of_a_topic_that_is_on_other_brokers_alone() {
+fn group_is_assigned_new_topic_hosted_only_on_other_brokers() {
     let mut run = calm();
     for topic in ["__consumer_offsets", "__share_group_state"] {
         assert!(run.model().create_on(&[1], topic, 1, 1, 1));
     }
     let beat = |run: &mut Run, member_epoch| {
-        run.until_whole_for(Duration::from_millis(100));
+        run.wait_until_stable(Duration::from_millis(100));
         let request = ShareGroupHeartbeatRequest {
             group_id: "g".to_owned(),
             member_id: "a".to_owned(),
@@ -492,9 +505,9 @@ fn a_group_hears_of_a_topic_that_is_on_other_brokers_alone() {
             subscribed_topic_names: (member_epoch == 0).then(|| vec!["late".to_owned()]),
             ..Default::default()
         };
-        run.visit(async move |mut leaders| {
+        run.run_client(async move |mut leaders| {
             let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
-            coordinator.ask::<_, ShareGroupHeartbeatResponse>(&request, 1).await.unwrap()
+            coordinator.request::<_, ShareGroupHeartbeatResponse>(&request, 1).await.unwrap()
         })
     };
     let epoch = beat(&mut run, 0).member_epoch;
@@ -502,20 +515,21 @@ fn a_group_hears_of_a_topic_that_is_on_other_brokers_alone() {
     assert_eq!(beat(&mut run, epoch).assignment.unwrap().topic_partitions.len(), 1);
 }
 
-/// Deletes the records of the first partition.
+/// Deletes all records of partition 0.
 async fn delete_all(leaders: &mut Leaders) -> ErrorCode {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
     let topics = vec![DeleteRecordsTopic { name: WIDE.to_owned(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 50 };
     let leader = leaders.of(WIDE, 0).await.unwrap();
-    let told: DeleteRecordsResponse = leader.ask(&request, 1).await.unwrap();
-    ErrorCode::from_code(told.topics[0].partitions[0].error_code)
+    let response: DeleteRecordsResponse = leader.request(&request, 1).await.unwrap();
+    ErrorCode::from_code(response.topics[0].partitions[0].error_code)
 }
 
-/// A broker has a transaction's record, is away when that is aborted, and leads later: it is not open there.
+/// A follower has a transaction's record, is down when the transaction aborts, and later becomes
+/// leader. The transaction must not be open there.
 fn one_misses_a_marker(meanwhile: impl FnOnce(&mut Run)) {
     let mut run = calm();
-    run.visit(async |mut leaders| {
+    run.run_client(async |mut leaders| {
         let producer = producer_of(&mut leaders, "t").await;
         assert!(leaders.send_in("t", producer, 0, (WIDE, 0), 0).await.1);
     });
@@ -523,13 +537,13 @@ fn one_misses_a_marker(meanwhile: impl FnOnce(&mut Run)) {
     run.world.run_for(Duration::from_secs(5));
     meanwhile(&mut run);
     run.start(2);
-    run.until_whole_for(Duration::from_millis(600));
+    run.wait_until_stable(Duration::from_millis(600));
     run.elect_others();
     assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(2)));
-    run.until_whole_for(Duration::from_millis(600));
-    let got = run.visit(async |mut leaders| {
+    run.wait_until_stable(Duration::from_millis(600));
+    let got = run.run_client(async |mut leaders| {
         let leader = leaders.of(WIDE, 0).await.unwrap();
-        leader.fetch_led(WIDE, None, &[(0, 2)], true, 1 << 16, 0).await.unwrap().remove(0)
+        leader.fetch_with_epoch(WIDE, None, &[(0, 2)], true, 1 << 16, 0).await.unwrap().remove(0)
     });
     assert!(got.high_watermark > 2 && got.last_stable == got.high_watermark, "{got:?}");
 }
@@ -537,7 +551,7 @@ fn one_misses_a_marker(meanwhile: impl FnOnce(&mut Run)) {
 #[test]
 fn no_transaction_stays_open_where_its_marker_was_deleted() {
     one_misses_a_marker(|run| {
-        run.visit(async |mut leaders| {
+        run.run_client(async |mut leaders| {
             while leaders.of(WIDE, 0).await.is_none() {}
             assert_eq!(delete_all(&mut leaders).await, ErrorCode::None);
             leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap();
@@ -546,22 +560,22 @@ fn no_transaction_stays_open_where_its_marker_was_deleted() {
 }
 
 #[test]
-fn compaction_keeps_a_marker_for_who_is_away() {
+fn compaction_keeps_marker_for_offline_follower() {
     one_misses_a_marker(write_and_compact);
 }
 
 #[test]
-fn a_follower_that_ends_within_a_gap_is_given_the_rest_of_it() {
+fn follower_ending_inside_compacted_gap_gets_rest_of_gap() {
     let mut run = calm();
     run.world.kill(run.members[1].machine);
     run.world.run_for(Duration::from_secs(1));
     write_and_compact(&mut run);
     run.start(2);
-    run.until_whole_for(Duration::from_millis(600));
+    run.wait_until_stable(Duration::from_millis(600));
     run.elect_others();
-    run.until_whole_for(Duration::from_millis(600));
+    run.wait_until_stable(Duration::from_millis(600));
     let mut peer = run.peer_of(2);
-    run.visit(async move |_| {
+    run.run_client(async move |_| {
         for offset in [0, 1] {
             let told = fetch_as(&mut peer, 3, TopicId::from_random([1; 16]), (offset, None)).await;
             let (_, records) = told.unwrap();
@@ -572,7 +586,7 @@ fn a_follower_that_ends_within_a_gap_is_given_the_rest_of_it() {
     });
 }
 
-/// Writes one key six times to the first partition, which is compacted meanwhile.
+/// Writes one key six times to partition 0, which is compacted meanwhile.
 fn write_and_compact(run: &mut Run) {
     for (name, value) in [
         ("cleanup.policy", "compact"),
@@ -583,7 +597,7 @@ fn write_and_compact(run: &mut Run) {
         run.model().set(WIDE, name, value);
     }
     for _ in 0..6 {
-        run.visit(async |mut leaders| {
+        run.run_client(async |mut leaders| {
             let (mut builder, now) = (model::BatchBuilder::default(), runtime::clock::unix_ms());
             builder.begin(now);
             builder.push(now, Some(b"k"), Some(&[0; 8]), &[]);
@@ -591,7 +605,7 @@ fn write_and_compact(run: &mut Run) {
             while leaders.of(WIDE, 0).await.is_none() {}
             leaders.produce(WIDE, 0, -1, batch).await.unwrap();
         });
-        // log.cleaner.backoff.ms
+        // Wait out `log.cleaner.backoff.ms`.
         run.world.run_for(Duration::from_secs(16));
     }
 }
@@ -600,8 +614,8 @@ fn write_and_compact(run: &mut Run) {
 fn offsets_do_not_pass_to_another_topic_of_the_same_name() {
     let mut run = calm();
     assert!(run.model().create_on(&[1], "__consumer_offsets", 1, 1, 1));
-    run.until_whole_for(Duration::from_millis(100));
-    run.visit(async |mut leaders| {
+    run.wait_until_stable(Duration::from_millis(100));
+    run.run_client(async |mut leaders| {
         let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
         coordinator.commit(("g", "", -1), (WIDE, 0), 5, 8).await.unwrap();
     });
@@ -609,26 +623,28 @@ fn offsets_do_not_pass_to_another_topic_of_the_same_name() {
         leaders.coordinator_of(GROUP_KEY, "g").await.unwrap().committed("g", WIDE, 0).await
     };
     run.restart_with(1, |_| ());
-    assert_eq!(run.visit(committed), Some((ErrorCode::None, 5)));
+    assert_eq!(run.run_client(committed), Some((ErrorCode::None, 5)));
     run.model().delete(TopicId::from_random([1; 16]));
     assert!(run.model().create(WIDE, 1, 3, 2));
-    run.until_whole_for(Duration::from_millis(100));
-    assert_eq!(run.visit(committed), Some((ErrorCode::None, 0)));
+    run.wait_until_stable(Duration::from_millis(100));
+    assert_eq!(run.run_client(committed), Some((ErrorCode::None, 0)));
 }
 
 #[test]
-fn records_count_as_deleted_once_all_in_sync_have_done_so() {
+fn delete_records_waits_for_whole_isr() {
     let mut run = calm();
-    for (is_cut, told) in [(false, ErrorCode::None), (true, ErrorCode::RequestTimedOut)] {
-        run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    for (is_cut, expected) in [(false, ErrorCode::None), (true, ErrorCode::RequestTimedOut)] {
+        run.run_client(async |mut leaders| {
+            leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap()
+        });
         run.world.run_for(Duration::from_millis(2_100));
-        run.world.cut_link(run.members[0].machine, run.members[2].machine, is_cut);
-        assert_eq!(run.visit(async |mut leaders| delete_all(&mut leaders).await), told);
+        run.world.set_partitioned(run.members[0].machine, run.members[2].machine, is_cut);
+        assert_eq!(run.run_client(async |mut leaders| delete_all(&mut leaders).await), expected);
     }
 }
 
 #[test]
-fn who_cuts_off_its_end_still_knows_its_producers() {
+fn replica_keeps_producer_state_after_truncation() {
     let mut run = calm();
     let once = async |mut leaders: Leaders| {
         let mut builder = model::BatchBuilder::default();
@@ -637,30 +653,32 @@ fn who_cuts_off_its_end_still_knows_its_producers() {
         builder.push(0, None, Some(&[0; 8]), &[]);
         leaders.produce(WIDE, 0, -1, builder.finish(model::Compression::None)).await
     };
-    assert_eq!(run.visit(once), Some(0));
-    run.visit(async |mut leaders| {
+    assert_eq!(run.run_client(once), Some(0));
+    run.run_client(async |mut leaders| {
         assert_eq!(delete_all(&mut leaders).await, ErrorCode::None);
         leaders.produce(WIDE, 0, -1, &one_record(1)).await.unwrap();
     });
-    (1..3).for_each(|to| run.world.cut_link(run.members[0].machine, run.members[to].machine, true));
-    run.visit(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(2)).await.unwrap());
+    (1..3).for_each(|to| {
+        run.world.set_partitioned(run.members[0].machine, run.members[to].machine, true)
+    });
+    run.run_client(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(2)).await.unwrap());
     for _ in 0..2 {
         run.elect_others();
         run.world.run_for(Duration::from_millis(100));
         run.heal(0);
-        run.until_whole_for(Duration::from_secs(2));
+        run.wait_until_stable(Duration::from_secs(2));
     }
     assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(1)));
-    assert_eq!(run.visit(once), Some(0));
+    assert_eq!(run.run_client(once), Some(0));
 }
 
 #[test]
-fn transactions_go_on_without_controllers() {
+fn transactions_continue_without_controllers() {
     let mut run = calm();
-    let mut producer = run.visit(async |mut leaders| producer_of(&mut leaders, "t").await);
+    let mut producer = run.run_client(async |mut leaders| producer_of(&mut leaders, "t").await);
     run.world.pause(run.controller_machine, Duration::from_secs(600));
-    run.visit(async move |mut leaders| {
-        // More than a shard has ids in store.
+    run.run_client(async move |mut leaders| {
+        // This is more than the number of producer IDs that a shard holds in reserve.
         for _ in 0..2_100 {
             producer = leaders.end("t", producer, false, 0).await.unwrap();
         }
@@ -668,37 +686,40 @@ fn transactions_go_on_without_controllers() {
 }
 
 #[test]
-fn a_new_leader_tells_no_end_before_what_was_acknowledged() {
-    // Some brokers are set to tell their followers at once.
+fn new_leader_reports_no_latest_offset_below_acknowledged_records() {
+    // Several seeds are needed, because some brokers are configured to send followers the high
+    // watermark immediately.
     for seed in 0..4 {
         let mut run = calmed(Run::new(seed, false));
-        run.visit(async |mut leaders| {
+        run.run_client(async |mut leaders| {
             for value in 0..5 {
                 leaders.produce(WIDE, 0, -1, &one_record(value)).await.unwrap();
             }
         });
-        // The next has the records, and has not heard that all have.
+        // The next leader has the records, but not the high watermark that covers them.
         run.world.kill(run.members[0].machine);
         run.elect_others();
-        assert_eq!(run.visit(async |mut leaders| leaders.end_of(WIDE, 0).await), 5);
+        assert_eq!(run.run_client(async |mut leaders| leaders.end_of(WIDE, 0).await), 5);
     }
 }
 
 #[test]
-fn a_partition_that_comes_back_is_not_missing_what_went() {
+fn replica_reassigned_away_and_back_does_not_count_as_data_loss() {
     let (mut run, topic) = (calm(), TOPICS[1].0);
-    run.visit(async |mut leaders| leaders.produce(topic, 0, -1, &one_record(7)).await.unwrap());
+    run.run_client(async |mut leaders| {
+        leaders.produce(topic, 0, -1, &one_record(7)).await.unwrap()
+    });
     run.restart_with(1, |_| ());
     run.model().begin_move(topic, 0, &[BrokerId(2)]);
-    run.until_whole_for(Duration::from_millis(100));
-    run.world.cut_link(run.members[0].machine, run.members[1].machine, true);
+    run.wait_until_stable(Duration::from_millis(100));
+    run.world.set_partitioned(run.members[0].machine, run.members[1].machine, true);
     run.model().begin_move(topic, 0, &[BrokerId(2), BrokerId(1)]);
     run.world.run_for(Duration::from_millis(100));
     assert!(run.has_all_after_a_crash(|_| ()));
 }
 
 #[test]
-fn metadata_comes_soon_after_the_controller_has_lost_power() {
+fn metadata_fetch_resumes_soon_after_controller_power_cut() {
     let mut run = calm();
     let Controllers::Model(node) = run.controllers.clone() else { unreachable!() };
     run.world.cut_power(run.controller_machine);
@@ -706,45 +727,46 @@ fn metadata_comes_soon_after_the_controller_has_lost_power() {
     run.world.start(run.controller_machine, move || controller_node::serve(node));
     assert!(run.model().create("new", 1, 3, 2));
     run.world.run_for(Duration::from_secs(2));
-    assert!(run.visit(async |mut leaders| leaders.of("new", 0).await.is_some()));
+    assert!(run.run_client(async |mut leaders| leaders.of("new", 0).await.is_some()));
 }
 
 #[test]
-fn a_coordinator_with_too_few_in_sync_says_so() {
+fn coordinator_below_min_isr_returns_coordinator_not_available() {
     let mut run = calm();
     assert!(run.model().create("__consumer_offsets", 1, 3, 2));
-    run.until_whole_for(Duration::from_millis(100));
+    run.wait_until_stable(Duration::from_millis(100));
     (1..3).for_each(|number| run.world.kill(run.members[number].machine));
     let mut peer = run.peer_of(1);
-    let told = run.visit(async move |_| {
+    let told = run.run_client(async move |_| {
         assert_eq!(peer.commit(("g", "", -1), (WIDE, 0), 5, 8).await, None);
         let beat = HeartbeatRequest { group_id: "g".to_owned(), ..Default::default() };
         assert!(peer.send(ApiKey::Heartbeat, 0, |out| beat.encode(out, 0)).await);
-        peer.receive(Duration::from_secs(6), ApiKey::Heartbeat, 0, peer.last_number()).await
+        peer.receive(Duration::from_secs(6), ApiKey::Heartbeat, 0, peer.last_correlation_id()).await
     });
     assert!(told.unwrap().ends_with(&ErrorCode::CoordinatorNotAvailable.code().to_be_bytes()));
 }
 
 #[test]
-fn a_follower_tells_of_its_producers() {
+fn follower_serves_describe_producers() {
     let mut run = calm();
     let mut follower = run.peer_of(2);
-    let told: DescribeProducersResponse = run.visit(async move |mut leaders| {
+    let response: DescribeProducersResponse = run.run_client(async move |mut leaders| {
         let producer = producer_of(&mut leaders, "t").await;
         assert!(leaders.send_in("t", producer, 0, (WIDE, 0), 0).await.1);
         let mut request = DescribeProducersRequest { topics: vec![Default::default()] };
         (request.topics[0].name, request.topics[0].partition_indexes) = (WIDE.to_owned(), vec![0]);
-        follower.ask(&request, 0).await.unwrap()
+        follower.request(&request, 0).await.unwrap()
     });
-    assert_eq!(told.topics[0].partitions[0].active_producers.len(), 1);
+    assert_eq!(response.topics[0].partitions[0].active_producers.len(), 1);
 }
 
-/// What a leader says to the second broker, which has nothing of a partition; `None`: it hangs up.
+/// Fetches as broker 2 with an empty log. Returns the error code, or `None` if the leader closes
+/// the connection.
 async fn fetch_as_follower(peer: &mut Peer, topic: TopicId) -> Option<ErrorCode> {
     fetch_as(peer, 2, topic, (0, None)).await.map(|(error, _)| error)
 }
 
-/// The same for any broker and end of its log, with the records.
+/// Like `fetch_as_follower`, for any broker and log end. Also returns the records.
 pub(super) async fn fetch_as(
     peer: &mut Peer,
     id: i32,
@@ -752,23 +774,24 @@ pub(super) async fn fetch_as(
     (offset, last_fetched_epoch): (i64, Option<LeaderEpoch>),
 ) -> Option<(ErrorCode, Vec<u8>)> {
     const VERSION: i16 = 15;
-    let from = fetch::FetchAsk { partition: 0, offset };
+    let from = fetch::FetchPosition { partition: 0, offset };
     let asked = fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100);
     let asked = [fetch::FetchPartition { last_fetched_epoch, ..asked }].into_iter();
     let epoch = i64::MAX;
-    let who = fetch::Replica { id, epoch, session_id: 0, session_epoch: -1, forgotten: &[] };
+    let replica = fetch::Replica { id, epoch, session_id: 0, session_epoch: -1, forgotten: &[] };
     let limits = fetch::FetchLimits { max_wait_ms: 0, ..kafka_follower::LIMITS };
-    let put = |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(who), asked);
+    let put =
+        |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(replica), asked);
     let frame = peer.exchange(ApiKey::Fetch, VERSION, put).await?;
     let (_, body) = read_response_header(&frame, ApiKey::Fetch, VERSION).unwrap();
-    let mut told = None;
-    let take = |part: fetch::Fetched<'_>| told = Some((part.error, part.records.to_vec()));
+    let mut result = None;
+    let take = |part: fetch::Fetched<'_>| result = Some((part.error, part.records.to_vec()));
     fetch::read_response(body, VERSION, take).unwrap();
-    told
+    result
 }
 
 #[test]
-fn who_poses_as_a_follower_where_clients_come_is_sent_away() {
+fn follower_fetch_on_client_listener_closes_connection() {
     let (mut run, at) = (calm(), address_of(1));
     run.settings = vec![
         ("listeners", format!("PLAINTEXT://{at}:9092,CLIENTS://{at}:9094")),
@@ -777,8 +800,10 @@ fn who_poses_as_a_follower_where_clients_come_is_sent_away() {
     run.restart_with(1, |_| ());
     for (port, is_answered) in [(9092, true), (9094, false)] {
         let mut peer = Peer::at(&run.shared, (at, port).into());
-        let told = run.visit(async move |_| {
-            peer.ask::<_, ApiVersionsResponse>(&ApiVersionsRequest::default(), 0).await.unwrap();
+        let told = run.run_client(async move |_| {
+            peer.request::<_, ApiVersionsResponse>(&ApiVersionsRequest::default(), 0)
+                .await
+                .unwrap();
             fetch_as_follower(&mut peer, TopicId::from_random([1; 16])).await
         });
         assert_eq!(told.is_some(), is_answered);
@@ -786,34 +811,37 @@ fn who_poses_as_a_follower_where_clients_come_is_sent_away() {
 }
 
 #[test]
-fn a_late_fetch_gets_nothing_of_a_topic_that_was_made_again() {
+fn fetch_with_old_id_of_recreated_topic_gets_unknown_topic_id() {
     let (mut run, old) = (calm(), TopicId::from_random([1; 16]));
     run.model().delete(old);
     assert!(run.model().create(WIDE, 1, 3, 2));
-    run.until_whole_for(Duration::from_millis(100));
+    run.wait_until_stable(Duration::from_millis(100));
     let mut peer = run.peer_of(1);
-    let told = run.visit(async move |_| fetch_as_follower(&mut peer, old).await);
+    let told = run.run_client(async move |_| fetch_as_follower(&mut peer, old).await);
     assert_eq!(told, Some(ErrorCode::UnknownTopicId));
 }
 
 #[test]
-fn a_late_answer_of_who_led_before_is_not_taken() {
+fn follower_discards_late_response_from_previous_leader() {
     let mut run = calm();
-    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(0)).await.unwrap());
+    run.run_client(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(0)).await.unwrap());
     let [old, new, follower] = [0, 1, 2].map(|number| run.members[number].machine);
     let slow = Duration::from_millis(60);
     run.world.run_for(slow);
-    // Its next fetch is there before its answers are slow; nobody else has it cut off what it takes.
+    // The follower's next fetch arrives before responses become slow. The new leader is
+    // unreachable, so it cannot make the follower truncate.
     run.world.set_link(old, follower, Link { delay: (slow, slow * 2), ..Link::default() });
-    run.world.cut_link(new, follower, true);
-    run.visit(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(1)).await.unwrap());
-    // This partition alone: for new ones a fetch is given up in any case.
+    run.world.set_partitioned(new, follower, true);
+    run.run_client(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(1)).await.unwrap());
+    // Only this partition changes leader, because adding partitions to a fetcher cancels its fetch
+    // anyway.
     run.model().begin_move(WIDE, 0, &[2, 3].map(BrokerId));
     run.world.run_for(slow * 3);
     let mut peer = run.peer_of(3);
     let all = DescribeLogDirsRequest::default();
-    let told: DescribeLogDirsResponse = run.visit(async move |_| peer.ask(&all, 2).await.unwrap());
-    let partitions = told.results[0].topics.iter().flat_map(|topic| &topic.partitions);
+    let response: DescribeLogDirsResponse =
+        run.run_client(async move |_| peer.request(&all, 2).await.unwrap());
+    let partitions = response.results[0].topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|one| one.partition_size).sum::<i64>(), one_record(0).len() as i64);
 }
 
@@ -824,17 +852,17 @@ fn groups_are_served_while_their_feature_is_on() {
         for name in ["group.version", "share.version", "streams.version"] {
             run.model().set_feature(name, level);
         }
-        run.until_whole_for(Duration::from_millis(100));
+        run.wait_until_stable(Duration::from_millis(100));
         let mut peer = run.peer_of(1);
-        let told = run.visit(async move |_| {
+        let told = run.run_client(async move |_| {
             let consumer: ConsumerGroupHeartbeatResponse =
-                peer.ask(&ConsumerGroupHeartbeatRequest::default(), 1).await.unwrap();
+                peer.request(&ConsumerGroupHeartbeatRequest::default(), 1).await.unwrap();
             let share: ShareGroupHeartbeatResponse =
-                peer.ask(&ShareGroupHeartbeatRequest::default(), 1).await.unwrap();
+                peer.request(&ShareGroupHeartbeatRequest::default(), 1).await.unwrap();
             let streams: StreamsGroupHeartbeatResponse =
-                peer.ask(&StreamsGroupHeartbeatRequest::default(), 0).await.unwrap();
+                peer.request(&StreamsGroupHeartbeatRequest::default(), 0).await.unwrap();
             let fetch: ShareFetchResponse =
-                peer.ask(&ShareFetchRequest::default(), 2).await.unwrap();
+                peer.request(&ShareFetchRequest::default(), 2).await.unwrap();
             [consumer.error_code, share.error_code, streams.error_code, fetch.error_code]
         });
         assert_eq!(told.map(|code| code == ErrorCode::UnsupportedVersion.code()), [level == 0; 4]);
@@ -842,9 +870,9 @@ fn groups_are_served_while_their_feature_is_on() {
 }
 
 #[test]
-fn the_last_in_sync_has_lost_its_partition_and_gets_it_from_who_is_eligible() {
+fn last_isr_member_that_lost_partition_recovers_from_eligible_replica() {
     let mut run = calm();
-    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    run.run_client(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
     for number in [2, 1, 0] {
         run.world.kill(run.members[number].machine);
         run.world.run_for(Duration::from_secs(1));
@@ -852,46 +880,47 @@ fn the_last_in_sync_has_lost_its_partition_and_gets_it_from_who_is_eligible() {
     let lost = format!("/data/partitions/{}-0", TopicId::from_random([1; 16]));
     run.members[0].disk.lose(Path::new(&lost));
     (1..=3).for_each(|broker| run.start(broker));
-    run.until_whole_for(Duration::from_millis(600));
+    run.wait_until_stable(Duration::from_millis(600));
     assert_eq!(run.read_all()[&name_of(WIDE, 0)], [(0, 7)]);
 }
 
 #[test]
-fn a_follower_whose_log_parts_from_the_leaders_commits_nothing() {
+fn diverged_follower_does_not_advance_high_watermark() {
     let mut run = calm();
     run.world.pause(run.members[1].machine, Duration::from_millis(200));
     let mut leader = run.peer_of(1);
-    let end = run.visit(async move |_| {
+    let end = run.run_client(async move |_| {
         leader.produce(9, None, 1, (WIDE, 0), &one_record(7)).await.unwrap();
-        // It has a record, too: another one.
+        // The follower also has one record, but from a different leader epoch.
         let (topic, has) = (TopicId::from_random([1; 16]), (1, Some(LeaderEpoch(5))));
         assert_eq!(fetch_as(&mut leader, 2, topic, has).await, Some((ErrorCode::None, Vec::new())));
         timer::sleep(Duration::from_millis(50)).await;
-        let got = leader.fetch_led(WIDE, None, &[(0, 0)], false, 100, 0).await.unwrap();
+        let got = leader.fetch_with_epoch(WIDE, None, &[(0, 0)], false, 100, 0).await.unwrap();
         got[0].high_watermark
     });
     assert_eq!(end, 0);
 }
 
 #[test]
-fn a_reader_that_is_ahead_of_a_follower_is_not_sent_back() {
+fn consumer_ahead_of_follower_gets_offset_not_available() {
     let mut run = calm();
     let mut follower = run.peer_of(2);
-    let got =
-        run.visit(async move |_| follower.fetch_led(WIDE, None, &[(0, 5)], false, 100, 0).await);
+    let got = run.run_client(async move |_| {
+        follower.fetch_with_epoch(WIDE, None, &[(0, 5)], false, 100, 0).await
+    });
     assert_eq!(got.unwrap()[0].error, ErrorCode::OffsetNotAvailable);
 }
 
 #[test]
-fn a_replica_that_is_given_up_on_a_full_disk_is_copied_once_there_is_space() {
+fn replica_discarded_on_full_disk_is_replicated_once_space_is_free() {
     let mut run = calm();
-    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
-    run.until_whole_for(Duration::from_millis(1_200));
+    run.run_client(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    run.wait_until_stable(Duration::from_millis(1_200));
     run.world.kill(run.members[2].machine);
     run.world.run_for(Duration::from_millis(600));
     let disk = run.members[2].disk.clone();
     disk.lose(Path::new(&format!("/data/partitions/{}-0", TopicId::from_random([1; 16]))));
-    // It is registered, and has yet to hear what is to be.
+    // The disk fills after the broker has registered, but before it receives the metadata.
     let epoch = |run: &Run| run.model().cluster.brokers[&BrokerId(3)].epoch;
     let (before, slow) = (epoch(&run), Duration::from_millis(20));
     run.world.set_link(
@@ -904,24 +933,24 @@ fn a_replica_that_is_given_up_on_a_full_disk_is_copied_once_there_is_space() {
     run.world.run_for(slow * 2);
     disk.set_capacity(Some(0));
     run.world.run_for(Duration::from_secs(2));
-    assert!(!run.is_whole());
+    assert!(!run.is_fully_replicated());
     disk.set_capacity(None);
     run.heal(2);
-    run.until_whole_for(Duration::from_millis(100));
+    run.wait_until_stable(Duration::from_millis(100));
 }
 
 #[test]
-fn an_answer_waits_for_the_disk_of_a_follower() {
+fn produce_response_waits_for_follower_disk() {
     let mut run = calm();
     let produce_ns = |run: &mut Run| {
-        run.visit(async |mut leaders| {
+        run.run_client(async |mut leaders| {
             leaders.of(WIDE, 0).await.unwrap();
             let began = runtime::clock::now();
             leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap();
             runtime::clock::now().since(began)
         })
     };
-    // The first one makes files.
+    // The first produce creates files, so it is not measured.
     let [_, quick] = [(); 2].map(|()| produce_ns(&mut run));
     run.world.run_for(Duration::from_millis(100));
     run.members[1].disk.set_slowness(300);
@@ -930,20 +959,20 @@ fn an_answer_waits_for_the_disk_of_a_follower() {
 }
 
 #[test]
-fn where_all_brokers_are_fenced_a_client_is_still_told_of_one() {
+fn metadata_lists_one_broker_when_all_are_fenced() {
     let mut run = calm();
     let mut peer = run.peer_of(1);
     let look = async move |_| {
         let (all, mut fewest) =
             (MetadataRequest { topics: None, ..Default::default() }, usize::MAX);
         for _ in 0..50 {
-            let told: MetadataResponse = peer.ask(&all, 9).await.unwrap();
-            if told.topics[0].partitions.iter().all(|one| one.leader_id < 0) {
-                fewest = fewest.min(told.brokers.len());
+            let response: MetadataResponse = peer.request(&all, 9).await.unwrap();
+            if response.topics[0].partitions.iter().all(|one| one.leader_id < 0) {
+                fewest = fewest.min(response.brokers.len());
             }
             timer::sleep(Duration::from_millis(1)).await;
         }
         fewest
     };
-    assert_eq!(run.visit_while(look, |run| run.model().on_time(u64::MAX)), 1);
+    assert_eq!(run.run_client_while(look, |run| run.model().fence_expired(u64::MAX)), 1);
 }

@@ -1,4 +1,4 @@
-//! Votes that are given and taken at an awkward time, played step by step on whole nodes.
+//! Scripted scenarios on complete nodes, in which voters are added and removed at awkward times.
 
 use super::controller_scenes::log_of;
 use super::scenes::{WIDE, calmed};
@@ -8,11 +8,15 @@ use client::{Connection, Settings};
 use model::{ErrorCode, LeaderEpoch};
 use wire::messages::*;
 
-/// A disk that no node has. A scene fetches in its name.
-const MADE_UP: TopicId = TopicId([7; 16]);
+/// A directory ID that no node has. Scenarios send fetches with it.
+const FAKE_DIRECTORY: TopicId = TopicId([7; 16]);
 
-/// Asks for a vote for a disk of a controller that is reached where another one is.
-pub(super) fn giving(voter_id: i32, disk: TopicId, reached_at: i32) -> AddRaftVoterRequest {
+/// An AddRaftVoter request for this voter and directory ID, with the endpoint of node `reached_at`.
+pub(super) fn add_voter_request(
+    voter_id: i32,
+    disk: TopicId,
+    reached_at: i32,
+) -> AddRaftVoterRequest {
     let host = address_of(reached_at).to_string();
     AddRaftVoterRequest {
         cluster_id: None,
@@ -28,32 +32,32 @@ async fn connect(node: i32) -> Connection {
     Connection::open(&at, &Settings::plaintext("operator")).await.unwrap()
 }
 
-async fn give_at(node: i32, asked: AddRaftVoterRequest) -> ErrorCode {
-    let told: AddRaftVoterResponse = connect(node).await.ask(&asked).await.unwrap();
-    ErrorCode::from_code(told.error_code)
+async fn add_voter_at(node: i32, request: AddRaftVoterRequest) -> ErrorCode {
+    let response: AddRaftVoterResponse = connect(node).await.request(&request).await.unwrap();
+    ErrorCode::from_code(response.error_code)
 }
 
-async fn take_at(node: i32, voter_id: i32) {
-    let asked = RemoveRaftVoterRequest { cluster_id: None, voter_id, ..Default::default() };
-    let told: RemoveRaftVoterResponse = connect(node).await.ask(&asked).await.unwrap();
-    assert_eq!(told.error_code, 0, "{told:?}");
+async fn remove_voter_at(node: i32, voter_id: i32) {
+    let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, ..Default::default() };
+    let response: RemoveRaftVoterResponse = connect(node).await.request(&request).await.unwrap();
+    assert_eq!(response.error_code, 0, "{response:?}");
 }
 
-/// Tells the active controller for ever that `MADE_UP` has the whole log.
+/// Keeps fetching from the active controller, so that `FAKE_DIRECTORY` appears to be caught up.
 async fn follow_as<T>(replica_id: i32, mut active: Peer) -> T {
     loop {
-        let told: DescribeQuorumResponse =
-            active.ask(&DescribeQuorumRequest::of_metadata(), 2).await.unwrap();
-        let told = told.metadata().unwrap();
-        let ends = told.current_voters.iter().map(|voter| voter.log_end_offset);
+        let response: DescribeQuorumResponse =
+            active.request(&DescribeQuorumRequest::of_metadata(), 2).await.unwrap();
+        let response = response.metadata().unwrap();
+        let ends = response.current_voters.iter().map(|voter| voter.log_end_offset);
         let partition = LogFetchPartition {
-            current_leader_epoch: Some(LeaderEpoch(told.leader_epoch)),
+            current_leader_epoch: Some(LeaderEpoch(response.leader_epoch)),
             fetch_offset: ends.max().unwrap(),
-            last_fetched_epoch: told.leader_epoch,
-            replica_directory_id: MADE_UP,
+            last_fetched_epoch: response.leader_epoch,
+            replica_directory_id: FAKE_DIRECTORY,
             ..Default::default()
         };
-        let asked = LogFetchRequest {
+        let request = LogFetchRequest {
             max_wait_ms: 10,
             topics: vec![LogFetchTopic {
                 topic_id: METADATA_TOPIC_ID,
@@ -62,12 +66,12 @@ async fn follow_as<T>(replica_id: i32, mut active: Peer) -> T {
             replica_state: ReplicaState { replica_id, replica_epoch: -1 },
             ..Default::default()
         };
-        let _: LogFetchResponse = active.ask(&asked, 17).await.unwrap();
+        let _: LogFetchResponse = active.request(&request, 17).await.unwrap();
     }
 }
 
 impl Run {
-    /// The active controller, and the two others.
+    /// The active controller, followed by the other two.
     fn roles(&mut self) -> [i32; 3] {
         let active = self.active_for(1);
         [active, active % 3 + 1, (active + 1) % 3 + 1]
@@ -77,15 +81,17 @@ impl Run {
         self.members[node as usize - 1].machine
     }
 
-    /// The disk with which a controller votes.
+    /// The directory ID with which a controller is in the voter set.
     fn vote_of(&self, node: i32) -> Option<TopicId> {
-        let Controllers::Own(own) = &self.controllers else { panic!("they are a model") };
-        own.votes.borrow().get(&node).copied()
+        let Controllers::Combined(own) = &self.controllers else {
+            panic!("this run uses the controller model")
+        };
+        own.voters.borrow().get(&node).copied()
     }
 
-    /// A controller's vote is taken; then it is killed, and loses its log.
+    /// Removes a controller from the voter set, kills it and deletes its metadata log.
     fn retire(&mut self, active: i32, node: i32) {
-        self.visit(async move |_| take_at(active, node).await);
+        self.run_client(async move |_| remove_voter_at(active, node).await);
         self.world.run_for(Duration::from_millis(200));
         self.world.kill(self.machine_of(node));
         self.members[node as usize - 1].disk.lose(Path::new("/metadata"));
@@ -93,13 +99,15 @@ impl Run {
 }
 
 #[test]
-fn a_vote_is_given_only_by_who_is_active_from_the_request_on() {
+fn add_voter_fails_unless_controller_stays_active() {
     let mut run = calmed(Run::new(0, true));
     let [active, second, third] = run.roles();
-    let at_second = async move |_| give_at(second, giving(9, MADE_UP, third)).await;
-    assert_eq!(run.visit(at_second), ErrorCode::NotLeaderOrFollower);
-    let at_active = async move |_| give_at(active, giving(9, MADE_UP, third)).await;
-    let told = run.visit_while(at_active, |run| {
+    let at_second =
+        async move |_| add_voter_at(second, add_voter_request(9, FAKE_DIRECTORY, third)).await;
+    assert_eq!(run.run_client(at_second), ErrorCode::NotLeaderOrFollower);
+    let at_active =
+        async move |_| add_voter_at(active, add_voter_request(9, FAKE_DIRECTORY, third)).await;
+    let told = run.run_client_while(at_active, |run| {
         run.world.run_for(Duration::from_millis(100));
         run.world.pause(run.machine_of(active), Duration::from_secs(1));
     });
@@ -107,7 +115,7 @@ fn a_vote_is_given_only_by_who_is_active_from_the_request_on() {
 }
 
 #[test]
-fn a_request_that_has_waited_takes_no_vote_of_a_disk_that_lives() {
+fn delayed_add_voter_does_not_replace_live_voter() {
     let mut run = calmed(Run::new(0, true));
     let [active, away, third] = run.roles();
     let before = run.vote_of(away);
@@ -118,8 +126,8 @@ fn a_request_that_has_waited_takes_no_vote_of_a_disk_that_lives() {
         timer::sleep(Duration::from_secs(2)).await;
         follow_as(away, peer).await
     };
-    let asked = give_at(active, giving(away, MADE_UP, third));
-    let told = run.visit_while(
+    let asked = add_voter_at(active, add_voter_request(away, FAKE_DIRECTORY, third));
+    let told = run.run_client_while(
         async move |_| runtime::race(asked, late).await,
         |run| {
             run.world.run_for(Duration::from_millis(100));
@@ -131,34 +139,37 @@ fn a_request_that_has_waited_takes_no_vote_of_a_disk_that_lives() {
 }
 
 #[test]
-fn a_new_disk_that_has_seen_the_former_ones_vote_asks_for_it_after_a_start() {
+fn new_directory_that_saw_predecessor_as_voter_rejoins_after_restart() {
     let mut run = calmed(Run::new(0, true));
     let [active, new, third] = run.roles();
-    // So who tells it of its cluster does not name it.
+    // The node is removed first, so the voter set that it discovers does not include it.
     run.retire(active, new);
     run.start(new);
     run.world.run_for(Duration::from_secs(1));
     let peer = run.controller_of(active);
     let lives = async move {
-        assert_eq!(give_at(active, giving(new, MADE_UP, third)).await, ErrorCode::None);
+        assert_eq!(
+            add_voter_at(active, add_voter_request(new, FAKE_DIRECTORY, third)).await,
+            ErrorCode::None
+        );
         timer::sleep(Duration::from_secs(2)).await;
     };
-    run.visit_while(
+    run.run_client_while(
         async move |_| runtime::race(lives, follow_as(new, peer)).await,
         |run| {
             run.world.run_for(Duration::from_secs(1));
-            assert_eq!(run.vote_of(new), Some(MADE_UP));
+            assert_eq!(run.vote_of(new), Some(FAKE_DIRECTORY));
             run.world.cut_power(run.machine_of(new));
         },
     );
-    // The first half of what it has asked for.
-    run.visit(async move |_| take_at(active, new).await);
+    // This is the first half of the replacement that the node requested.
+    run.run_client(async move |_| remove_voter_at(active, new).await);
     run.start(new);
-    run.until_it_votes(new);
+    run.wait_until_voter(new);
 }
 
 #[test]
-fn a_vote_that_was_taken_long_ago_is_not_asked_for_by_who_copies_a_long_log() {
+fn removed_voter_replaying_long_log_does_not_rejoin() {
     let mut run = Run::new(0, true);
     run.settings = vec![
         ("metadata.log.max.record.bytes.between.snapshots", (1 << 26).to_string()),
@@ -166,8 +177,8 @@ fn a_vote_that_was_taken_long_ago_is_not_asked_for_by_who_copies_a_long_log() {
     ];
     let mut run = calmed(run);
     let [active, new, _] = run.roles();
-    // More than one fetch brings.
-    run.visit(async move |_| {
+    // Write more metadata than one fetch returns.
+    run.run_client(async move |_| {
         let mut connection = connect(active).await;
         for round in 0..400 {
             let value = Some(vec![format!("0:{}", 1_000_000 + round); 3_000].join(","));
@@ -177,13 +188,13 @@ fn a_vote_that_was_taken_long_ago_is_not_asked_for_by_who_copies_a_long_log() {
                 resource_name: WIDE.to_owned(),
                 configs: vec![AlterableConfig { name, value }],
             };
-            let asked = AlterConfigsRequest { resources: vec![resource], validate_only: false };
-            let told: AlterConfigsResponse = connection.ask(&asked).await.unwrap();
-            assert_eq!(told.responses[0].error_code, 0, "{told:?}");
+            let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
+            let response: AlterConfigsResponse = connection.request(&request).await.unwrap();
+            assert_eq!(response.responses[0].error_code, 0, "{response:?}");
         }
     });
     run.retire(active, new);
-    // It looks at its place between two fetches.
+    // The slow link makes the node check its voter status between two fetches.
     let narrow = Link { bytes_per_ms: 4_000, ..Link::default() };
     run.world.set_link(run.machine_of(active), run.machine_of(new), narrow);
     let listener = format!("CONTROLLER://{}:{PORT}", address_of(new));
@@ -195,19 +206,23 @@ fn a_vote_that_was_taken_long_ago_is_not_asked_for_by_who_copies_a_long_log() {
 }
 
 #[test]
-fn a_disk_that_had_the_whole_log_and_is_gone_gets_no_vote() {
+fn caught_up_observer_that_stopped_fetching_is_not_added_as_voter() {
     let mut run = calmed(Run::new(0, true));
     let [active, _, third] = run.roles();
     let peer = run.controller_of(active);
-    let told = run.visit(async move |_| {
+    let told = run.run_client(async move |_| {
         runtime::race(timer::sleep(Duration::from_millis(100)), follow_as(9, peer)).await;
-        give_at(active, AddRaftVoterRequest { timeout_ms: 500, ..giving(9, MADE_UP, third) }).await
+        add_voter_at(
+            active,
+            AddRaftVoterRequest { timeout_ms: 500, ..add_voter_request(9, FAKE_DIRECTORY, third) },
+        )
+        .await
     });
     assert_eq!((told, run.vote_of(9)), (ErrorCode::RequestTimedOut, None));
 }
 
 #[test]
-fn a_new_disk_that_got_the_vote_unnoticed_does_not_ask_again_once_it_is_taken() {
+fn directory_added_as_voter_unnoticed_does_not_rejoin_after_removal() {
     let mut run = calmed(Run::new(0, true));
     let [active, new, _] = run.roles();
     let former = run.vote_of(new).unwrap();
@@ -216,18 +231,21 @@ fn a_new_disk_that_got_the_vote_unnoticed_does_not_ask_again_once_it_is_taken() 
     run.start(new);
     run.wait("a new vote", |run| run.vote_of(new).is_some_and(|disk| disk != former));
     run.world.kill(run.machine_of(new));
-    assert!(run.members[new as usize - 1].kept().contains(&former.to_string()), "it has noticed");
-    run.visit(async move |_| take_at(active, new).await);
+    assert!(
+        run.members[new as usize - 1].controller_state().contains(&former.to_string()),
+        "it noticed too early"
+    );
+    run.run_client(async move |_| remove_voter_at(active, new).await);
     run.start(new);
     run.world.run_for(Duration::from_secs(3));
     assert_eq!(run.vote_of(new), None);
 }
 
 #[test]
-fn a_controller_without_a_vote_finds_the_active_one_that_has_moved() {
+fn observer_finds_active_controller_at_new_address() {
     let mut run = calmed(Run::new(0, true));
     let [stays, moves, away] = run.roles();
-    run.visit(async move |_| take_at(stays, away).await);
+    run.run_client(async move |_| remove_voter_at(stays, away).await);
     run.world.run_for(Duration::from_millis(200));
     [away, moves].into_iter().for_each(|node| run.world.kill(run.machine_of(node)));
     let at = address_of(moves);
@@ -239,7 +257,7 @@ fn a_controller_without_a_vote_finds_the_active_one_that_has_moved() {
         if run.active_for(stays) == moves {
             break;
         }
-        assert!(round < 20, "it is never elected");
+        assert!(round < 20, "the moved controller was never elected");
         run.world.kill(run.machine_of(stays));
         run.start(stays);
     }

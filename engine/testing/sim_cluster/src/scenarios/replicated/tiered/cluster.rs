@@ -108,7 +108,7 @@ impl Cluster {
         self.run.wait("a sweep", |_| {
             checker.borrow_mut().check(&store);
             let orphans = checker.borrow().orphans(&store);
-            shared.does(500, format!("the orphans are {orphans:?}"));
+            shared.set_activity(500, format!("the orphans are {orphans:?}"));
             orphans.is_empty()
         });
     }

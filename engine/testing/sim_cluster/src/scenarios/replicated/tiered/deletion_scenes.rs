@@ -74,7 +74,9 @@ fn a_deposed_leader_removes_nothing_from_the_bucket() {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 9 }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 0 };
-    stage.run.visit(async move |_| peer.ask::<_, DeleteRecordsResponse>(&request, 2).await);
+    stage
+        .run
+        .run_client(async move |_| peer.request::<_, DeleteRecordsResponse>(&request, 2).await);
     stage.pass(500);
     assert_eq!(stage.head(), head);
     stage.kill(1);

@@ -34,7 +34,7 @@ fn a_leader_that_thaws_after_an_election_changes_and_deletes_nothing() {
     assert!(requests.iter().all(|request| request.operation != Operation::Delete));
     assert_eq!((stage.head(), stage.stalled(1, "fenced")), (head, 1.0));
     stage.separate(1, controller, false);
-    stage.run.until_whole_for(Duration::from_millis(50));
+    stage.run.wait_until_stable(Duration::from_millis(50));
     stage.check_records(0);
 }
 
@@ -97,7 +97,7 @@ fn a_power_failure_frees_no_offset_that_the_bucket_has() {
     for _ in 0..4 {
         let value = stage.run.shared.next_value();
         let send = async move |mut leaders| produce(&mut leaders, 0, 1, &batch(value, None)).await;
-        let offset = stage.run.visit(send);
+        let offset = stage.run.run_client(send);
         stage.written.push((offset, value));
         stage.until_uploaded();
         let machine = stage.machine(1);

@@ -38,7 +38,7 @@ async fn feed(shared: Rc<Shared>, load: Rc<Load>) {
     let mut leaders = Leaders::new(&shared);
     for partition in (0..2).cycle().take_while(|_| !load.is_over.get()) {
         leaders.produce("in", partition, -1, &batch(0, None)).await;
-        shared.rest(30).await;
+        shared.sleep_up_to(30).await;
     }
 }
 
@@ -52,7 +52,7 @@ async fn work(shared: Rc<Shared>, load: Rc<Load>, index: usize) {
             let (_, mut offset) = committed.await.filter(|(error, _)| *error == ErrorCode::None)?;
             while !load.is_over.get() {
                 if leaders.end_of("in", index as i32).await <= offset {
-                    shared.rest(10).await;
+                    shared.sleep_up_to(10).await;
                     continue;
                 }
                 transform(&mut leaders, index, producer, offset).await?;
@@ -64,7 +64,7 @@ async fn work(shared: Rc<Shared>, load: Rc<Load>, index: usize) {
             Some(())
         };
         session.await;
-        shared.rest(20).await;
+        shared.sleep_up_to(20).await;
     }
 }
 
@@ -101,7 +101,7 @@ async fn transform(
         ..Default::default()
     };
     let response: TxnOffsetCommitResponse =
-        leaders.coordinator_of(GROUP_KEY, name).await?.ask(&request, 5).await?;
+        leaders.coordinator_of(GROUP_KEY, name).await?.request(&request, 5).await?;
     (response.topics[0].partitions[0].error_code == 0).then_some(())
 }
 
@@ -163,7 +163,7 @@ fn act(stage: &mut Stage, random: &mut Random) {
                 stage.start(broker);
                 stage.pass(600);
             }
-            stage.run.until_whole_for(std::time::Duration::from_millis(50));
+            stage.run.wait_until_stable(std::time::Duration::from_millis(50));
             assert!(
                 stage
                     .store
@@ -188,7 +188,7 @@ fn act(stage: &mut Stage, random: &mut Random) {
             let others = Vec::from_iter(all.into_iter().filter(|id| id.0 != broker));
             for replicas in [&others[..], &all] {
                 stage.run.model().begin_move("out", partition, replicas);
-                stage.run.until_whole_for(std::time::Duration::from_millis(100));
+                stage.run.wait_until_stable(std::time::Duration::from_millis(100));
             }
         }
         _ => stage.write(5),
@@ -209,7 +209,7 @@ fn run(seed: u64) -> u64 {
     for (name, partitions, settings) in
         [("in", 2, tiered_topic()), ("out", 2, tiered_topic()), ("table", 1, table)]
     {
-        stage.run.make((name, partitions, 3, 2), settings);
+        stage.run.create_topic((name, partitions, 3, 2), settings);
     }
     stage.write_and_upload(9);
     let (load, machine) = (

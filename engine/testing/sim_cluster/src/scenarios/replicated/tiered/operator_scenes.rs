@@ -73,7 +73,7 @@ fn a_lost_object_is_uploaded_again_instead_of_evicted() {
 fn the_upload_interval_continues_through_elections() {
     let interval = [("weir.remote.upload.interval.ms", "1000")];
     let mut stage = Stage::new(0, 3, FakeStore::new(), &interval).with_topic(1);
-    stage.run.visit(async |mut leaders| {
+    stage.run.run_client(async |mut leaders| {
         let (mut builder, now_ms) = (BatchBuilder::default(), runtime::clock::unix_ms());
         builder.begin(now_ms);
         builder.push(now_ms, None, Some(&[0; 8]), &[]);
@@ -114,7 +114,7 @@ fn an_unclean_leader_aborts_the_transaction_in_which_it_started_from_the_bucket(
     let rare = [("weir.remote.upload.interval.ms", "1000000")];
     let mut stage = Stage::new(0, 3, FakeStore::new(), &rare).with_topic(1);
     stage.write(1);
-    stage.run.visit(async |mut leaders| {
+    stage.run.run_client(async |mut leaders| {
         let producer = loop {
             if let Some(producer) = leaders.init("x").await {
                 break producer;
@@ -195,7 +195,7 @@ fn purged_records_stay_in_the_bucket_until_the_cut_has_passed() {
     let mut stage = Stage::new(0, 3, FakeStore::new(), &rare).with_topic(2);
     stage.set("local.retention.bytes", "-2");
     // The commit in the other partition holds the cut back until its upload.
-    stage.run.visit(async |mut leaders| {
+    stage.run.run_client(async |mut leaders| {
         let producer = loop {
             if let Some(producer) = leaders.init("x").await {
                 break producer;

@@ -18,7 +18,7 @@ fn slow_downloads_of_50_partitions_run_in_parallel_and_do_not_delay_a_hot_one() 
     const MAX_BYTES: i32 = 4000;
     let cache = [("weir.remote.cache.bytes", "33554432")];
     let mut stage = Stage::new(0, 1, FakeStore::new(), &cache).with_topic(COLD + 1);
-    stage.run.visit(async |mut leaders| {
+    stage.run.run_client(async |mut leaders| {
         for partition in (1..=COLD).cycle().take(5 * COLD as usize) {
             produce(&mut leaders, partition, 1, &batch(partition as u64, None)).await;
         }
@@ -28,7 +28,7 @@ fn slow_downloads_of_50_partitions_run_in_parallel_and_do_not_delay_a_hot_one() 
     stage.set_faults(|request| is_data(request, Operation::Get).then_some(Fault::Delay(LATENCY)));
     stage.store.take_requests();
     let mut peer = stage.run.peer_of(1);
-    let took_ns = stage.run.visit(async move |mut leaders| {
+    let took_ns = stage.run.run_client(async move |mut leaders| {
         let (began, mut cold) = (clock::now(), BTreeSet::from_iter(1..=COLD));
         while !cold.is_empty() {
             let hot = produce(&mut leaders, 0, 1, &batch(0, None)).await;
@@ -64,7 +64,7 @@ fn many_cold_readers_finish_within_a_cache_that_is_smaller_than_their_batches_to
     const CACHE_BYTES: f64 = 1_048_576.0;
     let mut stage = Stage::single();
     stage.set("segment.bytes", "210000");
-    stage.run.visit(async |mut leaders| {
+    stage.run.run_client(async |mut leaders| {
         for value in 0..BATCHES {
             let mut bytes = value.to_be_bytes().to_vec();
             bytes.resize(200_000, 0);

@@ -133,7 +133,7 @@ fn an_unclean_leader_behind_the_head_adopts_the_bucket() {
     stage.pass(300);
     let mut peer = stage.run.peer_of(3);
     let send = async move |_| peer.produce(9, None, 1, (TOPIC, 0), &batch(0, None)).await;
-    assert!(stage.run.visit(send).unwrap().0.is_retriable());
+    assert!(stage.run.run_client(send).unwrap().0.is_retriable());
     stage.heal_store();
     stage.write_and_upload(4);
     assert_eq!(stage.written[12].0, 12);
@@ -153,7 +153,7 @@ fn an_unclean_leader_of_a_compacted_topic_notices_records_of_another_epoch() {
     let others = [1, 2].map(|broker| stage.machine(broker));
     others.into_iter().for_each(|other| stage.separate(3, other, true));
     let mut peer = stage.run.peer_of(3);
-    stage.run.visit(async move |_| {
+    stage.run.run_client(async move |_| {
         for _ in 0..6 {
             let response = peer.produce(9, None, 1, (TOPIC, 0), &batch(0, None)).await;
             assert_eq!(response.unwrap().0, ErrorCode::None);
@@ -176,7 +176,7 @@ impl Stage {
     fn abort_across_the_heads_end(&mut self) {
         let mut uploads = 0;
         self.set("remote.log.copy.disable", "true");
-        self.run.visit(async |mut leaders| {
+        self.run.run_client(async |mut leaders| {
             let producer = producer_of(&mut leaders, "t").await;
             for sequence in 0..14 {
                 let batch = batch(0, Some((producer, sequence, true)));
@@ -201,7 +201,7 @@ fn a_replica_that_starts_inside_a_transaction_knows_its_abort_and_the_producers(
     let mut stage = Stage::replicated();
     let first = batch(u64::MAX, Some((Producer { id: ProducerId(77_000), epoch: 0 }, 0, false)));
     let resent = first.clone();
-    stage.run.visit(async move |mut leaders| produce(&mut leaders, 0, -1, &first).await);
+    stage.run.run_client(async move |mut leaders| produce(&mut leaders, 0, -1, &first).await);
     stage.written.push((0, u64::MAX));
     stage.write_and_upload(2);
     stage.abort_across_the_heads_end();
@@ -222,7 +222,7 @@ fn a_replica_that_starts_inside_a_transaction_knows_its_abort_and_the_producers(
         stage.elect(3);
         let resent = resent.clone();
         let send = async move |mut leaders| produce(&mut leaders, 0, -1, &resent).await;
-        assert_eq!(stage.run.visit(send), 0, "the batch is a duplicate");
+        assert_eq!(stage.run.run_client(send), 0, "the batch is a duplicate");
         stage.check_records(0);
         stage.elect(1);
     }
@@ -254,7 +254,7 @@ fn an_unclean_leader_aborts_the_transaction_that_is_open_at_the_heads_end() {
 fn an_open_transaction_is_not_uploaded_until_its_abort_can_be_listed() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(3);
-    let producer = stage.run.visit(async |mut leaders| {
+    let producer = stage.run.run_client(async |mut leaders| {
         let producer = producer_of(&mut leaders, "t").await;
         for sequence in 0..6 {
             let batch = batch(0, Some((producer, sequence, true)));
@@ -264,7 +264,7 @@ fn an_open_transaction_is_not_uploaded_until_its_abort_can_be_listed() {
     });
     stage.pass(150);
     assert_eq!(stage.head().end.0, 3);
-    stage.run.visit(async move |mut leaders| leaders.end("t", producer, false, 0).await);
+    stage.run.run_client(async move |mut leaders| leaders.end("t", producer, false, 0).await);
     stage.write_and_upload(6);
     stage.until_evicted(1);
     stage.check_records(0);

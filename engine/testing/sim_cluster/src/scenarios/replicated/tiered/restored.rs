@@ -1,6 +1,6 @@
 //! Restores a copy of the store, as it is at one instant, and reads the restored broker.
 
-use crate::clients::peer::{Got, Peer};
+use crate::clients::peer::{FetchedRecords, Peer};
 use crate::scenarios::replicated::tiered::cluster::settings_for;
 use crate::scenarios::replicated::tiered::stage::Stage;
 use broker::remote_storage::restore::{RestoreMode, RestoreOptions, restore};
@@ -16,7 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The responses that cover the committed records of a partition.
-pub(super) async fn read_all(peer: &mut Peer, topic: &'static str, partition: i32) -> Vec<Got> {
+pub(super) async fn read_all(
+    peer: &mut Peer,
+    topic: &'static str,
+    partition: i32,
+) -> Vec<FetchedRecords> {
     let (mut all, mut position) = (Vec::new(), 0);
     loop {
         let got = peer.fetch_within(topic, &[(partition, position)], true, 100_000, 20).await;
@@ -68,7 +72,7 @@ impl Stage {
             server::serve(config, means, never, Box::new(|_, _| ())).await.unwrap();
         });
         let peer = Peer::at(&self.run.shared, listener);
-        let result = self.run.visit(async move |_| client(peer).await);
+        let result = self.run.run_client(async move |_| client(peer).await);
         self.run.world.kill(machine);
         result
     }

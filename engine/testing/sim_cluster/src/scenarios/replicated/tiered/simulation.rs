@@ -7,7 +7,7 @@ use crate::clients::short_logs::ShortLog;
 use crate::clients::visitors::{Controllers, TOPICS};
 use crate::models::bucket_checker::Stored;
 use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered_topic};
-use crate::scenarios::replicated::{Run, TROUBLES};
+use crate::scenarios::replicated::{FAULT_ROUNDS, Run};
 use crate::shape::{Kind, Shape};
 use crate::shared::{Outcome, Shared, name_of};
 use model::{BatchBuilder, BrokerId, Compression, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -44,16 +44,16 @@ pub fn run_tiered(seed: u64) -> Outcome {
     let began = cluster.run.world.now();
     let complete = cluster.set_up();
     cluster.start_clients();
-    for _ in 0..TROUBLES {
+    for _ in 0..FAULT_ROUNDS {
         let ms = 5 + cluster.run.random.below(300);
         cluster.run.world.run_for(Duration::from_millis(ms));
         // Corrupting a replica waits for a full ISR, which may need records from the store.
         cluster.repair_store();
-        cluster.run.wear_out();
+        cluster.run.inject_extra_fault();
         cluster.disturb_store();
         match cluster.run.random.one_in(6) {
             true => cluster.wipe_replica(),
-            false => cluster.run.trouble(),
+            false => cluster.run.inject_fault(),
         }
         cluster.check_evictions(&complete);
     }
@@ -95,9 +95,13 @@ fn shape(random: &mut Random) -> Shape {
     Shape {
         pace: any(&[8, 16]),
         padding_bytes_max: 300,
-        has_hasty_writer: any(&[0, 1]) == 1,
+        has_acks_1_producer: any(&[0, 1]) == 1,
         settings,
-        short_logs: vec![(Kind::Trimmed, with(&[])), (Kind::Window, window), (Kind::Table, table)],
+        short_logs: vec![
+            (Kind::Trimmed, with(&[])),
+            (Kind::Retention, window),
+            (Kind::Compacted, table),
+        ],
         ..Shape::default()
     }
 }
@@ -121,18 +125,18 @@ impl Cluster {
     fn set_up(&mut self) -> Complete {
         let run = &mut self.run;
         (1..=run.brokers).for_each(|broker| run.start(broker));
-        run.wait("all brokers", Run::is_complete);
-        TOPICS.into_iter().for_each(|topic| run.make(topic, tiered_topic()));
+        run.wait("all brokers", Run::all_brokers_active);
+        TOPICS.into_iter().for_each(|topic| run.create_topic(topic, tiered_topic()));
         // Kafka's controllers do not allow a compacted topic to be tiered.
-        let has_own = matches!(run.controllers, Controllers::Own(_));
+        let has_own = matches!(run.controllers, Controllers::Combined(_));
         for (kind, settings) in run.shared.shape.short_logs.clone() {
-            if kind != Kind::Table || has_own {
+            if kind != Kind::Compacted || has_own {
                 let log = ShortLog::new(kind);
-                run.make((log.topic(), 1, 3, 2), settings);
+                run.create_topic((log.topic(), 1, 3, 2), settings);
                 run.short_logs.push(log);
             }
         }
-        run.until_done();
+        run.wait_for_admin();
         let ids = self.topic_ids();
         let partitions = TOPICS.iter().flat_map(|&(topic, partitions, ..)| {
             let topic_id = ids[topic];
@@ -150,9 +154,9 @@ impl Cluster {
         self.run.world.start(self.run.client, async move || {
             let request = MetadataRequest { topics: None, ..Default::default() };
             while !TOPICS.iter().all(|(topic, ..)| found.borrow().contains_key(*topic)) {
-                shared.rest(20).await;
+                shared.sleep_up_to(20).await;
                 let response: Option<MetadataResponse> =
-                    Leaders::new(&shared).any().ask(&request, 12).await;
+                    Leaders::new(&shared).any().request(&request, 12).await;
                 let topics = response.into_iter().flat_map(|response| response.topics);
                 found.borrow_mut().extend(topics.filter_map(|one| Some((one.name?, one.topic_id))));
             }
@@ -179,7 +183,7 @@ impl Cluster {
             3 => self.run.world.kill(self.store_machine),
             4 => {
                 let broker = self.run.members[random.below(3) as usize].machine;
-                self.run.world.cut_link(broker, self.store_machine, true);
+                self.run.world.set_partitioned(broker, self.store_machine, true);
             }
             kind => {
                 let outage = (kind == 5).then(|| any_fault(&mut random));
@@ -200,14 +204,14 @@ impl Cluster {
             self.start_store();
         }
         for member in &self.run.members {
-            self.run.world.cut_link(member.machine, self.store_machine, false);
+            self.run.world.set_partitioned(member.machine, self.store_machine, false);
         }
     }
 
     /// Kills a broker, and replaces its disk if no partition depends on it any more.
     fn wipe_replica(&mut self) {
         let run = &mut self.run;
-        let Controllers::Model(node) = run.controllers.clone() else { return run.trouble() };
+        let Controllers::Model(node) = run.controllers.clone() else { return run.inject_fault() };
         let broker = 1 + run.random.below(run.brokers as u64) as i32;
         let member = &run.members[broker as usize - 1];
         run.world.kill(member.machine);
@@ -241,7 +245,7 @@ impl Cluster {
             let records = values.into_iter().flatten().map(record).collect();
             let operations = vec![Operation::Poll { records, uncommitted: true, at: None }];
             let (process, outcome) = (STORE_PROCESS, Ended::Committed);
-            self.run.shared.keep(Step { process, outcome, operations, ..Step::default() });
+            self.run.shared.record_step(Step { process, outcome, operations, ..Step::default() });
         }
     }
 
@@ -253,9 +257,9 @@ impl Cluster {
                 run.start(broker);
             }
         }
-        run.until_whole_for(Duration::from_millis(300));
+        run.wait_until_stable(Duration::from_millis(300));
         run.elect_others();
-        run.until_done();
+        run.wait_for_admin();
         let before: Vec<_> =
             complete.values().map(|id| self.checker.borrow().end_of(*id)).collect();
         let short = self.run.short_logs.iter().map(|log| (log.topic(), 1));
@@ -266,7 +270,7 @@ impl Cluster {
             for (topic, partitions) in topics {
                 for partition in 0..partitions {
                     while leaders.produce(topic, partition, -1, &keyed_record()).await.is_none() {
-                        shared.rest(20).await;
+                        shared.sleep_up_to(20).await;
                     }
                 }
             }

@@ -1,7 +1,7 @@
 //! The set-up and the steps that the scripted scenarios of tiered storage share.
 
 use crate::clients::leaders::{Leaders, address_of};
-use crate::clients::peer::{Got, batch_of};
+use crate::clients::peer::{FetchedRecords, batch_of};
 use crate::scenarios::replicated::Run;
 use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered_topic};
 use crate::shared::Phase;
@@ -103,7 +103,7 @@ impl Stage {
         let id = TopicPartition { topic_id: model::TopicId::ZERO, partition: PartitionIndex(0) };
         let mut stage = Self { cluster: Cluster::around(run, store), id, written: Vec::new() };
         (1..=brokers).for_each(|broker| stage.start(broker));
-        stage.run.wait("all brokers", Run::is_complete);
+        stage.run.wait("all brokers", Run::all_brokers_active);
         stage
     }
 
@@ -114,7 +114,7 @@ impl Stage {
 
     /// Creates the topic with `min.insync.replicas=1`.
     pub(super) fn create_topic(&mut self, partitions: i32, replicas: usize) {
-        self.run.make((TOPIC, partitions, replicas, 1), tiered_topic());
+        self.run.create_topic((TOPIC, partitions, replicas, 1), tiered_topic());
         let model = self.run.model();
         let id = *model.cluster.topics.iter().find(|(_, one)| one.name == TOPIC).unwrap().0;
         drop(model);
@@ -151,7 +151,7 @@ impl Stage {
     /// Starts a broker, and waits until all replicas are in the ISR.
     pub(super) fn rejoin(&mut self, broker: i32) {
         self.start(broker);
-        self.run.until_whole_for(Duration::from_millis(50));
+        self.run.wait_until_stable(Duration::from_millis(50));
     }
 
     /// Kills a broker, and replaces its disk.
@@ -163,8 +163,8 @@ impl Stage {
     /// Drops all packets between a broker and another machine, or delivers them again.
     pub(super) fn separate(&mut self, broker: i32, other: MachineNumber, is_separate: bool) {
         let machine = self.machine(broker);
-        self.run.world.cut_link(machine, other, is_separate);
-        self.run.world.cut_link(other, machine, is_separate);
+        self.run.world.set_partitioned(machine, other, is_separate);
+        self.run.world.set_partitioned(other, machine, is_separate);
     }
 
     pub(super) fn elect(&mut self, broker: i32) {
@@ -183,7 +183,7 @@ impl Stage {
     /// Produces records with acks=all.
     pub(super) fn write(&mut self, count: usize) {
         let values: Vec<u64> = (0..count).map(|_| self.run.shared.next_value()).collect();
-        let written = self.run.visit(async move |mut leaders| {
+        let written = self.run.run_client(async move |mut leaders| {
             let mut written = Vec::new();
             for value in values {
                 written.push((produce(&mut leaders, 0, -1, &batch(value, None)).await, value));
@@ -201,7 +201,7 @@ impl Stage {
 
     /// Sends DeleteRecords until the log starts at this offset.
     pub(super) fn delete_below(&mut self, offset: i64) {
-        self.run.visit(async move |mut leaders| {
+        self.run.run_client(async move |mut leaders| {
             while leaders.start_of(TOPIC, 0).await < offset {
                 leaders.delete_records(TOPIC, offset).await;
             }
@@ -210,14 +210,14 @@ impl Stage {
 
     /// The log start offset and the high watermark, according to the leader.
     pub(super) fn offsets(&mut self) -> (i64, i64) {
-        self.run.visit(async |mut leaders| {
+        self.run.run_client(async |mut leaders| {
             (leaders.start_of(TOPIC, 0).await, leaders.end_of(TOPIC, 0).await)
         })
     }
 
     /// Reads the committed records from an offset to the end.
     pub(super) fn read_from(&mut self, mut position: i64) -> Records {
-        self.run.visit(async move |mut leaders| {
+        self.run.run_client(async move |mut leaders| {
             let (mut records, end) = (Vec::new(), leaders.end_of(TOPIC, 0).await);
             while position < end {
                 match leaders.fetch_as(TOPIC, 0, position, true).await {
@@ -233,10 +233,10 @@ impl Stage {
     }
 
     /// One fetch from a broker, which need not be the leader.
-    pub(super) fn fetch(&mut self, broker: i32, offset: i64) -> Got {
+    pub(super) fn fetch(&mut self, broker: i32, offset: i64) -> FetchedRecords {
         let mut peer = self.run.peer_of(broker);
         let fetch = async move |_| peer.fetch_within(TOPIC, &[(0, offset)], true, 1000, 100).await;
-        self.run.visit(fetch).expect("the broker responds").remove(0)
+        self.run.run_client(fetch).expect("the broker responds").remove(0)
     }
 
     /// Checks that the partition starts at this offset, and has exactly the written records from there.
@@ -269,7 +269,7 @@ impl Stage {
             }
             self.pass(5);
         }
-        panic!("timed out waiting for {what}: {:?}\n{}", self.head(), self.run.tell());
+        panic!("timed out waiting for {what}: {:?}\n{}", self.head(), self.run.describe());
     }
 
     pub(super) fn until_uploaded(&mut self) {
@@ -300,8 +300,9 @@ impl Stage {
     /// The value of a series on a broker's metrics page.
     pub(super) fn metric(&mut self, broker: i32, series: &str) -> f64 {
         let address = SocketAddr::new(address_of(broker), METRICS_PORT);
-        let page =
-            self.run.visit(async move |_| http::http_get(&address.to_string(), "/metrics").await);
+        let page = self
+            .run
+            .run_client(async move |_| http::http_get(&address.to_string(), "/metrics").await);
         let page = page.expect("the broker serves its metrics");
         let value = page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
         value.unwrap_or_else(|| panic!("the page lacks {series}"))
