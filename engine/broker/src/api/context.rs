@@ -172,7 +172,7 @@ impl<'a> Partitions<'a> {
     {
         let on_owner = move |owner: Rc<Shard>| async move {
             let hosted = owner.hosted(id).ok_or_else(|| owner.unavailable_error(id))?;
-            body(hosted, Rc::clone(&owner.decompression_budget)).await
+            body(hosted, Rc::clone(&owner.budgets.decompression)).await
         };
         self.0.call_owner(id, on_owner).await
     }

@@ -46,10 +46,10 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
                 fetch::read_owned(&shard, frame, image, token, share);
             }
             Message::Fetched { token, share } => {
-                shard.recycle_parts(shard.requests.on_part(token, share));
+                shard.buffers.recycle_parts(shard.requests.on_part(token, share));
             }
             Message::Refreshed { token, share, at } => {
-                shard.recycle_parts(shard.requests.on_refreshed(token, share, at));
+                shard.buffers.recycle_parts(shard.requests.on_refreshed(token, share, at));
             }
             Message::Moved { token, at } => shard.requests.on_moved(token, at, true),
             Message::SessionUpdate { to, id } => shard.notify_session(to, id),

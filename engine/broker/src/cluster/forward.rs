@@ -87,7 +87,7 @@ async fn with_retries<T>(
             Err(why) => Err(why),
         };
         match result {
-            Err(why) if clock::now() >= until || shard.stopping.get() => return Err(why),
+            Err(why) if clock::now() >= until || shard.is_stopping() => return Err(why),
             Err(_) => {
                 controllers::forget(shard);
                 timer::sleep(RETRY).await;
@@ -107,7 +107,7 @@ async fn await_committed_metadata(shard: &Shard, connection: &mut Connection) {
     let Ok(response): Result<DescribeQuorumResponse, ClientError> = result else { return };
     let committed = response.metadata().map_or(0, |one| one.high_watermark);
     let is_behind = || shard.node.metadata_end.load(Ordering::Relaxed) < committed;
-    while is_behind() && clock::now() < until && !shard.stopping.get() {
+    while is_behind() && clock::now() < until && !shard.is_stopping() {
         timer::sleep(APPLY_POLL_INTERVAL).await;
     }
 }

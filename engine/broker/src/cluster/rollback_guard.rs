@@ -175,7 +175,7 @@ impl PendingPosition {
 pub(crate) async fn persist_positions(shard: Rc<Shard>, due: Rc<PendingPosition>) {
     loop {
         let seen = due.changed.until(|| due.seen.take()).await;
-        if shard.stopping.get() {
+        if shard.is_stopping() {
             return;
         }
         seen.store(&shard).await;

@@ -252,7 +252,7 @@ async fn with_retries<T>(
                 | ErrorCode::CoordinatorNotAvailable
                 | ErrorCode::CoordinatorLoadInProgress)
         );
-        if !is_retriable || tries == TRIES || !shard.node.is_in_cluster() || shard.stopping.get() {
+        if !is_retriable || tries == TRIES || !shard.node.is_in_cluster() || shard.is_stopping() {
             return answered;
         }
         timer::sleep(backoff).await;

@@ -156,7 +156,7 @@ async fn complete_transaction(
     loop {
         // After a reload, a new task takes over the markers.
         let is_current = log.is_loaded() && log.peek(|c| c.is_current(&ending));
-        if !is_current || log.hosted().is_closing() || shard.stopping.get() {
+        if !is_current || log.hosted().is_closing() || shard.is_stopping() {
             return;
         }
         left = write_all_markers(&shard, &ending, left).await;

@@ -50,7 +50,7 @@ pub(super) async fn establish(shard: Rc<Shard>) {
         return;
     }
     let (mut refused_at, started) = (None, clock::now());
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         let as_of = shard.node.cluster.metadata_as_of_ns.load(Relaxed);
         let mut pause = RETRY.min(interval);
         match Box::pin(attempt(&shard)).await {

@@ -50,7 +50,7 @@ impl Leadership<'_> {
         let Self { shard, hosted, .. } = self;
         let leads =
             hosted.role() == Role::Leader && hosted.leader.borrow().epoch() == self.state.epoch;
-        let is_open = !hosted.is_closing() && !hosted.log.is_offline() && !shard.stopping.get();
+        let is_open = !hosted.is_closing() && !hosted.log.is_offline() && !shard.is_stopping();
         if leads && is_open { Ok(()) } else { Err(Failure::Ended) }
     }
 

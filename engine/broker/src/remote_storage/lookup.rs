@@ -67,7 +67,7 @@ pub(crate) async fn find_timestamp(
             }
         }
         let found =
-            hosted.log.find_timestamp(timestamp, below, &shard.decompression_budget).await?;
+            hosted.log.find_timestamp(timestamp, below, &shard.budgets.decompression).await?;
         // An eviction may have taken segments before the search reached them.
         from = local_start.max(hosted.log_start());
         if from >= hosted.log.log_start() {
@@ -107,7 +107,7 @@ async fn find_remote(
         };
         let cached = reads::load(shard, id, chunk.base.max(from)).await?;
         cached.on_read(Progress::Finished);
-        let _memory = shard.decompression_budget.take(DECOMPRESSED_BYTES_MAX).await;
+        let _memory = shard.budgets.decompression.take(DECOMPRESSED_BYTES_MAX).await;
         let mut scratch = Vec::new();
         for batch in Chunk::batches(&cached.bytes) {
             if batch.max_timestamp() >= timestamp

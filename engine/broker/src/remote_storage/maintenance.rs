@@ -60,7 +60,7 @@ fn apply_rates(shard: &Shard, image: &MetadataImage) {
 async fn schedule(shard: Rc<Shard>) {
     let (slots, mut next_round, mut watch) =
         (Budget::new(CONCURRENCY), Nanos(0), PartitionWatch::default());
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         let (image, now) = (shard.image(), clock::now());
         let changed = watch.advance(&shard, &image);
         let is_round = now >= next_round;
@@ -157,7 +157,7 @@ async fn run_routine(shard: Rc<Shard>, hosted: Weak<HostedPartition>, slots: Rc<
         let Some(hosted) = hosted.upgrade() else { return };
         let topic = shard.image().by_id.get(&hosted.id.topic_id).cloned();
         let mut compacts = false;
-        if let Some(topic) = topic.filter(|_| !hosted.is_closing() && !shard.stopping.get()) {
+        if let Some(topic) = topic.filter(|_| !hosted.is_closing() && !shard.is_stopping()) {
             hosted.tier.is_working.set(true);
             let result =
                 Box::pin(maintain(&shard, &hosted, &topic, &mut has_more, &mut compaction)).await;

@@ -60,7 +60,7 @@ pub(super) async fn watch(shard: Rc<Shard>) {
         interval_ms: interval.as_millis() as u64,
     };
     let mut watch = Watch { own, has_written: false, sole_at: None, wait: Duration::ZERO };
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         match Box::pin(watch.round(&shard)).await {
             Err(Failure::Fenced(Fenced::Cloned)) => {
                 shard.node.remote.is_clone.store(true, Relaxed);

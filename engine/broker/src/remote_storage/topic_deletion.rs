@@ -105,7 +105,7 @@ pub(super) async fn purge_periodically(shard: Rc<Shard>) {
     drop(image);
     let config = &shard.node.config.remote;
     let (mut daily_at, mut review_at) = (clock::now() + config.delete_delay, Nanos(0));
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         timer::sleep(config.task_interval).await;
         let round = async {
             let is_sole = shard.node.remote.is_sole.load(Relaxed);

@@ -18,7 +18,7 @@ pub(crate) async fn write_periodically(shard: Rc<Shard>) {
         shard.node.config.member.as_ref().map(|member| member.high_watermark_checkpoint_interval);
     let every = every.expect("only a broker in a cluster checkpoints high watermarks");
     let (mut fails, mut before) = (false, Vec::new());
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         timer::sleep(every).await;
         let mut now = Vec::new();
         for to in 0..shard.mailbox.shards() {

@@ -52,7 +52,7 @@ fn is_wanted(shard: &Shard, id: TopicPartition, wanted: &MoveRequest) -> bool {
 async fn move_all(shard: Rc<Shard>) {
     let first =
         || shard.moves.wanted.borrow().first_key_value().map(|(id, one)| (*id, one.clone()));
-    while let Some((id, wanted)) = first().filter(|_| !shard.stopping.get()) {
+    while let Some((id, wanted)) = first().filter(|_| !shard.is_stopping()) {
         if let Some(log) =
             wanted.log.upgrade().filter(|log| shard.logs.dir_index_of(log) != wanted.to)
         {
@@ -67,7 +67,7 @@ async fn move_all(shard: Rc<Shard>) {
 
 async fn move_one(shard: &Shard, log: &Rc<Log>, wanted: &MoveRequest) {
     let (id, throttle) = (log.id(), &shard.node.throttles.log_dir);
-    let should_continue = || !shard.stopping.get() && is_wanted(shard, id, wanted);
+    let should_continue = || !shard.is_stopping() && is_wanted(shard, id, wanted);
     let is_throttled = || {
         let set = shard.image().dynamic.get(MOVE_RATE).and_then(|set| set.value.parse().ok());
         throttle.set(set.or(Some(shard.node.config.move_bytes_per_s)));

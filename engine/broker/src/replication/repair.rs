@@ -49,7 +49,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         let needs_repair = |hosted: Rc<HostedPartition>| {
             hosted.log.is_corrupt() || hosted.awaits_repair() || hosted.needs_resync.get()
         };
-        ids.retain(|id| shard.replica(*id).is_some_and(needs_repair) && !shard.stopping.get());
+        ids.retain(|id| shard.replica(*id).is_some_and(needs_repair) && !shard.is_stopping());
         known.retain(|id, _| ids.contains(id));
         for id in ids {
             let now = clock::now();
@@ -83,7 +83,7 @@ async fn repair_or_fall_back(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is
     let mut others = placed().map_or(Vec::new(), |placed| placed.replicas.to_vec());
     others.retain(|other| *other != me);
     let repaired = repair_in_place(shard, hosted, &others).await;
-    if hosted.is_closing() || shard.stopping.get() {
+    if hosted.is_closing() || shard.is_stopping() {
         return;
     }
     if hosted.needs_resync.get() {

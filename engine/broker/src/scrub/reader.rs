@@ -67,7 +67,7 @@ impl Reader {
         id: TopicPartition,
         mut pass: Scrub,
     ) -> Option<(Scrub, Vec<Corruption>)> {
-        for _ in (0..ATTEMPTS).take_while(|_| !self.shard.stopping.get()) {
+        for _ in (0..ATTEMPTS).take_while(|_| !self.shard.is_stopping()) {
             let began = clock::now();
             let on_owner = move |owner: Rc<Shard>| async move {
                 let attempt = attempt(&owner, id, &mut pass).await;

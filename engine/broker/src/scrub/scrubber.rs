@@ -57,7 +57,7 @@ pub(crate) async fn start(shard: &Rc<Shard>) {
 
 impl Scrubber {
     async fn run(mut self) {
-        while !self.shard.stopping.get() {
+        while !self.shard.is_stopping() {
             self.recheck_if_due().await;
             let since_ms = clock::unix_ms().saturating_sub(self.state.started_ms);
             if self.state.position.is_some() || !(0..self.interval_ms).contains(&since_ms) {
@@ -100,7 +100,7 @@ impl Scrubber {
                 Some((at, offset)) if id == at => self.scrub(id, offset).await,
                 _ => self.scrub(id, Offset::ZERO).await,
             }
-            if self.shard.stopping.get() {
+            if self.shard.is_stopping() {
                 return;
             }
         }
@@ -210,7 +210,7 @@ impl Scrubber {
 
     async fn store(&mut self) {
         self.shard.node.scrub.publish(&self.state);
-        if !self.shard.stopping.get() {
+        if !self.shard.is_stopping() {
             self.state.store(&dirs(&self.shard)).await;
         }
         self.stored_at = clock::now();

@@ -86,11 +86,11 @@ impl Acceptor {
             let (shard, acceptor) = (Rc::clone(shard), Rc::clone(&self));
             spawn(async move { accept(&shard, &acceptor, listener).await });
         }
-        shard.changed.until(|| shard.stopping.get().then_some(())).await;
+        shard.phase.changed.until(|| shard.is_stopping().then_some(())).await;
         self.stop();
         // The thread ends only after the shard has closed its partitions and reported that to shard
         // 0.
-        shard.changed.until(|| shard.stopped.get().then_some(())).await;
+        shard.phase.changed.until(|| shard.phase.stopped.get().then_some(())).await;
         timer::sleep(Duration::from_millis(1)).await;
     }
 
@@ -105,7 +105,7 @@ impl Acceptor {
     fn register(&self, shard: &Shard, socket: &Rc<Socket>) -> u64 {
         let number = self.next.replace(self.next.get() + 1);
         let peer = Peer {
-            unsent: Rc::new(shard.response_memory.hold()),
+            unsent: Rc::new(shard.budgets.responses.hold()),
             socket: Rc::clone(socket),
             receives: Cell::new(0),
             unread: Cell::default(),
@@ -130,10 +130,10 @@ impl Acceptor {
             connection::serve(shard, &stream, client, unsent, &access, start_request).await;
         self.peers.borrow_mut().remove(&number);
         let Some((to, client)) = leaves else { return stream.shutdown() };
-        let session = shard.fetch_sessions.hand_over(client.fetch_session);
+        let session = shard.fetches.sessions.hand_over(client.fetch_session);
         let moving = Moving { stream: stream.pack(), client, permits };
         let arrive = |there: &Rc<Shard>| {
-            session.into_iter().for_each(|session| there.fetch_sessions.take_over(session));
+            session.into_iter().for_each(|session| there.fetches.sessions.take_over(session));
             there.arrivals.push(moving);
         };
         shard.mailbox.send(to, Message::Call(Box::new(arrive)));
@@ -143,7 +143,7 @@ impl Acceptor {
     async fn serve_moved_connections(self: Rc<Self>, shard: Rc<Shard>) {
         loop {
             let Moving { stream, client: visitor, permits: places } = shard.arrivals.next().await;
-            if shard.stopping.get() {
+            if shard.is_stopping() {
                 continue;
             }
             shard.request_counts().on_moved_here();
@@ -209,8 +209,8 @@ impl Acceptor {
                 shard.receive_pool.borrow_mut().trim();
             }
             shard.release_excess();
-            shard.fetch_sessions.evict_if_slots_are_taken();
-            let is_short = shard.response_memory.take_was_short();
+            shard.fetches.sessions.evict_if_slots_are_taken();
+            let is_short = shard.budgets.responses.take_was_short();
             for peer in self.peers.borrow().values() {
                 peer.access.check_certificate(&peer.socket);
                 let receives = peer.socket.receives();
@@ -266,7 +266,7 @@ async fn acquire_permits(shard: &Shard, listener: usize) -> Option<(Slot, Connec
                 listener = config.listeners[listener].name
             );
         }
-        if shard.stopping.get() {
+        if shard.is_stopping() {
             return None;
         }
         timer::sleep(Duration::from_millis(20)).await;
@@ -330,7 +330,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                     }
                 });
             }
-            Err(_) if shard.stopping.get() => break,
+            Err(_) if shard.is_stopping() => break,
             Err(error) if error.kind() == ErrorKind::InvalidInput => break,
             Err(error) => {
                 // The likely cause is a lack of file descriptors, which other connections may

@@ -96,7 +96,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         poll_fn(|cx| {
             let (reads, responds) = (read.as_mut().poll(cx), respond.as_mut().poll(cx));
             let polled = if reads.is_ready() { reads } else { responds };
-            if pipeline.is_sending.get() || shard.is_contended() {
+            if pipeline.is_sending.get() || shard.budgets.is_contended() {
                 pipeline.poll_all(cx);
             }
             polled
@@ -128,8 +128,8 @@ fn log_closed(peer: Option<SocketAddr>, why: &CloseReason) {
 fn end_sessions(shard: &Rc<Shard>, peer: Option<SocketAddr>) {
     let Some(peer) = peer else { return };
     acquisition::on_closed(shard, peer);
-    shard.replica_sessions.end(peer);
-    shard.lingers.end(peer);
+    shard.fetches.replica_sessions.end(peer);
+    shard.fetches.lingers.end(peer);
 }
 
 /// The read half of a connection, which authenticates the client and starts its requests.
@@ -165,7 +165,7 @@ where
                 return Err(CloseReason::NotAuthenticatedInTime);
             }
             if wanted > self.shard.node.config.receive_chunk_bytes && self.large.is_none() {
-                let held = self.shard.request_memory.take_to_receive(wanted).await;
+                let held = self.shard.budgets.requests.take_to_receive(wanted).await;
                 self.large = Some(Large::begin(held, buffer.bytes().len()));
             }
             buffer.make_room(wanted, &mut self.shard.receive_pool.borrow_mut());
@@ -229,14 +229,15 @@ where
             let held = match self.large.take() {
                 Some(large) => large.held,
                 None => {
-                    let taking = shard.request_memory.take(key, total);
+                    let taking = shard.budgets.requests.take(key, total);
                     let Some(held) = while_connected(socket, taking).await else {
                         return Ok(None);
                     };
                     held
                 }
             };
-            let to_wait = is_fetch(key).then(|| shard.request_memory.take_to_wait(total)).flatten();
+            let to_wait =
+                is_fetch(key).then(|| shard.budgets.requests.take_to_wait(total)).flatten();
             request.may_wait = to_wait.is_some();
             if !shard.mailbox.has_room() {
                 shard.mailbox.until_room().await;
@@ -251,7 +252,7 @@ where
                 }
                 ApiKey::Fetch | ApiKey::ShareFetch => None,
                 _ if total <= LARGE_CONTROL_BYTES => None,
-                _ => match while_connected(socket, shard.large_response_slots.take(1)).await {
+                _ => match while_connected(socket, shard.budgets.large_responses.take(1)).await {
                     None => return Ok(None),
                     place => place,
                 },

@@ -130,7 +130,7 @@ async fn drain(
         let partitions = partitions.clone();
         async move |shard: Rc<Shard>| {
             shard.routes.pause(traffic, &partitions);
-            (shard.routes.drain(traffic, deadline).await, shard.decompression_budget.is_used())
+            (shard.routes.drain(traffic, deadline).await, shard.budgets.decompression.is_used())
         }
     };
     let (mut busy, mut older, mut is_working) = (BTreeSet::new(), 0, false);
@@ -225,7 +225,7 @@ async fn sync(shard: &Shard, ids: Vec<TopicPartition>, deadline: Nanos) -> Vec<T
 /// Releases the partitions among `ids` that are ready.
 async fn release(shard: &Rc<Shard>, ids: Vec<TopicPartition>, timeout: Duration) -> Vec<Handover> {
     // A parked fetch would be read again with other owners than its first read had.
-    shard.parked_fetches.forget_all();
+    shard.fetches.parked.forget_all();
     let synced = sync(shard, ids, clock::now() + timeout).await;
     // The partitions' flush tasks learn of the fsyncs.
     timer::next_turn().await;

@@ -49,7 +49,7 @@ impl Large {
         let ms = (now.0 - self.measured_since.0) / 1_000_000;
         let (bytes, least) = (self.bytes, LARGE_RATE_MIN * ms / 1000);
         (self.measured_since, self.bytes) = (now, 0);
-        let is_slow = bytes < least && shard.request_memory.receiving.has_waiters();
+        let is_slow = bytes < least && shard.budgets.requests.receiving.has_waiters();
         is_slow.then(|| {
             format!(
                 "{bytes} bytes in {ms} ms, but at least {least} are required while other requests \

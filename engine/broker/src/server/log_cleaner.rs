@@ -80,7 +80,7 @@ fn decided_end(hosted: &HostedPartition) -> Offset {
 /// Compacts one log. Returns false if the shard is stopping.
 async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: CompactionRules) -> bool {
     let began = clock::now();
-    let stops = || hosted.is_closing() || shard.stopping.get();
+    let stops = || hosted.is_closing() || shard.is_stopping();
     let (last_batches, aborted) = {
         let producers = hosted.producers.borrow();
         let span = |aborted: partition::Aborted| AbortedSpan {
@@ -112,7 +112,7 @@ async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: Compact
     match hosted.log.compact(&plan, forget).await {
         Ok(done) if done.stopped => {
             hosted.back_off_compaction();
-            !shard.stopping.get()
+            !shard.is_stopping()
         }
         Ok(done) => {
             info!(

@@ -211,7 +211,7 @@ impl<F> Pipeline<F> {
     /// Whether the connection already has a request of this kind, and is limited to one.
     fn is_at_kind_limit(&self, key: ApiKey, shard: &Shard) -> bool {
         let Some(counter) = self.counter(key) else { return false };
-        let one_at_a_time = !std::ptr::eq(counter, &self.others) || shard.is_contended();
+        let one_at_a_time = !std::ptr::eq(counter, &self.others) || shard.budgets.is_contended();
         counter.get() > 0 && one_at_a_time
     }
 
@@ -294,12 +294,12 @@ pub(super) async fn respond<F: Future<Output = Outcome>>(
                 match done.outcome.expect("a completed request has an outcome") {
                     Outcome::Respond(mut response) => {
                         pieces.append(&mut response);
-                        shard.give_back_pieces(response);
+                        shard.buffers.give_back_pieces(response);
                     }
                     Outcome::RespondWithFiles(mut response, ranges) => {
                         files.extend(ranges.into_iter().map(|(at, one)| (pieces.len() + at, one)));
                         pieces.append(&mut response);
-                        shard.give_back_pieces(response);
+                        shard.buffers.give_back_pieces(response);
                     }
                     Outcome::NoResponse => {}
                     Outcome::Close(why) => close = Some(why),

@@ -267,10 +267,14 @@ async fn run_other_shard(
     shard.open_all(image, &recovery).await;
     drop(recovery);
     let acceptor = Acceptor::new(listeners);
-    shard.ready.set(true);
-    shard.changed.notify();
+    shard.phase.ready.set(true);
+    shard.phase.changed.notify();
     // A broker may be stopped before it has joined its cluster.
-    shard.changed.until(|| (shard.begun.get() || shard.stopping.get()).then_some(())).await;
+    shard
+        .phase
+        .changed
+        .until(|| (shard.phase.begun.get() || shard.is_stopping()).then_some(()))
+        .await;
     acceptor.serve(&shard).await;
 }
 
@@ -776,20 +780,20 @@ fn create_shard(node: Arc<Node>, seat: MeshSeat<Message>, recovery: &Recovery) -
 }
 
 async fn until_ready(shard: &Shard) {
-    shard.changed.until(|| shard.ready.get().then_some(())).await;
+    shard.phase.changed.until(|| shard.phase.ready.get().then_some(())).await;
 }
 
 /// Closes a shard's connections and partitions. Returns true if the shutdown was clean.
 async fn stop(shard: &Rc<Shard>) -> bool {
-    shard.stopping.set(true);
-    shard.changed.notify();
+    shard.phase.stopping.set(true);
+    shard.phase.changed.notify();
     // This lets the acceptor close the connections first.
     timer::next_turn().await;
     let clean = shard.close_all().await;
     if clean {
         shard.logs.end();
     }
-    shard.stopped.set(true);
-    shard.changed.notify();
+    shard.phase.stopped.set(true);
+    shard.phase.changed.notify();
     clean
 }

@@ -154,7 +154,7 @@ impl Throttling {
         if let Some(head) = head_of(outcome)
             && let Some(at) = throttle::position(&head[PREFIX_BYTES..], *key, *version)
         {
-            *head = self.shard.encode_head(|out| {
+            *head = self.shard.buffers.encode_head(|out| {
                 out.extend_from_slice(head);
                 out[PREFIX_BYTES + at..][..4].copy_from_slice(&throttle_ms.to_be_bytes());
             });
@@ -195,7 +195,7 @@ impl Throttling {
                 return false;
             }
             timer::sleep_until(until.min(clock::now() + CHECK_INTERVAL)).await;
-            if self.shard.stopping.get() || !self.may_leave_early.get() && socket.has_hung_up() {
+            if self.shard.is_stopping() || !self.may_leave_early.get() && socket.has_hung_up() {
                 return false;
             }
             if self.have_quotas_changed(login) {

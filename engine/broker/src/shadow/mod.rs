@@ -47,7 +47,7 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
     let set_blind =
         |now: bool| shard.node.shadow.lags_by(i64::from(now) - i64::from(is_blind.replace(now)));
     set_blind(true);
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         let looks = refresh(&shard, &settings, &mut cluster, &mut topics, &mut access, &view);
         let looked = source_view::await_source(&shard, pin!(looks), || set_blind(true)).await;
         if let Err(why) = &looked {

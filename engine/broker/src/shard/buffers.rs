@@ -1,14 +1,39 @@
 //! The buffers that a shard reuses, so that a warm request allocates nothing.
 
 use crate::fetch::shard_part::ShardPart;
-use crate::shard::shard::{HEAD_CHUNK_BYTES, Shard};
 use model::BatchRewriter;
 use runtime::buffer::SharedBytes;
+use runtime::buffer::{ChunkPool, ChunkWriter};
+use std::cell::RefCell;
 
 /// The capacity that the scratch buffer keeps after a large response.
 const SCRATCH_BYTES_KEPT: usize = 1024 * 1024;
 
-impl Shard {
+const HEAD_CHUNK_BYTES: usize = 64 * 1024;
+
+/// The spare buffers of one shard. A buffer that is not returned is simply freed.
+pub(crate) struct Buffers {
+    head: RefCell<ChunkWriter>,
+    head_pool: RefCell<ChunkPool>,
+    scratch: RefCell<Vec<u8>>,
+    spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
+    spare_parts: RefCell<Vec<Box<ShardPart>>>,
+    spare_rewriters: RefCell<Vec<BatchRewriter>>,
+}
+
+impl Buffers {
+    pub(super) fn new() -> Self {
+        let mut head_pool = ChunkPool::new(HEAD_CHUNK_BYTES, 64, 0);
+        Self {
+            head: RefCell::new(head_pool.take_or_grow()),
+            head_pool: RefCell::new(head_pool),
+            scratch: RefCell::default(),
+            spare_pieces: RefCell::default(),
+            spare_parts: RefCell::default(),
+            spare_rewriters: RefCell::default(),
+        }
+    }
+
     /// Takes a reusable buffer for rewriting the batches of a request.
     pub(crate) fn take_rewriter(&self) -> BatchRewriter {
         let mut rewriter = self.spare_rewriters.borrow_mut().pop().unwrap_or_default();

@@ -23,7 +23,7 @@ pub(crate) fn set_reclaimers(shard: &Rc<Shard>) {
             let (shard, turn) = (shard.upgrade(), turns.take(number));
             Box::pin(async move {
                 turn.wait().await;
-                let Some(shard) = shard.filter(|shard| !shard.stopping.get()) else { return };
+                let Some(shard) = shard.filter(|shard| !shard.is_stopping()) else { return };
                 timer::within(RELEASE_TIMEOUT, release_everywhere(&shard, number)).await;
             })
         }));
@@ -83,7 +83,7 @@ pub(crate) async fn check_directories(shard: &Shard) {
 pub(crate) async fn look_after(shard: Rc<Shard>) {
     for check in (1..=CHECKS_PER_AGING).cycle() {
         timer::sleep(CHECK_INTERVAL).await;
-        if shard.stopping.get() {
+        if shard.is_stopping() {
             return;
         }
         if shard.id() == 0 {

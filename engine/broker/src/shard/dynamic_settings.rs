@@ -37,7 +37,9 @@ impl Shard {
         }
         let config = &self.node.config;
         let number = |name| valid_value(image, name)?.parse::<u64>().ok();
-        self.lingers.set(number(FETCH_LINGER).map_or(config.fetch_linger, Duration::from_millis));
+        self.fetches
+            .lingers
+            .set(number(FETCH_LINGER).map_or(config.fetch_linger, Duration::from_millis));
         if self.id() != 0 {
             return;
         }

@@ -37,7 +37,7 @@ impl Shard {
         self.membership.applied.replace(image);
         self.membership.changed.notify();
         if has_new_leaderships {
-            for token in self.replica_sessions.on_new_leaderships(runtime::clock::now()) {
+            for token in self.fetches.replica_sessions.on_new_leaderships(runtime::clock::now()) {
                 self.wake_fetch(token);
             }
         }
@@ -121,7 +121,7 @@ impl Shard {
             }
             slice.yield_if_over().await;
         }
-        self.parked_fetches.forget_all();
+        self.fetches.parked.forget_all();
         self.set_image(&image);
         for &id in gone {
             if let Some(hosted) = self.replica(id) {

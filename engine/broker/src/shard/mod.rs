@@ -3,12 +3,14 @@
 //! Shards hand work to each other through mailboxes. Higher modules interpret client requests.
 
 pub(crate) mod advertised_brokers;
+pub(crate) mod budgets;
 mod buffers;
 mod calls;
 pub(crate) mod catalogue;
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
 mod dynamic_settings;
+pub(crate) mod fetch_state;
 pub(crate) mod handover;
 pub(crate) mod hosted_changes;
 pub(crate) mod membership;
@@ -17,6 +19,7 @@ pub(crate) mod moves;
 pub(crate) mod node;
 mod partition_host;
 pub(crate) mod partition_watch;
+mod phase;
 pub(crate) mod placement;
 pub(crate) mod produce_results;
 pub(crate) mod producer_ids;

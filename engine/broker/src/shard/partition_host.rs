@@ -24,7 +24,7 @@ impl Host for Shard {
         let at = clock::now();
         if usize::from(token.shard) == self.id() {
             self.requests.on_moved(token, at, false);
-        } else if !self.parked_fetches.on_moved(token, at) {
+        } else if !self.fetches.parked.on_moved(token, at) {
             self.mailbox.send(usize::from(token.shard), Message::Moved { token, at });
         }
     }
@@ -32,7 +32,9 @@ impl Host for Shard {
     fn notify_session(&self, to: IdleFollower, id: TopicPartition) {
         if usize::from(to.shard) != self.id() {
             self.mailbox.send(usize::from(to.shard), Message::SessionUpdate { to, id });
-        } else if let Some(token) = self.replica_sessions.on_partition_update(to.session_id, id) {
+        } else if let Some(token) =
+            self.fetches.replica_sessions.on_partition_update(to.session_id, id)
+        {
             self.wake_fetch(token);
         }
     }

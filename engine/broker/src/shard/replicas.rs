@@ -278,7 +278,7 @@ impl Shard {
         let mut lasts = self.logs.has_shared_memory();
         loop {
             runtime::timer::sleep(REOPEN_INTERVAL).await;
-            if self.stopping.get() {
+            if self.is_stopping() {
                 return;
             }
             if std::mem::replace(&mut lasts, self.logs.has_shared_memory()) && !lasts {

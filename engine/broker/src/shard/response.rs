@@ -57,8 +57,8 @@ pub(crate) struct ResponseSize {
 impl ResponseSize {
     pub(crate) fn new(shard: &Shard) -> Self {
         Self {
-            held: shard.response_memory.hold(),
-            lane: Rc::clone(&shard.large_response_slots),
+            held: shard.budgets.responses.hold(),
+            lane: Rc::clone(&shard.budgets.large_responses),
             place: None,
             slice: Slice::begin(),
         }
@@ -91,7 +91,7 @@ pub(crate) fn read<M: Message>(request: &Request) -> Result<M, WireError> {
 pub(crate) fn respond<M: Message>(shard: &Shard, to: ResponseTo, message: &M) -> Outcome {
     let ResponseTo { version, correlation_id } = to;
     let mut is_too_large = false;
-    let head = shard.encode_head(|out| {
+    let head = shard.buffers.encode_head(|out| {
         header::begin_response(out, M::KEY, version, correlation_id);
         message.encode(out, version);
         is_too_large = out.len() > ANSWER_BYTES_MAX;
@@ -109,7 +109,7 @@ pub(crate) fn respond<M: Message>(shard: &Shard, to: ResponseTo, message: &M) ->
         ));
     }
     shard.node.apis.on_response(message);
-    let mut pieces = shard.take_pieces();
+    let mut pieces = shard.buffers.take_pieces();
     pieces.push(head);
     Outcome::Respond(pieces)
 }

@@ -1,24 +1,23 @@
 //! The state of one shard: its partitions, connections and mailbox. It routes work, and leaves the
 //! decisions to other modules.
 
-use crate::fetch::fetch_sessions::FetchSessions;
-use crate::fetch::linger::Lingers;
-use crate::fetch::parked_fetches::ParkedFetches;
 use crate::fetch::pending_requests::{Requests, Token};
-use crate::fetch::replica_sessions::ReplicaSessions;
 use crate::fetch::shard_part::ShardPart;
 use crate::network::handoff::Arrivals;
-use crate::network::memory::{RequestMemory, ResponseMemory};
 use crate::network::request::Request;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::stages::StageTimes;
 use crate::observe::topic_traffic::TopicTraffic;
 use crate::partitions::hosted_partition::{HostedPartition, IdleFollower, Role};
+use crate::shard::budgets::Budgets;
+use crate::shard::buffers::Buffers;
 use crate::shard::catalogue::Catalogue;
+use crate::shard::fetch_state::FetchState;
 use crate::shard::hosted_changes::HostedChanges;
 use crate::shard::membership::Membership;
 use crate::shard::moves::{Moves, ReplicaUsage};
 use crate::shard::node::Node;
+use crate::shard::phase::Phase;
 use crate::shard::placement::{Placement, RoutedImage};
 use crate::shard::produce_results::{ProduceResults, Results};
 use crate::shard::producer_ids::ProducerIds;
@@ -30,14 +29,10 @@ use crate::shard::shared_partition::SharedPartitions;
 use crate::shard::turns::SlowProduces;
 use crate::shard::verification::Verifications;
 use metadata::image::{MetadataImage, TopicImage};
-use model::limits::DECOMPRESSED_BYTES_MAX;
-use model::{BatchRewriter, ErrorCode, LeaderEpoch, ProducerId, TopicPartition};
+use model::{ErrorCode, LeaderEpoch, ProducerId, TopicPartition};
 use runtime::answers::{AnswerId, Answers};
-use runtime::budget::Budget;
-use runtime::buffer::{ChunkPool, ChunkWriter, SharedBytes};
 use runtime::clock::Nanos;
 use runtime::mailbox::Mailbox;
-use runtime::notify::Notify;
 use runtime::receive_buffer::ReceivePool;
 use runtime::turns::Turns;
 use rustc_hash::FxHashMap;
@@ -109,14 +104,6 @@ pub(crate) struct CoordinatorKind {
     pub(crate) run_maintenance: fn(Rc<Shard>) -> Pin<Box<dyn Future<Output = ()>>>,
 }
 
-pub(super) const HEAD_CHUNK_BYTES: usize = 64 * 1024;
-/// The number of a shard's requests that decompress in time slices concurrently. It also bounds
-/// their slices per iteration of the event loop.
-const CONCURRENT_DECOMPRESSIONS: usize = 2;
-/// The number of large responses that a shard builds concurrently. It must be at least 2, because a
-/// `Budget` waits for at most half of its capacity.
-const CONCURRENT_LARGE_RESPONSES: usize = 2;
-
 /// One broker thread with the partitions and connections that it owns. Other threads reach it only
 /// through its mailbox.
 pub(crate) struct Shard {
@@ -127,10 +114,6 @@ pub(crate) struct Shard {
     pub(crate) produce_results: ProduceResults,
     pub(crate) arrivals: Arrivals,
     pub(crate) receive_pool: Rc<RefCell<ReceivePool>>,
-    pub(crate) stopping: Cell<bool>,
-    pub(crate) changed: Notify,
-    pub(crate) ready: Cell<bool>,
-    pub(crate) stopped: Cell<bool>,
     pub(super) image: RefCell<Arc<MetadataImage>>,
     pub(crate) security_watch: SecurityWatch,
     /// The open replicas. Every batch needs a lookup, which with thousands of partitions costs two
@@ -141,39 +124,23 @@ pub(crate) struct Shard {
     pub(super) cache: Rc<TailCache>,
     /// The catalog, which only shard 0 has.
     catalogue: OnceCell<Rc<Catalogue>>,
-    /// Set once startup allows this shard to accept clients.
-    pub(crate) begun: Cell<bool>,
-    pub(super) head_pool: RefCell<ChunkPool>,
-    pub(super) head: RefCell<ChunkWriter>,
-    pub(super) scratch: RefCell<Vec<u8>>,
-    pub(super) spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
-    pub(super) spare_parts: RefCell<Vec<Box<ShardPart>>>,
-    pub(crate) parked_fetches: ParkedFetches<RoutedImage>,
-    pub(crate) lingers: Lingers,
     pub(crate) traffic: TopicTraffic,
-    pub(crate) request_memory: RequestMemory,
-    /// Fetch responses use `Node::fetch_memory` instead, so that consumers cannot delay metadata.
-    pub(crate) response_memory: Rc<ResponseMemory>,
-    /// The slots for building large responses, and for starting large requests other than produces
-    /// and fetches.
-    pub(crate) large_response_slots: Rc<Budget>,
     pub(super) coordinator_kinds: &'static [CoordinatorKind],
     pub(super) coordinators: RefCell<BTreeMap<TopicPartition, Rc<dyn CoordinatorState>>>,
     /// Keeps transactional Produce requests in order during their verification, by transactional
     /// ID.
     pub(crate) turns: Rc<Turns<String>>,
     pub(crate) produces: SlowProduces,
-    /// The memory budget for decompression in time slices, which also limits its concurrency.
-    pub(crate) decompression_budget: Rc<Budget>,
     /// The number of requests that have started, which shows background work whether clients need
     /// this shard.
     pub(crate) requests_begun: Cell<u64>,
-    pub(crate) fetch_sessions: FetchSessions,
-    pub(crate) replica_sessions: ReplicaSessions,
     /// The share partitions that this shard owns, and the share sessions of its connections.
     pub(crate) share_partitions: SharedPartitions,
     pub(crate) share_sessions: ShareSessions,
-    pub(super) spare_rewriters: RefCell<Vec<BatchRewriter>>,
+    pub(crate) buffers: Buffers,
+    pub(crate) budgets: Budgets,
+    pub(crate) fetches: FetchState,
+    pub(crate) phase: Phase,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) membership: Membership,
     pub(crate) moves: Moves,
@@ -206,8 +173,6 @@ impl Shard {
         let spare_buffers = node.config.spare_buffers;
         logs.homes().iter().for_each(|home| home.keep_read_buffers(spare_buffers));
         let receive_pool = ReceivePool::new(node.config.receive_chunk_bytes, spare_buffers);
-        let sessions = FetchSessions::new(mailbox.shard(), Arc::clone(&node.fetch_session_slots));
-        let mut head_pool = ChunkPool::new(HEAD_CHUNK_BYTES, 64, 0);
         let shard = Rc::new_cyclic(|me| Self {
             me: Weak::clone(me),
             remote: Remote::new(Arc::clone(&node.remote)),
@@ -216,10 +181,6 @@ impl Shard {
             produce_results: ProduceResults::default(),
             arrivals: Arrivals::default(),
             receive_pool: Rc::new(RefCell::new(receive_pool)),
-            stopping: Cell::new(false),
-            changed: Notify::default(),
-            ready: Cell::new(false),
-            stopped: Cell::new(false),
             image: RefCell::default(),
             security_watch: SecurityWatch::default(),
             hosted: RefCell::default(),
@@ -227,29 +188,18 @@ impl Shard {
             logs,
             cache,
             catalogue: OnceCell::new(),
-            begun: Cell::new(false),
-            head: RefCell::new(head_pool.take_or_grow()),
-            head_pool: RefCell::new(head_pool),
-            scratch: RefCell::default(),
-            spare_pieces: RefCell::default(),
-            spare_parts: RefCell::default(),
-            parked_fetches: ParkedFetches::new(),
-            lingers: Lingers::new(node.config.fetch_linger),
             traffic: TopicTraffic::default(),
-            request_memory: RequestMemory::new(&node.request_budgets, mailbox.shard()),
-            response_memory: ResponseMemory::new(Arc::clone(&node.response_budget)),
-            large_response_slots: Budget::new(CONCURRENT_LARGE_RESPONSES),
             coordinator_kinds,
             coordinators: RefCell::default(),
             turns: Rc::default(),
             produces: SlowProduces::default(),
-            decompression_budget: Budget::new(CONCURRENT_DECOMPRESSIONS * DECOMPRESSED_BYTES_MAX),
             requests_begun: Cell::new(0),
-            fetch_sessions: sessions,
-            replica_sessions: ReplicaSessions::new(node.lag_ms_max()),
             share_partitions: SharedPartitions::default(),
             share_sessions: ShareSessions::new(Arc::clone(&node.share_session_slots)),
-            spare_rewriters: RefCell::default(),
+            buffers: Buffers::new(),
+            budgets: Budgets::new(&node, mailbox.shard()),
+            fetches: FetchState::new(&node, mailbox.shard()),
+            phase: Phase::default(),
             producer_ids: ProducerIds::default(),
             membership: Membership::default(),
             moves: Moves::default(),
@@ -268,6 +218,10 @@ impl Shard {
 
     pub(crate) fn id(&self) -> usize {
         self.mailbox.shard()
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.phase.stopping.get()
     }
 
     pub(crate) fn image(&self) -> Arc<MetadataImage> {
@@ -376,7 +330,7 @@ impl Shard {
     /// The error for a partition that this shard does not serve. It is a storage error if the
     /// metadata names this broker as the leader.
     pub(crate) fn unavailable_error(&self, id: TopicPartition) -> ErrorCode {
-        if self.stopping.get() {
+        if self.is_stopping() {
             ErrorCode::NotLeaderOrFollower
         } else if let Some(topic) = self.image.borrow().by_id.get(&id.topic_id) {
             let placed = topic.placed(id.partition.0);
@@ -426,16 +380,7 @@ impl Shard {
 
     /// Allows this shard to accept clients, after all shards have recovered their partitions.
     pub(crate) fn on_begun(&self) {
-        self.begun.set(true);
-        self.changed.notify();
-    }
-
-    /// Whether the shard's decompression budget or large response slots are in use, or response
-    /// memory is short. Each connection then runs one control request at a time, so that it cannot
-    /// take everything that is released.
-    pub(crate) fn is_contended(&self) -> bool {
-        self.decompression_budget.is_used()
-            || self.large_response_slots.is_used()
-            || self.response_memory.is_short()
+        self.phase.begun.set(true);
+        self.phase.changed.notify();
     }
 }

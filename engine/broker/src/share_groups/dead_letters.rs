@@ -185,7 +185,7 @@ impl Letters<'_> {
         next: &mut Offset,
         dead: &DeadRecords,
     ) -> bool {
-        let _unpacked = self.owner.decompression_budget.take(DECOMPRESSED_BYTES_MAX).await;
+        let _unpacked = self.owner.budgets.decompression.take(DECOMPRESSED_BYTES_MAX).await;
         let (mut read_from, end) = (*next, dead.last.plus(1));
         while *next < end {
             let bytes = match read(self.owner, hosted, read_from).await {

@@ -54,17 +54,17 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             return Ok(Outcome::Close(why.to_owned()));
         }
         request.quotas.iter().for_each(|quotas| quotas.on_replica_fetch());
-        shard.replica_sessions.begin(request.peer, &fetch, request.version)
+        shard.fetches.replica_sessions.begin(request.peer, &fetch, request.version)
     } else {
-        shard.fetch_sessions.begin(&fetch, request.version)
+        shard.fetches.sessions.begin(&fetch, request.version)
     };
     let part = match part {
         Ok(part) => part,
         Err(error) => {
-            let mut share = shard.take_part();
+            let mut share = shard.buffers.take_part();
             let head = FetchHead { error, session_id: 0, included: None };
             let outcome = respond(shard, request, &fetch, head, None, &mut share);
-            shard.recycle_parts([share]);
+            shard.buffers.recycle_parts([share]);
             return Ok(outcome);
         }
     };
@@ -73,11 +73,11 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         // An incremental fetch is expanded into a full request and served like one.
         let payload = match part {
             SessionRole::Sessionless | SessionRole::New => None,
-            SessionRole::Consumer(id) => Some(shard.encode_head(|out| {
-                shard.fetch_sessions.put_full_request(out, version, id, &fetch);
+            SessionRole::Consumer(id) => Some(shard.buffers.encode_head(|out| {
+                shard.fetches.sessions.put_full_request(out, version, id, &fetch);
             })),
-            SessionRole::Replica(id) => Some(shard.encode_head(|out| {
-                shard.replica_sessions.put_request(
+            SessionRole::Replica(id) => Some(shard.buffers.encode_head(|out| {
+                shard.fetches.replica_sessions.put_request(
                     out,
                     version,
                     id,
@@ -111,7 +111,7 @@ async fn serve(
     let deadline = received_at + Duration::from_millis(wait_ms);
     let consumer = request.peer.filter(|_| may_linger(fetch));
     let has_lingered = linger(shard, consumer, received_at, deadline).await;
-    let (open, mut share) = (shard.requests.open(0), shard.take_part());
+    let (open, mut share) = (shard.requests.open(0), shard.buffers.take_part());
     let (mut moved, mut woken_at) = (None, if has_lingered { clock::now() } else { received_at });
     let quotas = request.quotas.as_deref().filter(|_| fetch.replica_id < 0);
     let bytes_asked = response_bytes_max(shard, fetch, quotas);
@@ -142,9 +142,9 @@ async fn serve(
             stale = Stale::ALL;
             continue;
         }
-        if matches!(part, SessionRole::Replica(id) if !shard.replica_sessions.may_wait(id, open.token))
+        if matches!(part, SessionRole::Replica(id) if !shard.fetches.replica_sessions.may_wait(id, open.token))
         {
-            shard.recycle_parts([share]);
+            shard.buffers.recycle_parts([share]);
             return None;
         }
         let news = timer::before(Some(deadline), open.until_moved()).await;
@@ -152,23 +152,23 @@ async fn serve(
         let Some((at, again)) = news else { break };
         (moved, stale) = (Some(at), again);
         while let Some(other) = open.take_part() {
-            shard.recycle_parts(share.put(other));
+            shard.buffers.recycle_parts(share.put(other));
         }
     }
     share.trim(bytes_asked);
     if quotas.is_some_and(|quotas| !quotas.admit_fetch(share.records_bytes())) {
-        shard.recycle_parts([share]);
+        shard.buffers.recycle_parts([share]);
         return Some(throttled(shard, request, part));
     }
     leader_throttle::count(shard, fetch, &share);
     if let Some(peer) = consumer {
         let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
-        shard.lingers.on_response(peer, has_lingered, clock::now(), tail);
+        shard.fetches.lingers.on_response(peer, has_lingered, clock::now(), tail);
     }
     let head = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
     let outcome = respond(shard, request, fetch, head, Some(part), &mut share);
     record_times(shard, moved, woken_at);
-    shard.recycle_parts([share]);
+    shard.buffers.recycle_parts([share]);
     Some(outcome)
 }
 
@@ -200,8 +200,8 @@ fn response_bytes_max(
 /// so the next response has everything that this one omits.
 fn throttled(shard: &Shard, request: &Request, part: SessionRole) -> Outcome {
     let session_id = if let SessionRole::Consumer(id) = part { id } else { 0 };
-    let mut pieces = shard.take_pieces();
-    pieces.push(shard.encode_head(|out| {
+    let mut pieces = shard.buffers.take_pieces();
+    pieces.push(shard.buffers.encode_head(|out| {
         header::begin_response(out, ApiKey::Fetch, request.version, request.correlation_id);
         put_empty_response(out, request.version, session_id);
         header::finish_frame(out, 0, 0);
@@ -223,7 +223,8 @@ async fn linger(
     received_at: Nanos,
     deadline: Nanos,
 ) -> bool {
-    let Some(until) = consumer.and_then(|peer| shard.lingers.until(peer, received_at)) else {
+    let Some(until) = consumer.and_then(|peer| shard.fetches.lingers.until(peer, received_at))
+    else {
         return false;
     };
     shard.request_counts().on_linger();
@@ -242,7 +243,7 @@ async fn gather(
     share: &mut ShardPart,
 ) {
     if stale.others {
-        shard.recycle_parts(share.others.drain(..));
+        shard.buffers.recycle_parts(share.others.drain(..));
     }
     share.clear_own();
     let all = shard.image();
@@ -309,7 +310,7 @@ impl Round<'_> {
         let mut others = 0usize;
         for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
             let Some(bytes_max) = allowance(share, to) else { continue };
-            let mut theirs = shard.take_part_to_send();
+            let mut theirs = shard.buffers.take_part_to_send();
             theirs.allowance =
                 Some(Allowance { bytes_max, is_provisional: reading.is_provisional, wait });
             // A partition reports a new high watermark only to the first read.
@@ -327,7 +328,7 @@ impl Round<'_> {
             let other = open.next_part().await;
             // A shard that has responded may send newer records before the last one responds.
             others -= usize::from(!other.is_refreshed);
-            shard.recycle_parts(share.put(other));
+            shard.buffers.recycle_parts(share.put(other));
         }
     }
 }
@@ -342,9 +343,9 @@ pub(crate) fn read_owned(
 ) {
     let Allowance { bytes_max, is_provisional, wait } =
         share.allowance.take().expect("the sender sets an allowance");
-    shard.recycle_parts(share.others.drain(..));
+    shard.buffers.recycle_parts(share.others.drain(..));
     share.from = shard.id();
-    shard.parked_fetches.unpark(token);
+    shard.fetches.parked.unpark(token);
     let reading = ReadParams { token, bytes_max, is_provisional, wait, is_refresh: false };
     let (all_cached, is_deferred, min_bytes) = {
         let _stopwatch = Stopwatch::start(request.quotas.as_deref());
@@ -359,7 +360,7 @@ pub(crate) fn read_owned(
         let is_enough = share.is_enough(min_bytes);
         if all_cached && wait && (is_enough || share.bytes == 0) {
             let state = if is_enough { ParkedState::Due } else { ParkedState::Waiting };
-            shard.parked_fetches.park(&request, image, token, bytes_max, state);
+            shard.fetches.parked.park(&request, image, token, bytes_max, state);
         }
         shard.mailbox.send(to, Message::Fetched { token, share });
         return;
@@ -377,10 +378,10 @@ pub(crate) fn read_owned(
 /// Reads parked fetches again, one at a time, when their partitions advance.
 pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
     loop {
-        let (token, at) = shard.parked_fetches.next_due().await;
-        let mut share = shard.take_part();
+        let (token, at) = shard.fetches.parked.next_due().await;
+        let mut share = shard.buffers.take_part();
         (share.from, share.is_refreshed) = (shard.id(), true);
-        let read = shard.parked_fetches.with(token, |parked| {
+        let read = shard.fetches.parked.with(token, |parked| {
             let fetch = FetchRequest::read(parked.body(), parked.version)
                 .expect("it was read before it was parked");
             let bytes_max = parked.bytes_max;
@@ -394,7 +395,7 @@ pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
             Some(true) => shard.mailbox.send(to, Message::Refreshed { token, share, at }),
             // The records are on disk or exceed the allowance, or another request has the slot.
             Some(false) | None => {
-                shard.recycle_parts([share]);
+                shard.buffers.recycle_parts([share]);
                 shard.mailbox.send(to, Message::Moved { token, at });
             }
         }
@@ -486,10 +487,10 @@ fn respond(
         })
     };
     let records_bytes: usize = results.clone().map(|result| result.records_bytes).sum();
-    let (mut pieces, mut files, image) = (shard.take_pieces(), Vec::new(), shard.image());
+    let (mut pieces, mut files, image) = (shard.buffers.take_pieces(), Vec::new(), shard.image());
     count(shard, &image, fetch, top.error, results.clone());
     let mut write = |top: FetchHead<'_>| {
-        let head = shard.encode_head(|out| {
+        let head = shard.buffers.encode_head(|out| {
             header::begin_response(out, ApiKey::Fetch, request.version, request.correlation_id);
             let leaders = shard.node.leaders_now(request, &image);
             let cut = |at| cuts_of.push(at);
@@ -517,9 +518,9 @@ fn respond(
             let told = |told: &[bool]| write(FetchHead { included: Some(told), ..of_session });
             let has_session = match part {
                 SessionRole::Replica(_) => {
-                    shard.replica_sessions.filter_response(id, results.clone(), told)
+                    shard.fetches.replica_sessions.filter_response(id, results.clone(), told)
                 }
-                _ => shard.fetch_sessions.filter_response(id, results.clone(), told),
+                _ => shard.fetches.sessions.filter_response(id, results.clone(), told),
             };
             if !has_session {
                 // The session was evicted meanwhile. The response lists all partitions, and the
@@ -528,7 +529,7 @@ fn respond(
             }
         }
         Some(SessionRole::New) => {
-            let sessions = &shard.fetch_sessions;
+            let sessions = &shard.fetches.sessions;
             top.session_id = sessions.create(fetch, request.version, results.clone());
             write(top);
         }

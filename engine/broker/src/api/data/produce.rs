@@ -161,7 +161,7 @@ fn outcome(
         // `acks=0` has no response. Closing the connection makes the client refresh its metadata.
         (0, Some(failed)) => Outcome::Close(format!("acks=0 produce failed: {}", failed.name())),
         _ => {
-            let head = shard.encode_head(|out| {
+            let head = shard.buffers.encode_head(|out| {
                 header::begin_response(
                     out,
                     ApiKey::Produce,
@@ -172,7 +172,7 @@ fn outcome(
                 put_response(out, request.version, produce, results.iter().cloned(), leaders);
                 header::finish_frame(out, 0, 0);
             });
-            let mut pieces = shard.take_pieces();
+            let mut pieces = shard.buffers.take_pieces();
             pieces.push(head);
             Outcome::Respond(pieces)
         }
@@ -300,7 +300,7 @@ impl Appending<'_> {
     /// unprocessed partition, or `None` if all are done.
     fn at_once(&self, began: Nanos) -> Option<usize> {
         let slice = Slice::started_at(began);
-        let mut rewriter = self.shard.take_rewriter();
+        let mut rewriter = self.shard.buffers.take_rewriter();
         let (mut bytes, mut stopped) = (0, None);
         for (index, partition) in self.produce.partitions().enumerate() {
             let mut rest = async || {
@@ -321,22 +321,22 @@ impl Appending<'_> {
                 }
             }
         }
-        self.shard.give_back_rewriter(rewriter);
+        self.shard.buffers.give_back_rewriter(rewriter);
         stopped
     }
 
     /// Appends the partitions from index `from` on, and yields between time slices. The
     /// decompression budget limits how many requests do this concurrently.
     async fn in_slices(&self, from: usize) {
-        let _unpacked = self.shard.decompression_budget.take(DECOMPRESSED_BYTES_MAX).await;
+        let _unpacked = self.shard.budgets.decompression.take(DECOMPRESSED_BYTES_MAX).await;
         let mut slice = Slice::begin();
-        let mut rewriter = self.shard.take_rewriter();
+        let mut rewriter = self.shard.buffers.take_rewriter();
         for (index, partition) in self.produce.partitions().enumerate().skip(from) {
             let mut rest = async || slice.yield_if_over().await;
             self.one(index, partition, &mut rewriter, &mut rest).await;
             slice.yield_if_over().await;
         }
-        self.shard.give_back_rewriter(rewriter);
+        self.shard.buffers.give_back_rewriter(rewriter);
     }
 
     /// Appends one partition if this shard owns it. The log does not change before the last call of

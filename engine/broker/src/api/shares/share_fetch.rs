@@ -383,13 +383,13 @@ fn put(
     let bytes = |pieces: &Vec<SharedBytes>| pieces.iter().map(|piece| piece.len()).sum::<usize>();
     let records_bytes = records.iter().map(bytes).sum();
     let (version, mut cuts) = (request.version, Vec::with_capacity(records.len()));
-    let head = shard.encode_head(|out| {
+    let head = shard.buffers.encode_head(|out| {
         header::begin_response(out, ApiKey::ShareFetch, version, request.correlation_id);
         let sizes = records.iter().map(bytes);
         put_share_fetch_response(out, version, &response, sizes, |at| cuts.push(at));
         header::finish_frame(out, 0, records_bytes);
     });
-    let (mut pieces, mut from) = (shard.take_pieces(), 0);
+    let (mut pieces, mut from) = (shard.buffers.take_pieces(), 0);
     for (cut, records) in cuts.into_iter().zip(records).filter(|(_, records)| !records.is_empty()) {
         pieces.push(head.slice(from..cut));
         pieces.extend(records);

@@ -44,7 +44,7 @@ struct Publisher {
 
 pub(super) async fn publish_periodically(shard: Rc<Shard>) {
     let mut publisher = Publisher::default();
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         match Box::pin(publisher.round(&shard)).await {
             Ok(()) | Err(Failure::Foreign(_) | Failure::Ended) => {}
             Err(failure) => warning_of!(

@@ -67,7 +67,7 @@ async fn upload_metadata(shard: Rc<Shard>) {
     let interval = shard.node.config.remote.snapshot_interval;
     // A weak reference identifies the last uploaded image without keeping it alive.
     let (mut slot, mut uploaded, mut due_at) = (None::<Slot>, Weak::new(), Nanos(0));
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         let (image, mut pause) = (Arc::downgrade(&shard.image()), POLL.min(interval));
         if !shard.is_first_broker() {
             (slot, due_at) = (None, Nanos(0));
@@ -114,11 +114,11 @@ struct Offsets {
 async fn upload_offsets(shard: Rc<Shard>) {
     let config = &shard.node.config.remote;
     let mut all: BTreeMap<TopicPartition, Offsets> = BTreeMap::new();
-    while !shard.stopping.get() {
+    while !shard.is_stopping() {
         let led = led_offsets_partitions(&shard);
         all.retain(|id, _| led.binary_search(id).is_ok());
         shard.remote.stored_commits.borrow_mut().retain(|id, _| all.contains_key(id));
-        for id in led.into_iter().take_while(|_| !shard.stopping.get()) {
+        for id in led.into_iter().take_while(|_| !shard.is_stopping()) {
             let offsets = all.entry(id).or_default();
             let is_due = clock::now() >= offsets.due_at;
             if offsets.has_failed && !is_due {

@@ -114,7 +114,7 @@ impl ReplicaFetcher {
         loop {
             timer::next_turn().await;
             let address = view.source.borrow().brokers.get(&broker).cloned();
-            let Some(address) = address.filter(|_| !shard.stopping.get()) else { break };
+            let Some(address) = address.filter(|_| !shard.is_stopping()) else { break };
             // The lag is unknown until the first response.
             forget_lags(&shard, &view, broker);
             let opened = Connection::open(&address, &settings).await;
@@ -150,7 +150,7 @@ impl ReplicaFetcher {
             // warning.
             let is_over = !view.source.borrow().brokers.contains_key(&broker);
             // An unreachable broker is logged only once per `LOG_INTERVAL`.
-            if !is_over && !shard.stopping.get() && (was_connected || clock::now() >= log_at) {
+            if !is_over && !shard.is_stopping() && (was_connected || clock::now() >= log_at) {
                 log_at = clock::now() + LOG_INTERVAL;
                 warning_of!(
                     None,
@@ -175,7 +175,7 @@ impl ReplicaFetcher {
         loop {
             let is_there =
                 self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
-            if !is_there || self.shard.stopping.get() {
+            if !is_there || self.shard.is_stopping() {
                 return ErrorKind::Unavailable
                     .with("the source's address changed, or this broker is stopping");
             }
