@@ -1,8 +1,8 @@
 //! A client's connection to one broker: version negotiation, authentication, and request and
 //! response framing.
 
+use crate::connect::{connect, connect_at};
 use crate::error::{ClientError, ErrorKind};
-use crate::reach::{connect, connect_at};
 use crate::sasl::{Credentials, Exchange};
 use crate::settings::{CredentialSource, Settings};
 use model::ErrorCode;

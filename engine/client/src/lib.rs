@@ -7,6 +7,7 @@
 mod assignors;
 mod client_file;
 mod cluster;
+mod connect;
 mod connection;
 mod error;
 mod identity_provider;
@@ -15,7 +16,6 @@ mod leaders;
 mod member;
 mod membership;
 mod partitioner;
-mod reach;
 mod reader;
 mod records;
 mod routes;
@@ -31,6 +31,7 @@ pub use cluster::{
     Cluster, Node, TopicView, committed_offsets, create, delete, describe, end_offsets,
     find_coordinator, open_any, start_offsets,
 };
+pub use connect::{is_refused, listens};
 pub use connection::{Connection, receive_frame};
 pub use error::{ClientError, ErrorKind};
 pub use identity_provider::KeySetSource;
@@ -39,7 +40,6 @@ pub use leaders::{Leaders, current_leaders, leaders_of};
 pub use member::GroupMember;
 pub use membership::Membership;
 pub use partitioner::partition_of_key;
-pub use reach::{is_refused, listens};
 pub use reader::{OffsetSpec, PartitionRecords, ReadOptions, TopicReader};
 pub use records::{ConsumedRecord, Header};
 pub use runtime::timer::within;

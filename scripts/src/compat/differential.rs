@@ -17,7 +17,7 @@ const SETTINGS: &str = "auto.create.topics.enable=false\nlog.initial.task.delay.
 const FEATURES: [&str; 2] = ["--feature", "eligible.leader.replicas.version=0"];
 
 /// Additional Kafka settings for a run with ACLs. The user matches
-/// engine/testing/system/process/differential/rights.rs.
+/// engine/testing/system/process/differential/acls.rs.
 const ACL_SETTINGS: &str = "\
 listeners=PLAINTEXT://$LISTEN,CONTROLLER://$CONTROLLER,SOME://$SOME
 advertised.listeners=PLAINTEXT://$LISTEN,SOME://$SOME

@@ -4,11 +4,11 @@
 //! or time.
 #![forbid(unsafe_code)]
 
-pub mod compaction_rig;
-pub mod consumer_rig;
+pub mod compaction_simulation;
+pub mod consumer_simulation;
 mod coordinator_host;
-pub mod group_rig;
+pub mod group_simulation;
 pub mod history;
-pub mod node_rig;
+pub mod node_simulation;
 pub mod seeds;
-pub mod storage_rig;
+pub mod storage_simulation;

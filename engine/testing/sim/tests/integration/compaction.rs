@@ -1,6 +1,6 @@
 //! Runs a few seeds of the compaction simulation; `cargo xtask sim --simulation compaction` runs more.
 
-use sim::compaction_rig::{Outcome, run};
+use sim::compaction_simulation::{Outcome, run};
 use sim::seeds::run_seeds;
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs the simulation of groups with both protocols under faults.
 
-use sim::consumer_rig::{Outcome, run};
+use sim::consumer_simulation::{Outcome, run};
 use sim::seeds::run_seeds;
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs a few seeds of the group simulation; `cargo xtask sim --simulation groups` runs more.
 
-use sim::group_rig::{Outcome, run};
+use sim::group_simulation::{Outcome, run};
 use sim::seeds::run_seeds;
 
 #[test]

@@ -1,6 +1,6 @@
 //! Runs a few seeds of the node simulation; `cargo xtask sim --simulation node` runs more.
 
-use sim::node_rig::{Outcome, run};
+use sim::node_simulation::{Outcome, run};
 use sim::seeds::run_seeds;
 
 #[test]

@@ -2,11 +2,11 @@
 //! brokers and compares the responses. Intentional differences are listed, with reasons, in
 //! compat/differences.toml.
 
+mod acls;
 mod answer;
 mod group_requests;
 mod newer_groups;
 mod requests;
-mod rights;
 mod sequences;
 
 use crate::common::{Broker, Client};
@@ -66,7 +66,7 @@ impl Side {
         self.client = Client::connect(&self.address);
         if self.admin.is_some() {
             assert_eq!(
-                self.client.authenticate(rights::USER.0, rights::USER.1),
+                self.client.authenticate(acls::USER.0, acls::USER.1),
                 model::ErrorCode::None
             );
         }
@@ -221,7 +221,7 @@ fn responses_match_apache_kafka() {
     let their_some = std::env::var("WEIR_KAFKA_SOME").ok();
     let our_some = their_some.as_ref().map(|_| free_address());
     let listeners = format!("127.0.0.1:0,SOME://{}", our_some.as_deref().unwrap_or_default());
-    let jaas = format!("M required user_{}=\"{}\";", rights::USER.0, rights::USER.1);
+    let jaas = format!("M required user_{}=\"{}\";", acls::USER.0, acls::USER.1);
     let acl_args = [
         ["--listeners", &listeners],
         ["--listener.security.protocol.map", "SOME:SASL_PLAINTEXT"],
@@ -281,7 +281,7 @@ fn responses_match_apache_kafka() {
         requests.into_iter().enumerate()
     {
         if their_some.is_some() && run % 200 == 0 {
-            rights::replace_acls(&mut random, [theirs.admin(), ours.admin()]);
+            acls::replace_acls(&mut random, [theirs.admin(), ours.admin()]);
             std::thread::sleep(Duration::from_millis(300));
         }
         *asked.entry(api.clone()).or_default() += 1;
