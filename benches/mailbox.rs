@@ -27,18 +27,18 @@ fn hop(c: &mut Criterion) {
     let runtime = Runtime::new(Io::Host).expect("a runtime");
     let mailbox =
         runtime.block_on(async { first.attach() }).expect("only a simulated runtime stops early");
-    let mut asked = 0u64;
-    let mut ask = |message| {
-        let answer = runtime.block_on(async {
+    let mut requested = 0u64;
+    let mut send = |message| {
+        let result = runtime.block_on(async {
             mailbox.send(1, message);
             mailbox.receive().await
         });
-        assert_eq!(answer.expect("only a simulated runtime stops early"), message);
-        asked += 1;
+        assert_eq!(result.expect("only a simulated runtime stops early"), message);
+        requested += 1;
     };
-    c.bench_function("mailbox/round trip between two shards", |b| b.iter(|| ask(7)));
-    ask(u64::MAX);
-    println!("  check: {asked} messages came back as they went");
+    c.bench_function("mailbox/round trip between two shards", |b| b.iter(|| send(7)));
+    send(u64::MAX);
+    println!("  check: {requested} messages came back as they went");
     echo.expect("a thread").join().expect("no panic");
 }
 

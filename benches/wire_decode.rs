@@ -35,10 +35,10 @@ fn wire_decode(c: &mut Criterion) {
         })
         .expect("the response decodes");
         assert_eq!(decoded, partitions);
-        let asks: Vec<_> =
+        let requests: Vec<_> =
             (0..partitions).map(|partition| FetchPosition { partition, offset: 7 }).collect();
         let mut bytes = Vec::new();
-        fetch::put_request(&mut bytes, 12, FETCH_LIMITS, "topic", TopicId::ZERO, &asks);
+        fetch::put_request(&mut bytes, 12, FETCH_LIMITS, "topic", TopicId::ZERO, &requests);
         c.bench_function(&format!("wire/fetch v12, {partitions} partitions"), |b| {
             b.iter(|| {
                 let request = FetchRequest::read(Reader::new(black_box(&bytes)), 12).unwrap();
@@ -58,7 +58,7 @@ fn wire_decode(c: &mut Criterion) {
             });
         });
         let request = FetchRequest::read(Reader::new(&bytes), 12).expect("the request decodes");
-        assert!(request.partitions().map(|asked| asked.partition).eq(0..partitions));
+        assert!(request.partitions().map(|requested| requested.partition).eq(0..partitions));
         println!("  check: {partitions} partitions read and answered, {} bytes", out.len());
     }
 }

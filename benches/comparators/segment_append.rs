@@ -21,11 +21,11 @@ fn fresh(dir: &Path, name: &str) -> std::path::PathBuf {
     let path = dir.join(name);
     let _ = std::fs::remove_file(&path);
     let runtime = Runtime::new(Io::Uring).expect("io_uring");
-    let made = runtime.block_on(async {
+    let created = runtime.block_on(async {
         let options = OpenOptions { create: true, write: true, direct: true };
         File::open(&path, options)?.allocate(0, FILE_BYTES).await
     });
-    made.expect("only a simulated runtime stops early").expect("disk space");
+    created.expect("only a simulated runtime stops early").expect("disk space");
     path
 }
 

@@ -1,5 +1,6 @@
-//! Checks that one metadata change costs the same beside ten times the topics, partitions, ACLs, users
-//! and groups, on a standalone broker and in a cluster. It panics if a ratio exceeds its limit.
+//! Checks that one metadata change costs the same beside ten times the topics, partitions, ACLs,
+//! users and groups, on a standalone broker and in a cluster. It panics if a ratio exceeds its
+//! limit.
 
 use crate::shard_counts::{ratio, threads};
 use benches::Client;

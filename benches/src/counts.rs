@@ -130,9 +130,9 @@ fn of_a_second_reader(client: &mut Client) {
     const FETCHES: i64 = 8;
     // These records are far from the tail cache, which has 32 MiB.
     let frame_at = |offset| {
-        let asks = [FetchPosition { partition: 0, offset }];
+        let requests = [FetchPosition { partition: 0, offset }];
         frame(ApiKey::Fetch, 12, |out| {
-            fetch::put_request(out, 12, FETCH_LIMITS, "t", TopicId::ZERO, &asks);
+            fetch::put_request(out, 12, FETCH_LIMITS, "t", TopicId::ZERO, &requests);
         })
     };
     let batch_bytes = batch(25, 100).len();
@@ -180,19 +180,21 @@ fn wake_ups() -> u64 {
     let threads = std::fs::read_dir("/proc/self/task").expect("Linux").flatten();
     let of = |thread: std::fs::DirEntry| {
         let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
-        let told = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        let reported =
+            status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
         // Exclude io_uring's kernel workers, which start and exit unpredictably.
-        told?.trim().parse::<u64>().ok().filter(|_| !status.contains("iou-wrk"))
+        reported?.trim().parse::<u64>().ok().filter(|_| !status.contains("iou-wrk"))
     };
     threads.filter(|thread| thread.file_name() != *own).filter_map(of).sum()
 }
 
 fn fetch_frame(offsets: [i64; PARTITIONS as usize]) -> Vec<u8> {
-    let asks = (0..).zip(offsets).map(|(partition, offset)| FetchPosition { partition, offset });
-    let asks: Vec<_> = asks.collect();
+    let requests =
+        (0..).zip(offsets).map(|(partition, offset)| FetchPosition { partition, offset });
+    let requests: Vec<_> = requests.collect();
     let limits = FetchLimits { partition_max_bytes: 3_000, ..FETCH_LIMITS };
     frame(ApiKey::Fetch, 12, |out| {
-        fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &asks);
+        fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &requests);
     })
 }
 

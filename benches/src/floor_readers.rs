@@ -79,8 +79,8 @@ impl Unread {
         timer::before(Some(until), self.arrived.until(has_some)).await;
         self.responded_at.set(clock::now());
         let (mut batches, ends) = (self.batches.borrow_mut(), self.ends.borrow());
-        let asked = || request.partitions().map(|asked| asked.partition as usize);
-        let results = asked().map(|at| FetchResult {
+        let requested = || request.partitions().map(|requested| requested.partition as usize);
+        let results = requested().map(|at| FetchResult {
             high_watermark: ends[at],
             last_stable_offset: ends[at],
             log_start_offset: 0,
@@ -100,7 +100,7 @@ impl Unread {
             LeaderHints::none(),
             cut,
         );
-        for (partition, cut) in asked().zip(cuts) {
+        for (partition, cut) in requested().zip(cuts) {
             for (base, rest) in batches[partition].drain(..) {
                 let at = cut + payloads.len() * BASE_OFFSET_BYTES;
                 out.splice(at..at, base.to_be_bytes());

@@ -354,12 +354,12 @@ async fn join_large(args: &Args) -> Result<(), String> {
         // to another lane in the next round.
         let mut quiet_rounds = 0;
         while quiet_rounds < 2 {
-            let each = lanes.iter_mut().map(async |(seats, connection, told)| {
-                *told = settle(seats, connection).await;
+            let each = lanes.iter_mut().map(async |(seats, connection, reported)| {
+                *reported = settle(seats, connection).await;
             });
             runtime::all(each.collect()).await;
-            let told = lanes.iter().map(|lane| lane.2.clone()).sum::<Result<usize, _>>()?;
-            quiet_rounds += usize::from(told == 0);
+            let reported = lanes.iter().map(|lane| lane.2.clone()).sum::<Result<usize, _>>()?;
+            quiet_rounds += usize::from(reported == 0);
         }
         Ok::<_, String>(clock::now().since(began) as f64 / 1e6)
     };
@@ -392,15 +392,15 @@ async fn rebalance(args: &Args) -> Result<(), String> {
     let mut trips = Vec::new();
     for round in 0..12 {
         // All other members have joined and are waiting when the last member joins.
-        let answers: Rc<RefCell<Vec<(usize, JoinGroupResponse)>>> = Rc::default();
+        let responses: Rc<RefCell<Vec<(usize, JoinGroupResponse)>>> = Rc::default();
         let last_sent = Rc::new(Cell::new(clock::now()));
         let start = |number: usize| {
-            let (connection, answers) = (Rc::clone(&connections[number]), Rc::clone(&answers));
+            let (connection, responses) = (Rc::clone(&connections[number]), Rc::clone(&responses));
             let (group, id) = (group.clone(), ids[number].clone());
             runtime::spawn(async move {
                 let mut own = connection.borrow_mut().take().expect("one request at a time");
                 if let Ok(joined) = join(&mut own, &group, &id).await {
-                    answers.borrow_mut().push((number, joined));
+                    responses.borrow_mut().push((number, joined));
                 }
                 *connection.borrow_mut() = Some(own);
             });
@@ -417,14 +417,14 @@ async fn rebalance(args: &Args) -> Result<(), String> {
         last_sent.set(clock::now());
         start(args.members - 1);
         let limit = clock::now() + TIMEOUT;
-        while answers.borrow().len() < args.members {
+        while responses.borrow().len() < args.members {
             timer::sleep(Duration::from_micros(20)).await;
             if clock::now() > limit {
-                return Err(format!("{} of {} joined", answers.borrow().len(), args.members));
+                return Err(format!("{} of {} joined", responses.borrow().len(), args.members));
             }
         }
         let settled_us = clock::now().since(last_sent.get()) as f64 / 1e3;
-        let mut joined = std::mem::take(&mut *answers.borrow_mut());
+        let mut joined = std::mem::take(&mut *responses.borrow_mut());
         // The leader uses the first connection from now on.
         joined.sort_by_key(|(_, joined)| joined.leader != joined.member_id);
         let mut order: Vec<usize> = joined.iter().map(|(number, _)| *number).collect();
@@ -445,8 +445,8 @@ async fn rebalance(args: &Args) -> Result<(), String> {
             let (connection, answered) = (Rc::clone(connection), Rc::clone(&answered));
             runtime::spawn(async move {
                 let mut own = connection.borrow_mut().take().expect("idle");
-                let asked = own.request(&ApiVersionsRequest::default()).await;
-                let _: Result<ApiVersionsResponse, _> = asked;
+                let response = own.request(&ApiVersionsRequest::default()).await;
+                let _: Result<ApiVersionsResponse, _> = response;
                 *connection.borrow_mut() = Some(own);
                 answered.set(answered.get() + 1);
             });

@@ -82,14 +82,14 @@ fn read_records(codec: Compression) -> Step {
 }
 
 fn producer_state() -> Step {
-    let made = |id| {
+    let created = |id| {
         let mut builder = BatchBuilder::default();
         builder.begin(1_000);
         builder.set_producer(Producer { id: ProducerId(id), epoch: 0 }, 0, false);
         builder.push(1_000, None, Some(&[7; 100]), &[]);
         builder.finish(Compression::None).to_vec()
     };
-    let all: Vec<Vec<u8>> = (0..100).map(made).collect();
+    let all: Vec<Vec<u8>> = (0..100).map(created).collect();
     let (mut producers, mut next) = (Producers::default(), 0usize);
     Box::new(move || {
         let (batch, _) = RecordBatch::split_first(&all[next % all.len()]).expect("built");
@@ -118,10 +118,10 @@ fn produce_request(partitions: i32) -> Step {
 }
 
 fn fetch_request(partitions: i32) -> Step {
-    let asks: Vec<_> =
+    let requests: Vec<_> =
         (0..partitions).map(|partition| FetchPosition { partition, offset: 7 }).collect();
     let mut bytes = Vec::new();
-    fetch::put_request(&mut bytes, 12, FETCH_LIMITS, "topic", TopicId::ZERO, &asks);
+    fetch::put_request(&mut bytes, 12, FETCH_LIMITS, "topic", TopicId::ZERO, &requests);
     let mut out = Vec::new();
     Box::new(move || {
         let request = FetchRequest::read(Reader::new(black_box(&bytes)), 12).expect("good");

@@ -178,8 +178,8 @@ impl MetadataLoad {
         first_error([(response.topics[0].partitions[0].error_code, None)])
     }
 
-    /// Adds topics, users, ACLs and, on a single broker, groups up to this number, and one topic with
-    /// this many partitions.
+    /// Adds topics, users, ACLs and, on a single broker, groups up to this number, and one topic
+    /// with this many partitions.
     pub fn grow_to(&mut self, size: usize, has_authorizer: bool) -> Result<(), Refused> {
         let added = std::mem::replace(&mut self.size, size)..size;
         patiently(|| self.create_topics([format!("wide-{size}")].into_iter(), size as i32))?;

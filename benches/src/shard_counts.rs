@@ -102,11 +102,11 @@ impl Measured {
         let request = produce_frame(&batch(1, 16_000), 1);
         (0..128).for_each(|_| _ = self.exchange(&request));
         let end = (ROUNDS * REQUESTS_PER_ROUND) as i64;
-        let asks: Vec<_> =
+        let requests: Vec<_> =
             (0..PARTITIONS).map(|partition| FetchPosition { partition, offset: end }).collect();
         let limits = FetchLimits { max_bytes: 50 << 20, ..FETCH_LIMITS };
         self.exchange(&frame(ApiKey::Fetch, 12, |out| {
-            fetch::put_request(out, 12, limits, "wide", TopicId::ZERO, &asks);
+            fetch::put_request(out, 12, limits, "wide", TopicId::ZERO, &requests);
         }))
     }
 

@@ -1,8 +1,9 @@
-//! The latency that this machine allows for 100 MB/s of durable appends, without a network or a broker.
+//! The latency that this machine allows for 100 MB/s of durable appends, without a network or a
+//! broker.
 //!
-//! It writes a journal synchronously, and the same bytes again into 12 segments at an even pace. Two
-//! threads stand for the CPU time of a broker and its clients. It prints the p50, p90 and p99 in ms,
-//! counted from each record's arrival.
+//! It writes a journal synchronously, and the same bytes again into 12 segments at an even pace.
+//! Two threads stand for the CPU time of a broker and its clients. It prints the p50, p90 and p99
+//! in ms, counted from each record's arrival.
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 

@@ -84,17 +84,17 @@ fn serve(partitions: usize) {
         stream.set_nodelay(true).expect("a socket");
         thread::spawn(move || {
             let mut request = vec![0; 64 * 1024];
-            for answer in memory.chunks_exact(answer_bytes).cycle() {
+            for response in memory.chunks_exact(answer_bytes).cycle() {
                 if stream.read_exact(&mut request[..4]).is_err() {
                     return;
                 }
                 let length = u32::from_be_bytes(request[..4].try_into().expect("4 bytes"));
                 stream.read_exact(&mut request[..length as usize]).expect("a whole request");
                 let head = (answer_bytes as u32).to_be_bytes();
-                let both = [IoSlice::new(&head), IoSlice::new(answer)];
+                let both = [IoSlice::new(&head), IoSlice::new(response)];
                 let sent = stream.write_vectored(&both).expect("the reader reads");
                 assert!(sent >= 4, "the length prefix is sent in one write");
-                stream.write_all(&answer[sent - 4..]).expect("the reader reads");
+                stream.write_all(&response[sent - 4..]).expect("the reader reads");
             }
         });
     }
@@ -129,10 +129,10 @@ fn read(
     let fetches: Vec<Vec<u8>> = (0..BATCHES)
         .map(|number| number * i64::from(RECORDS))
         .map(|offset| {
-            let asks: Vec<_> =
+            let requests: Vec<_> =
                 (0..partitions).map(|partition| FetchPosition { partition, offset }).collect();
             frame(ApiKey::Fetch, 12, |out| {
-                fetch::put_request(out, 12, limits, TOPIC, TopicId::ZERO, &asks);
+                fetch::put_request(out, 12, limits, TOPIC, TopicId::ZERO, &requests);
             })
         })
         .collect();
@@ -145,16 +145,16 @@ fn read(
     let usage = || runtime::process::usage(pid).expect("the server is running");
     let (before, began) = (usage(), Instant::now());
     let disk_before = disk_read_bytes(pid);
-    let (mut bytes, mut answers) = (0, 0u64);
+    let (mut bytes, mut responses) = (0, 0u64);
     while began.elapsed() < Duration::from_secs(seconds) {
         for fetch in &fetches {
-            let due = pace.map_or(Duration::ZERO, |pace| pace * answers as u32);
+            let due = pace.map_or(Duration::ZERO, |pace| pace * responses as u32);
             thread::sleep(due.saturating_sub(began.elapsed()));
             let got = client.exchange(fetch).len();
             // Check that each response holds one batch of each partition.
             assert!((expected..expected + 4096).contains(&got), "{got} bytes for {expected}");
             bytes += got;
-            answers += 1;
+            responses += 1;
         }
     }
     let (elapsed, after) = (began.elapsed().as_secs_f64(), usage());
@@ -162,7 +162,7 @@ fn read(
     let gb = bytes as f64 / 1e9;
     let (user, system) = (after.user_s - before.user_s, after.system_s - before.system_s);
     println!(
-        "cpu_s_per_gb {:.4} user {:.4} system {:.4} answers {answers} gb {gb:.2} gb_per_s {:.2}",
+        "cpu_s_per_gb {:.4} user {:.4} system {:.4} answers {responses} gb {gb:.2} gb_per_s {:.2}",
         (user + system) / gb,
         user / gb,
         system / gb,

@@ -165,11 +165,15 @@ async fn list(
             permission_type: ANY,
             ..Default::default()
         };
-        let told: DescribeAclsResponse = cluster.request(&request).await?;
-        if told.error_code != 0 {
-            return Err(format_error("ACLs", told.error_code, told.error_message.as_deref()));
+        let response: DescribeAclsResponse = cluster.request(&request).await?;
+        if response.error_code != 0 {
+            return Err(format_error(
+                "ACLs",
+                response.error_code,
+                response.error_message.as_deref(),
+            ));
         }
-        for resource in told.resources {
+        for resource in response.resources {
             let kind = match Kind::of(resource.resource_type) {
                 Some(Kind::Topic) => "topic",
                 Some(Kind::Group) => "group",
@@ -227,8 +231,8 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
     }
     let count = creations.len();
     let request = CreateAclsRequest { creations };
-    let told: CreateAclsResponse = cluster.request_controller(&request).await?;
-    let failed = told.results.iter().filter(|result| result.error_code != 0);
+    let response: CreateAclsResponse = cluster.request_controller(&request).await?;
+    let failed = response.results.iter().filter(|result| result.error_code != 0);
     let failed = failed
         .map(|one| format_error(&rule.principal, one.error_code, one.error_message.as_deref()))
         .collect();
@@ -260,15 +264,15 @@ async fn remove(
     let request = DeleteAclsRequest {
         filters: resource_filters(on, false).into_iter().map(filter).collect(),
     };
-    let told: DeleteAclsResponse = cluster.request_controller(&request).await?;
-    let of_filters = told.filter_results.iter().map(|one| (one.error_code, &one.error_message));
-    let matches = told.filter_results.iter().flat_map(|one| &one.matching_acls);
+    let response: DeleteAclsResponse = cluster.request_controller(&request).await?;
+    let of_filters = response.filter_results.iter().map(|one| (one.error_code, &one.error_message));
+    let matches = response.filter_results.iter().flat_map(|one| &one.matching_acls);
     let results = of_filters.chain(matches.map(|one| (one.error_code, &one.error_message)));
     let failed = results.filter(|(code, _)| *code != 0);
     join_failures(
         failed.map(|(code, message)| format_error("ACLs", code, message.as_deref())).collect(),
     )?;
-    let count: usize = told.filter_results.iter().map(|one| one.matching_acls.len()).sum();
+    let count: usize = response.filter_results.iter().map(|one| one.matching_acls.len()).sum();
     print_line(&format!("{count} ACLs removed"));
     Ok(())
 }

@@ -248,11 +248,11 @@ pub(crate) async fn of_topics(
             resources: some.iter().map(resource).collect(),
             ..Default::default()
         };
-        let told: DescribeConfigsResponse = cluster.request(&request).await?;
-        for result in told.results {
+        let response: DescribeConfigsResponse = cluster.request(&request).await?;
+        for result in response.results {
             if result.error_code != 0 {
-                let (topic, said) = (&result.resource_name, result.error_message.as_deref());
-                return Err(format_error(topic, result.error_code, said));
+                let (topic, reported) = (&result.resource_name, result.error_message.as_deref());
+                return Err(format_error(topic, result.error_code, reported));
             }
             let value = result.configs.into_iter().find(|entry| entry.name == name);
             found.extend(value.and_then(|entry| Some((result.resource_name, entry.value?))));
@@ -343,8 +343,8 @@ pub(crate) async fn alter_topics(
 
 fn all_altered(response: &IncrementalAlterConfigsResponse) -> Result<(), String> {
     let failed = |result: &AlterConfigsResourceResponse| {
-        let (name, said) = (&result.resource_name, result.error_message.as_deref());
-        (result.error_code != 0).then(|| format_error(name, result.error_code, said))
+        let (name, reported) = (&result.resource_name, result.error_message.as_deref());
+        (result.error_code != 0).then(|| format_error(name, result.error_code, reported))
     };
     join_failures(response.responses.iter().filter_map(failed).collect())
 }

@@ -15,10 +15,11 @@ pub(super) const THROTTLED: &str =
 
 /// Formats an error as its subject, Kafka's error name, and the broker's message or the standard
 /// description.
-pub(super) fn format_error(what: &str, code: i16, said: Option<&str>) -> String {
+pub(super) fn format_error(what: &str, code: i16, reported: Option<&str>) -> String {
     let error = ErrorCode::from_code(code);
-    let said = said.filter(|said| !said.is_empty()).unwrap_or_else(|| error.meaning());
-    format!("{what}: {} ({said})", error.name())
+    let message =
+        reported.filter(|reported| !reported.is_empty()).unwrap_or_else(|| error.meaning());
+    format!("{what}: {} ({message})", error.name())
 }
 
 /// Returns `Ok` if there are no failures, and otherwise joins them into one error.

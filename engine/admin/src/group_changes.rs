@@ -1,7 +1,7 @@
 //! The subcommands of `weir group` that change or delete offsets.
 //!
-//! Each looks up and checks everything before its first change. A reset that the coordinator accepts
-//! only in part is undone.
+//! Each looks up and checks everything before its first change. A reset that the coordinator
+//! accepts only in part is undone.
 
 use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::group_state::{committed, described, position};
@@ -231,11 +231,11 @@ pub(super) async fn reset(
 /// The first failure among the results of these partitions, and the partitions that have changed.
 fn first_failure(
     group: &str,
-    asked: &Offsets,
+    requested: &Offsets,
     results: &Results,
 ) -> Option<(String, Vec<Partition>)> {
     let (changed, failed): (Vec<_>, Vec<_>) =
-        asked.keys().cloned().partition(|partition| results.get(partition) == Some(&0));
+        requested.keys().cloned().partition(|partition| results.get(partition) == Some(&0));
     let failed = failed.first()?;
     let why = match results.get(failed).copied().map(ErrorCode::from_code) {
         None => format!("{}: the broker returned no result", name_of(failed)),

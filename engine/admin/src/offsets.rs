@@ -1,4 +1,5 @@
-//! Looks offsets up at the leaders of their partitions. A failed lookup never counts as "no record".
+//! Looks offsets up at the leaders of their partitions. A failed lookup never counts as "no
+//! record".
 
 use crate::backoff::Backoff;
 use crate::failures::{format_error, join_failures};
@@ -42,7 +43,8 @@ pub(crate) enum Missing {
     Refused(ErrorCode),
 }
 
-/// The lookups of one command. It remembers their failures, and asks no broker again that timed out.
+/// The lookups of one command. It remembers their failures, and asks no broker again that timed
+/// out.
 #[derive(Default)]
 pub(crate) struct Lookups {
     pub(crate) missing: BTreeMap<Partition, Missing>,

@@ -67,8 +67,8 @@ pub(super) async fn offsets(
     cluster: &mut Cluster,
     group: &str,
 ) -> Result<BTreeMap<Partition, ShareOffset>, String> {
-    let asked = ShareOffsetsGroup { group_id: group.to_owned(), topics: None };
-    let request = DescribeShareGroupOffsetsRequest { groups: vec![asked], with_counts: true };
+    let requested = ShareOffsetsGroup { group_id: group.to_owned(), topics: None };
+    let request = DescribeShareGroupOffsetsRequest { groups: vec![requested], with_counts: true };
     let address = cluster.coordinator_of(group).await?;
     let response: DescribeShareGroupOffsetsResponse =
         cluster.request_at(&address, &request).await?;
@@ -143,11 +143,11 @@ pub(super) async fn delete_start_offsets(
     if response.error_code != 0 {
         return Err(not_changed(group, response.error_code, response.error_message.as_deref()));
     }
-    let told = response.responses.into_iter().map(|topic| match topic.error_code {
+    let reported = response.responses.into_iter().map(|topic| match topic.error_code {
         0 => Ok(topic.topic_name),
         code => Err(format_error(&topic.topic_name, code, topic.error_message.as_deref())),
     });
-    Ok(told.collect())
+    Ok(reported.collect())
 }
 
 /// Prints the start offset, lag and delivery counts of share groups for each partition.

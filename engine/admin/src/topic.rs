@@ -106,10 +106,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             create(cluster, new, if_not_exists, dry_run.dry_run).await
         }
         Verb::Alter { topic, partitions, dry_run } => {
-            let asked =
+            let requested =
                 CreatePartitionsTopic { name: topic.clone(), count: partitions, assignments: None };
             let request = CreatePartitionsRequest {
-                topics: vec![asked],
+                topics: vec![requested],
                 timeout_ms: TIMEOUT_MS,
                 validate_only: dry_run.dry_run,
             };
@@ -324,9 +324,9 @@ async fn trim(
         .ok_or_else(|| {
             format!("{topic}-{partition}: the partition does not exist or has no leader")
         })?;
-    let asked = DeleteRecordsPartition { partition_index: partition, offset };
-    let asked = DeleteRecordsTopic { name: topic.clone(), partitions: vec![asked] };
-    let request = DeleteRecordsRequest { topics: vec![asked], timeout_ms: TIMEOUT_MS };
+    let requested = DeleteRecordsPartition { partition_index: partition, offset };
+    let requested = DeleteRecordsTopic { name: topic.clone(), partitions: vec![requested] };
+    let request = DeleteRecordsRequest { topics: vec![requested], timeout_ms: TIMEOUT_MS };
     let response: DeleteRecordsResponse = cluster.request_at(&leader, &request).await?;
     let result = response.topics.first().and_then(|topic| topic.partitions.first());
     let result = result.ok_or("the broker returned no result for the partition")?;

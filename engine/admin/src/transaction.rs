@@ -189,8 +189,9 @@ async fn producers_of(
         let address = leaders.get(&(name.clone(), index)).and_then(|id| cluster.address_of(*id));
         let address = address
             .ok_or_else(|| format!("{name}-{index}: the partition leader is unavailable"))?;
-        let asked = DescribeProducersTopic { name: name.clone(), partition_indexes: vec![index] };
-        let request = DescribeProducersRequest { topics: vec![asked] };
+        let requested =
+            DescribeProducersTopic { name: name.clone(), partition_indexes: vec![index] };
+        let request = DescribeProducersRequest { topics: vec![requested] };
         let response: DescribeProducersResponse = cluster.request_at(&address, &request).await?;
         for partition in response.topics.into_iter().flat_map(|topic| topic.partitions) {
             if partition.error_code != 0 {
@@ -281,12 +282,12 @@ async fn abort_hanging(
         .into_iter()
         .find(|producer| producer.current_txn_start_offset == Some(start_offset))
         .ok_or_else(|| format!("{place}: no open transaction begins at offset {start_offset}"))?;
-    let asked = WritableTxnMarkerTopic { name: topic, partition_indexes: vec![partition] };
+    let requested = WritableTxnMarkerTopic { name: topic, partition_indexes: vec![partition] };
     let marker = WritableTxnMarker {
         producer_id: producer.producer_id,
         producer_epoch: producer.producer_epoch as i16,
         transaction_result: false,
-        topics: vec![asked],
+        topics: vec![requested],
         coordinator_epoch: producer.coordinator_epoch,
         ..Default::default()
     };

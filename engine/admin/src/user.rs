@@ -110,12 +110,12 @@ fn after_partial(why: String, changed: &[Hash]) -> String {
 
 async fn list_credentials(cluster: &mut Cluster) -> Result<Vec<(String, Hash, i32)>, String> {
     let all = DescribeUserScramCredentialsRequest::default();
-    let told: DescribeUserScramCredentialsResponse = cluster.request(&all).await?;
-    if told.error_code != 0 {
-        return Err(format_error("users", told.error_code, told.error_message.as_deref()));
+    let response: DescribeUserScramCredentialsResponse = cluster.request(&all).await?;
+    if response.error_code != 0 {
+        return Err(format_error("users", response.error_code, response.error_message.as_deref()));
     }
     let mut found = Vec::new();
-    for user in told.results {
+    for user in response.results {
         if user.error_code != 0 {
             return Err(format_error(&user.user, user.error_code, user.error_message.as_deref()));
         }
@@ -154,10 +154,10 @@ async fn alter(
     upsertions: Vec<ScramUpsertion>,
 ) -> Result<(), String> {
     let request = AlterUserScramCredentialsRequest { deletions, upsertions };
-    let told: AlterUserScramCredentialsResponse = cluster.request_controller(&request).await?;
+    let response: AlterUserScramCredentialsResponse = cluster.request_controller(&request).await?;
     let failed = |one: &AlteredScramUser| {
         let why = || format_error(&one.user, one.error_code, one.error_message.as_deref());
         (one.error_code != 0).then(why)
     };
-    join_failures(told.results.iter().filter_map(failed).collect())
+    join_failures(response.results.iter().filter_map(failed).collect())
 }

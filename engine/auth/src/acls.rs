@@ -40,8 +40,8 @@ impl OfKind {
     }
 }
 
-/// All ACLs of a cluster, with indexes by resource and by principal. A clone shares its entries, so a
-/// change costs the same at any number of ACLs.
+/// All ACLs of a cluster, with indexes by resource and by principal. A clone shares its entries, so
+/// a change costs the same at any number of ACLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
     all: Map<AclId, Acl>,

@@ -146,16 +146,16 @@ impl SaslServer {
             }
             (Mechanism::Scram(hash), None) => {
                 let find = |user: &str| credential(hash, user);
-                let (challenge, answer) =
+                let (challenge, response) =
                     Challenge::new(hash, message, find, nonce, &known.secret)?;
                 self.claimed_user = Some(challenge.user.clone());
                 self.credential.clone_from(&challenge.credential);
                 self.challenge = Some(challenge);
-                Ok(Step::Continue(answer))
+                Ok(Step::Continue(response))
             }
             (Mechanism::Scram(_), Some(challenge)) => {
                 let user = challenge.user.clone();
-                challenge.prove(message).map(|answer| Step::Authenticated(answer, user))
+                challenge.prove(message).map(|response| Step::Authenticated(response, user))
             }
             (Mechanism::OauthBearer, _) => self.bearer(message, validate),
         }
@@ -226,7 +226,7 @@ mod tests {
         let passwords =
             [("alice", "a-secret"), ("empty", "")].map(|(user, word)| (user.into(), word.into()));
         let known = Mechanisms { passwords: passwords.into(), ..Mechanisms::default() };
-        let ask = |message: &[u8]| {
+        let send = |message: &[u8]| {
             SaslServer::new(Mechanism::Plain).step(
                 message,
                 &known,
@@ -236,8 +236,8 @@ mod tests {
             )
         };
         let proved = Ok(Step::Authenticated(Vec::new(), "alice".to_owned()));
-        assert_eq!(ask(b"\0alice\0a-secret"), proved);
-        assert_eq!(ask(b"alice\0alice\0a-secret"), proved);
+        assert_eq!(send(b"\0alice\0a-secret"), proved);
+        assert_eq!(send(b"alice\0alice\0a-secret"), proved);
         for wrong in [
             &b"\0alice\0a-secre"[..],
             b"\0alice\0",
@@ -248,7 +248,7 @@ mod tests {
             b"\0alice\0a-secret\0",
             b"\xff\0alice\0a-secret",
         ] {
-            assert!(ask(wrong).is_err(), "{wrong:?}");
+            assert!(send(wrong).is_err(), "{wrong:?}");
         }
     }
 

@@ -209,11 +209,11 @@ impl Challenge {
             }
         };
         let nonce = format!("{theirs}{nonce}");
-        let answer = format!("r={nonce},s={},i={iterations}", BASE64_STANDARD.encode(salt));
+        let response = format!("r={nonce},s={},i={iterations}", BASE64_STANDARD.encode(salt));
         let binding = &text[..text.len() - bare.len()];
         let expected = format!("c={},r={nonce}", BASE64_STANDARD.encode(binding));
-        let signed = format!("{bare},{answer},{expected}");
-        Ok((Self { hash, user, credential, signed, expected }, answer.into_bytes()))
+        let signed = format!("{bare},{response},{expected}");
+        Ok((Self { hash, user, credential, signed, expected }, response.into_bytes()))
     }
 
     /// Verifies the client-final message, and returns the server-final message.
@@ -291,9 +291,9 @@ mod tests {
         let begin = |first: &str| {
             Challenge::new(Hash::Sha256, first.as_bytes(), pencil, ours, b"secret").unwrap()
         };
-        let (challenge, answer) = begin("n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+        let (challenge, response) = begin("n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let expected = format!("r=rOprNGfwEbeRWgbNEkqO{ours},s={SALT},i=4096");
-        assert_eq!(String::from_utf8(answer).unwrap(), expected);
+        assert_eq!(String::from_utf8(response).unwrap(), expected);
         let last = |binding: &str, proof: &str| {
             format!("c={binding},r=rOprNGfwEbeRWgbNEkqO{ours},p={proof}").into_bytes()
         };
@@ -313,14 +313,14 @@ mod tests {
 
     #[test]
     fn unknown_user_gets_a_stable_fake_challenge() {
-        let ask = |name: &str| {
+        let send = |name: &str| {
             let first = format!("n,,n={name},r=x");
             let begun = Challenge::new(Hash::Sha512, first.as_bytes(), |_| None, "y", b"secret");
             String::from_utf8(begun.unwrap().1).unwrap()
         };
-        assert_eq!(ask("a"), ask("a"));
-        assert_ne!(ask("a"), ask("b"));
-        let salt = BASE64_STANDARD.decode(attribute(&ask("a"), 's').unwrap()).unwrap();
+        assert_eq!(send("a"), send("a"));
+        assert_ne!(send("a"), send("b"));
+        let salt = BASE64_STANDARD.decode(attribute(&send("a"), 's').unwrap()).unwrap();
         assert_eq!(salt.len(), 16);
     }
 

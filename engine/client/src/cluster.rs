@@ -583,16 +583,16 @@ async fn offsets_at(
     partitions: &[i32],
     timestamp: i64,
 ) -> Result<BTreeMap<i32, i64>, ClientError> {
-    let ask = |index: &i32| ListOffsetsPartition {
+    let send = |index: &i32| ListOffsetsPartition {
         partition_index: *index,
         timestamp,
         ..Default::default()
     };
-    let asked = ListOffsetsTopic {
+    let requested = ListOffsetsTopic {
         name: topic.to_owned(),
-        partitions: partitions.iter().map(ask).collect(),
+        partitions: partitions.iter().map(send).collect(),
     };
-    let request = ListOffsetsRequest { topics: vec![asked], ..Default::default() };
+    let request = ListOffsetsRequest { topics: vec![requested], ..Default::default() };
     let response: ListOffsetsResponse = connection.request(&request).await?;
     let found = response.topics.iter().flat_map(|topic| &topic.partitions);
     let good = found.filter(|p| p.error_code == 0 && p.offset >= 0);

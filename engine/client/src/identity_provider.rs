@@ -122,7 +122,8 @@ impl KeySetSource {
             }
             (None, Some(scheme @ ("http" | "https"))) => {
                 let tls = Reloadable::new(&tls_settings(login), client_config).map(Box::new);
-                // An http URL needs TLS only if it redirects, so it starts even without a truststore.
+                // An http URL needs TLS only if it redirects, so it starts even without a
+                // truststore.
                 let tls = if scheme == "https" { Some(tls?) } else { tls.ok() };
                 let request = HttpRequest::get(url)?.response_bytes_max(KEY_SET_BYTES_MAX);
                 Location::Http(request.without_retries().through(proxies), tls)

@@ -108,7 +108,8 @@ impl Security {
         self.tls.as_ref().map(|tls| Arc::clone(&tls.now(|_| ()).config))
     }
 
-    /// As `Reloadable::reload`, for the keystore and truststore. A client without TLS returns `None`.
+    /// As `Reloadable::reload`, for the keystore and truststore. A client without TLS returns
+    /// `None`.
     #[must_use]
     pub fn reload_tls(&self) -> Option<Result<bool, String>> {
         self.tls.as_ref().map(|tls| tls.reload())

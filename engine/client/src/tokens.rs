@@ -52,7 +52,8 @@ enum Source {
         url: String,
         request: Box<HttpRequest>,
         tls: Arc<ClientConfig>,
-        /// The same settings with the system's truststore, for a provider that `tls` does not trust.
+        /// The same settings with the system's truststore, for a provider that `tls` does not
+        /// trust.
         system_trust: Option<BTreeMap<String, String>>,
     },
 }

@@ -691,7 +691,7 @@ mod tests {
 
     #[test]
     fn invalid_value_error_names_setting_and_allowed_values() {
-        for (name, value, said) in [
+        for (name, value, message) in [
             ("node.id", "x", "whole number from 0"),
             ("log.segment.bytes", "5", "from 1024"),
             ("listeners", "nonsense", "HOST:PORT"),
@@ -707,7 +707,7 @@ mod tests {
             ("weir.metrics.listen", "127.0.0.1:9092", "same address as the listener PLAINTEXT"),
         ] {
             let error = config(&[(name, value)]).unwrap_err();
-            assert!(error.contains(name) && error.contains(said), "{error}");
+            assert!(error.contains(name) && error.contains(message), "{error}");
         }
     }
 
@@ -725,7 +725,7 @@ mod tests {
         let kafkas = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
         assert!(with(selector, kafkas).unwrap().selects_replica_by_rack);
         assert!(!with(selector, "").unwrap().selects_replica_by_rack);
-        for (name, value, said) in [
+        for (name, value, message) in [
             (selector, "com.example.Mine", "RackAwareReplicaSelector"),
             ("controller.quorum.bootstrap.servers", "", "needs"),
             ("process.roles", "leader", "neither broker nor controller"),
@@ -735,7 +735,7 @@ mod tests {
             ("weir.shards.as.brokers", "true", "cannot be combined with"),
         ] {
             let error = with(name, value).unwrap_err();
-            assert!(error.contains(name) && error.contains(said), "{error}");
+            assert!(error.contains(name) && error.contains(message), "{error}");
         }
     }
 
@@ -751,8 +751,8 @@ mod tests {
         };
         assert_eq!(copies(&config(&[roles]).unwrap()), [1, 2, 3], "more brokers may join");
         let voters = ("controller.quorum.voters", "1@a:9093, 2@b:9093,3@[::1]:9093");
-        let said = config(&[roles, voters]).unwrap_err();
-        assert!(said.contains("no controller listener"), "{said}");
+        let message = config(&[roles, voters]).unwrap_err();
+        assert!(message.contains("no controller listener"), "{message}");
         let listeners = ("listeners", "127.0.0.1:9092,CONTROLLER://127.0.0.1:9093");
         let one = config(&[roles, voters, listeners]).unwrap();
         assert_eq!((one.listeners.len(), copies(&one)), (1, [3; 3]));

@@ -10,7 +10,8 @@ pub enum Class {
     Obeyed,
     /// The setting tunes a part of Kafka that Weir does not have, and is skipped quietly.
     Harmless,
-    /// The setting is harmless, but an operator would miss its effect, so the broker logs a warning.
+    /// The setting is harmless, but an operator would miss its effect, so the broker logs a
+    /// warning.
     Noted,
     /// The broker does not start unless the setting has its default value.
     Refused,

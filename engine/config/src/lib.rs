@@ -3,8 +3,9 @@
 //! In: files, variables and flags. Out: a validated `Config`, and log lines. Never: a partition, a
 //! connection or a running broker.
 //!
-//! `sources` collects entries from files, the `environment` and flags. `values` classifies and validates
-//! each entry, whatever its source. `config` checks them together and builds the typed `Config`.
+//! `sources` collects entries from files, the `environment` and flags. `values` classifies and
+//! validates each entry, whatever its source. `config` checks them together and builds the typed
+//! `Config`.
 #![forbid(unsafe_code)]
 
 pub mod audit_log;

@@ -268,7 +268,8 @@ impl Values {
                 ));
             }
             let login = match mechanism {
-                // Without a key set the peers may be Kafka's controllers, which accept unsigned tokens.
+                // Without a key set the peers may be Kafka's controllers, which accept unsigned
+                // tokens.
                 OAUTH if settings[TOKEN_URL].is_empty() && !settings[JWKS_URL].is_empty() => {
                     return Err(format!(
                         "{mechanism_setting}={OAUTH} needs a signed token for the listener \

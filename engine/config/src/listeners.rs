@@ -46,7 +46,8 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Whether the host stands for all addresses of this machine, so that no client can connect to it.
+    /// Whether the host stands for all addresses of this machine, so that no client can connect to
+    /// it.
     pub fn is_wildcard(&self) -> bool {
         self.host.is_empty()
             || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified())
@@ -72,9 +73,9 @@ pub(crate) fn read(
     advertised: &str,
     protocols: &BTreeMap<String, Protocol>,
 ) -> Result<Vec<ListenerSetting>, String> {
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     for (name, endpoint) in named("advertised.listeners", advertised)? {
-        told.insert(name, endpoint);
+        reported.insert(name, endpoint);
     }
     let mut found: Vec<ListenerSetting> = Vec::new();
     for (name, endpoint) in named("listeners", listeners)? {
@@ -99,13 +100,13 @@ pub(crate) fn read(
             let other = &other.name;
             return Err(format!("{of}: {other} and {name} listen on the same address and port"));
         }
-        let advertised = told.remove(&name);
+        let advertised = reported.remove(&name);
         found.push(ListenerSetting { name, protocol, host: endpoint.host, address, advertised });
     }
     if found.is_empty() {
         return Err(format!("listeners={listeners:?} names no listener"));
     }
-    match told.keys().next() {
+    match reported.keys().next() {
         None => Ok(found),
         Some(name) => Err(format!(
             "advertised.listeners={advertised:?}: there is no listener {name}; listeners={listeners:?}"
@@ -213,8 +214,8 @@ mod tests {
         let names: Vec<&str> = found.iter().map(|listener| listener.name.as_str()).collect();
         assert_eq!(names, ["INTERNAL", "EXTERNAL", "PLAINTEXT"]);
         assert_eq!(found[1].address, "[::1]:2".parse().unwrap());
-        let told = found[1].advertised.clone().unwrap();
-        assert_eq!(told, Endpoint { host: "kafka.example".to_owned(), port: 9 });
+        let reported = found[1].advertised.clone().unwrap();
+        assert_eq!(reported, Endpoint { host: "kafka.example".to_owned(), port: 9 });
         assert_eq!(found[2].host, "localhost");
         let speaks = |text: &str| read(text, "", MAP).unwrap()[0].protocol;
         assert_eq!(speaks("SECURE://127.0.0.1:1"), Protocol::Ssl);
@@ -224,19 +225,19 @@ mod tests {
 
     #[test]
     fn advertised_addresses_accept_kafka_syntax() {
-        let told =
+        let reported =
             |text: &str| read("[::1]:7", text, "").map(|mut f| f.remove(0).advertised.unwrap());
         let is = |host: &str, port| Ok(Endpoint { host: host.to_owned(), port });
-        assert_eq!(told("PLAINTEXT://[::1]:9092"), is("::1", 9092));
-        assert_eq!(told("kafka.example:9"), is("kafka.example", 9));
-        assert_eq!(told("::1:9092"), is("::1", 9092));
-        assert_eq!(told("[fe80::1%eth0]:1"), is("fe80::1%eth0", 1));
+        assert_eq!(reported("PLAINTEXT://[::1]:9092"), is("::1", 9092));
+        assert_eq!(reported("kafka.example:9"), is("kafka.example", 9));
+        assert_eq!(reported("::1:9092"), is("::1", 9092));
+        assert_eq!(reported("[fe80::1%eth0]:1"), is("fe80::1%eth0", 1));
         assert!(read("INTERNAL://:1,EXTERNAL://[::1]:1", "", MAP).is_ok());
         for wrong in ["::1", "${HOST}:1", "a b:1", "a:1,b:2", "SSL://a:1"] {
-            assert!(told(wrong).is_err(), "{wrong}");
+            assert!(reported(wrong).is_err(), "{wrong}");
         }
         for wildcard in ["0.0.0.0:9092", ":9092", "[::]:1", "[::ffff:0.0.0.0]:1"] {
-            assert!(told(wildcard).unwrap().is_wildcard(), "{wildcard}");
+            assert!(reported(wildcard).unwrap().is_wildcard(), "{wildcard}");
         }
         assert_eq!(read(":7", "", "").unwrap()[0].address, "0.0.0.0:7".parse().unwrap());
         assert_eq!(Endpoint { host: "::1".to_owned(), port: 9092 }.to_string(), "[::1]:9092");
@@ -244,7 +245,7 @@ mod tests {
 
     #[test]
     fn invalid_listener_error_names_the_problem() {
-        for (listeners, advertised, map, said) in [
+        for (listeners, advertised, map, message) in [
             ("nonsense", "", "", "HOST:PORT"),
             ("", "", "", "names no listener"),
             ("INTERNAL://127.0.0.1:1", "", "", "INTERNAL:PLAINTEXT"),
@@ -259,7 +260,7 @@ mod tests {
             ("http://127.0.0.1:1/", "", "HTTP:PLAINTEXT", "HOST:PORT"),
         ] {
             let error = read(listeners, advertised, map).unwrap_err();
-            assert!(error.contains(said), "{listeners} {advertised} {map}: {error}");
+            assert!(error.contains(message), "{listeners} {advertised} {map}: {error}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The broker's log: `TIME LEVEL [component] Sentence. key=value` lines, or JSON, on standard error.
+//! The broker's log: `TIME LEVEL [component] Sentence. key=value` lines, or JSON, on standard
+//! error.
 //!
 //! A dedicated thread writes the lines, so a slow reader never blocks a shard. Lines that overflow
 //! the queue are dropped and counted, and lines that clients can provoke are rate-limited.

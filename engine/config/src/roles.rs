@@ -100,7 +100,8 @@ impl InternalTopic {
         let copies = i16::try_from(brokers)
             .unwrap_or(i16::MAX)
             .clamp(self.replication_factor_min, self.replication_factor);
-        // A lowered value would stay on the topic after the cluster has grown, so the topic inherits the cluster's instead.
+        // A lowered value would stay on the topic after the cluster has grown, so the topic
+        // inherits the cluster's instead.
         (copies, self.min_isr.filter(|min| *min <= i64::from(copies)))
     }
 }
@@ -174,7 +175,8 @@ impl Values {
         }
     }
 
-    /// The listener through which nodes reach the controllers. As in Kafka, it is the first one named.
+    /// The listener through which nodes reach the controllers. As in Kafka, it is the first one
+    /// named.
     pub(super) fn controller_listener_name(&self) -> String {
         self.list(CONTROLLER_NAMES).first().unwrap_or(&"CONTROLLER").to_ascii_uppercase()
     }

@@ -56,9 +56,9 @@ impl Values {
         let is_accepted = self.flag(STANDALONE)
             || self.flag("weir.clamp.replication.factor")
             || !self.text("weir.shadow.of").is_empty();
-        let asks = |name: &&str| self.set.contains_key(*name) && self.number(name) > 1;
+        let requests = |name: &&str| self.set.contains_key(*name) && self.number(name) > 1;
         let zookeeper = if self.names_zookeeper { " (zookeeper.connect is not used)" } else { "" };
-        for name in REPLICATION.into_iter().filter(asks) {
+        for name in REPLICATION.into_iter().filter(requests) {
             let cause = format!(
                 "{name}={} asks for replication, but this broker is standalone{zookeeper}",
                 self.text(name)

@@ -61,8 +61,8 @@ const OAUTH_CLASS_REMEDY: &str = "Weir validates only signed JWTs, and cannot lo
     remove the setting, and set sasl.oauthbearer.jwks.endpoint.url to validate tokens or \
     sasl.oauthbearer.token.endpoint.url to obtain them.";
 
-/// The form in which any output may show the value of a setting, with or without a listener's prefix.
-/// It is `None` for a secret setting, and a URL loses its credentials and its query.
+/// The form in which any output may show the value of a setting, with or without a listener's
+/// prefix. It is `None` for a secret setting, and a URL loses its credentials and its query.
 #[must_use]
 pub fn visible_value(name: &str, value: &str) -> Option<String> {
     let setting = Setting::find(name).or_else(|| of_listener(name));

@@ -47,7 +47,7 @@ impl Controller {
     /// Fences the brokers whose session has timed out.
     pub(crate) fn fence_timed_out(&mut self) {
         let has_timed_out = |id: &i32| {
-            let until_ms = self.sessions.get(id).map_or(0, |heard| heard.until_ms);
+            let until_ms = self.sessions.get(id).map_or(0, |received| received.until_ms);
             !self.state.brokers[id].fenced && self.now_ms >= until_ms
         };
         let timed_out: Vec<i32> =
@@ -63,11 +63,11 @@ impl Controller {
         if let Err(error) = self.check_epoch(id, request.broker_epoch) {
             return BrokerHeartbeatResponse { error_code: error.code(), ..Default::default() };
         }
-        let heard = self.sessions.entry(id).or_default();
-        heard.until_ms = self.now_ms + self.defaults.session_ms;
-        heard.presumed_alive_until_ms = self.now_ms + self.defaults.session_ms / 2;
-        heard.has_all_disks = request.offline_log_dirs.is_empty();
-        heard.metadata_offset = request.current_metadata_offset;
+        let received = self.sessions.entry(id).or_default();
+        received.until_ms = self.now_ms + self.defaults.session_ms;
+        received.presumed_alive_until_ms = self.now_ms + self.defaults.session_ms / 2;
+        received.has_all_disks = request.offline_log_dirs.is_empty();
+        received.metadata_offset = request.current_metadata_offset;
         self.on_directories_failed(id, &request.offline_log_dirs);
         let known = self.state.brokers[&id].clone();
         // Reaching its own registration record is enough, because the log end keeps advancing.
@@ -114,8 +114,8 @@ impl Controller {
         let leads = |one: &PartitionRecord| one.leader == id;
         let leads = self.state.topics.values().any(|topic| topic.partitions.values().any(leads));
         let mut others = self.sessions.iter().filter(|(other, _)| **other != id);
-        let knows = |(other, heard): (&i32, &crate::controller::BrokerSession)| {
-            !self.is_active(*other) || heard.metadata_offset >= leaves_at
+        let knows = |(other, received): (&i32, &crate::controller::BrokerSession)| {
+            !self.is_active(*other) || received.metadata_offset >= leaves_at
         };
         !leads && others.all(knows)
     }

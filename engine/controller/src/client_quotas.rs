@@ -17,7 +17,8 @@ use wire::messages::{
 use wire::metadata_records::{ClientQuotaRecord, MetadataRecord};
 
 const ENTITY_TYPES: [&str; 3] = [USER, CLIENT_ID, IP];
-/// The records of a request form one batch of the metadata log, and each repeats its entity's names.
+/// The records of a request form one batch of the metadata log, and each repeats its entity's
+/// names.
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An upper bound on the size of a record without those names.
 const RECORD_OVERHEAD_BYTES: usize = 100;

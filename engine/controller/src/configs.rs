@@ -173,7 +173,8 @@ impl Controller {
         let (resource_type, name) = named;
         if let Err(refusal) = self.check_exists(named) {
             if self.is_standalone && resource_type == RESOURCE_BROKER {
-                // Tools clear the throttles of each broker id that weir.shards.as.brokers advertises.
+                // Tools clear the throttles of each broker id that weir.shards.as.brokers
+                // advertises.
                 let mut set = SettingValues::new();
                 change(&mut set, &self.on_brokers())?;
                 return if set.is_empty() { Ok(()) } else { Err(refusal) };

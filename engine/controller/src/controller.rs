@@ -106,7 +106,7 @@ impl Controller {
     /// broker starts with a full session.
     #[must_use]
     pub fn new(state: State, end: i64, defaults: Defaults, now_ms: u64, seed: u64) -> Self {
-        let heard = state.brokers.keys().map(|id| {
+        let received = state.brokers.keys().map(|id| {
             (
                 *id,
                 BrokerSession {
@@ -116,7 +116,7 @@ impl Controller {
             )
         });
         let mut controller = Self {
-            sessions: heard.collect(),
+            sessions: received.collect(),
             heartbeats_expected_by_ms: now_ms + defaults.session_ms / 2,
             balance_at_ms: defaults.balance_every_ms.map(|every| now_ms + every),
             state,
@@ -265,7 +265,7 @@ impl Controller {
     #[must_use]
     pub fn next_ms(&self) -> u64 {
         let alive = self.sessions.iter().filter(|(id, _)| self.is_registered_alive(**id));
-        let first_expiry = alive.map(|(_, heard)| heard.until_ms).min();
+        let first_expiry = alive.map(|(_, received)| received.until_ms).min();
         first_expiry.into_iter().chain(self.balance_at_ms).min().unwrap_or(u64::MAX)
     }
 
@@ -285,8 +285,8 @@ impl Controller {
         self.on_broker_with("", &self.state.set_on(RESOURCE_BROKER, ""))
     }
 
-    /// The settings in force if `set` is the dynamic configuration of this broker, or of all brokers
-    /// for an empty name. The values of a standalone broker apply to every topic.
+    /// The settings in force if `set` is the dynamic configuration of this broker, or of all
+    /// brokers for an empty name. The values of a standalone broker apply to every topic.
     pub(crate) fn on_broker_with(&self, name: &str, set: &SettingValues) -> SettingValues {
         let mut all = self.defaults.on_broker.clone();
         if !name.is_empty() {

@@ -40,7 +40,8 @@ impl Requester {
     }
 }
 
-/// The hashes of an entity's user and client id. A name can have 32 KiB, and a hash has a fixed size.
+/// The hashes of an entity's user and client id. A name can have 32 KiB, and a hash has a fixed
+/// size.
 type EntityKey = [Option<u64>; 2];
 
 struct Bucket {

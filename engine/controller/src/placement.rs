@@ -1,4 +1,5 @@
-//! Replica placement: spreads the replicas and preferred leaders of new partitions over brokers and racks.
+//! Replica placement: spreads the replicas and preferred leaders of new partitions over brokers and
+//! racks.
 
 use crate::controller::Controller;
 use metadata::changes::Refusal;

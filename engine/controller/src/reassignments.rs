@@ -122,8 +122,8 @@ impl Controller {
         let mut topics = Vec::new();
         for topic in self.state.topics.values() {
             let moving = topic.partitions.values().filter(|one| is_reassigning(one));
-            let asked = moving.filter(|one| is_asked(&topic.name, one.partition_id));
-            let partitions: Vec<_> = asked
+            let requested = moving.filter(|one| is_asked(&topic.name, one.partition_id));
+            let partitions: Vec<_> = requested
                 .map(|one| OngoingPartitionReassignment {
                     partition_index: one.partition_id,
                     replicas: one.replicas.clone(),

@@ -110,8 +110,9 @@ impl Controller {
         if request.cluster_id != cluster_id {
             return Err(ErrorCode::InconsistentClusterId);
         }
-        let heard = self.sessions.get(&request.broker_id);
-        let is_heard = heard.is_some_and(|heard| self.now_ms < heard.presumed_alive_until_ms);
+        let received = self.sessions.get(&request.broker_id);
+        let is_heard =
+            received.is_some_and(|received| self.now_ms < received.presumed_alive_until_ms);
         // The broker shares its process with the only controller, so its previous incarnation has
         // exited.
         let is_only_controller = self.state.controllers.keys().eq([&request.broker_id]);

@@ -42,7 +42,8 @@ pub trait ControllerRequest: Message + Send + 'static {
         *response = self.rejected(error, Some(message));
     }
 
-    /// Removes the entries that are not authorized. `None` means that the request is authorized as a whole.
+    /// Removes the entries that are not authorized. `None` means that the request is authorized as
+    /// a whole.
     fn withhold(&mut self, _: &Permits<'_>) -> Option<Withheld<Self::Response>> {
         None
     }

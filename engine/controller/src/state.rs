@@ -249,7 +249,8 @@ impl State {
     }
 }
 
-/// Kafka's metric names do not distinguish '.' from '_', so two topics must not differ only in those.
+/// Kafka's metric names do not distinguish '.' from '_', so two topics must not differ only in
+/// those.
 fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

@@ -72,10 +72,10 @@ impl Cluster {
     }
 
     fn start(&mut self, id: i32, start: u8, previous: i64) {
-        let answer = self.0.register(&registration(id, start, previous), CLUSTER);
-        assert_eq!(answer.error_code, 0);
-        let answer = self.heartbeat(id, |_| {});
-        assert!(!answer.is_fenced && answer.is_caught_up);
+        let response = self.0.register(&registration(id, start, previous), CLUSTER);
+        assert_eq!(response.error_code, 0);
+        let response = self.heartbeat(id, |_| {});
+        assert!(!response.is_fenced && response.is_caught_up);
     }
 
     fn heartbeat(
@@ -137,9 +137,9 @@ impl Cluster {
         let topics =
             vec![AlterPartitionTopic { topic_id: one.topic_id, partitions: vec![partition] }];
         let (broker_id, broker_epoch) = (one.leader, self.epoch(one.leader));
-        let answer =
+        let response =
             self.0.alter_partitions(&AlterPartitionRequest { broker_id, broker_epoch, topics });
-        match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
+        match ErrorCode::from_code(response.topics[0].partitions[0].error_code) {
             ErrorCode::None => Ok(()),
             error => Err(error),
         }
@@ -157,13 +157,13 @@ impl Cluster {
         let replicas = to.map(<[i32]>::to_vec);
         let partitions = vec![ReassignablePartition { partition_index: 0, replicas }];
         let topics = vec![ReassignableTopic { name: "t".to_owned(), partitions }];
-        let asked = AlterPartitionReassignmentsRequest {
+        let request = AlterPartitionReassignmentsRequest {
             allow_replication_factor_change,
             topics,
             ..Default::default()
         };
         ErrorCode::from_code(
-            self.0.alter_reassignments(&asked).responses[0].partitions[0].error_code,
+            self.0.alter_reassignments(&request).responses[0].partitions[0].error_code,
         )
     }
 }
@@ -290,8 +290,8 @@ fn metadata_and_kraft_versions_cannot_be_downgraded() {
         let feature = feature.to_owned();
         let update =
             FeatureUpdate { feature, max_version_level, upgrade_type: 2, ..Default::default() };
-        let asked = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-        all.0.update_features(&asked, &[1]).error_message.unwrap_or_default()
+        let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+        all.0.update_features(&request, &[1]).error_message.unwrap_or_default()
     };
     assert_eq!((set("kraft.version", 1), set("group.version", 0)), Default::default());
     assert!(set("kraft.version", 0).contains("cannot be downgraded"));
@@ -304,15 +304,15 @@ fn restart_ends_leadership_and_invalid_registrations_are_rejected() {
     let before = all.partition().leader_epoch;
     // The broker lost power and returns before its session expires.
     all.0.now_ms += SESSION_MS / 2;
-    let answer = all.0.register(&registration(1, 2, -1), CLUSTER);
-    assert_eq!(answer.error_code, 0);
+    let response = all.0.register(&registration(1, 2, -1), CLUSTER);
+    assert_eq!(response.error_code, 0);
     assert_eq!(all.leadership(), (2, vec![2, 3], vec![]));
     assert_eq!(all.partition().leader_epoch, before + 1);
     // Another process with the same id has different directories.
     let mut other = registration(2, 9, -1);
     other.log_dirs = vec![directory(77)];
-    let answer = all.0.register(&other, CLUSTER);
-    assert_eq!(answer.error_code, ErrorCode::DuplicateBrokerRegistration.code());
+    let response = all.0.register(&other, CLUSTER);
+    assert_eq!(response.error_code, ErrorCode::DuplicateBrokerRegistration.code());
     let stranger = all.0.register(&registration(4, 1, -1), "another");
     assert_eq!(stranger.error_code, ErrorCode::InconsistentClusterId.code());
     let mut old = registration(4, 1, -1);
@@ -330,7 +330,7 @@ fn alter_partition_rejects_wrong_epochs_and_ineligible_replicas() {
     all.time_out(&[3]);
     assert_eq!(all.propose(&[1, 2, 3]), Err(ErrorCode::IneligibleReplica));
     let known = all.partition().clone();
-    let answer = |edit: &dyn Fn(&mut AlterPartitionData)| {
+    let respond = |edit: &dyn Fn(&mut AlterPartitionData)| {
         let mut partition = AlterPartitionData {
             leader_epoch: known.leader_epoch,
             partition_epoch: known.partition_epoch,
@@ -342,13 +342,13 @@ fn alter_partition_rejects_wrong_epochs_and_ineligible_replicas() {
     };
     let mut error = |topic| {
         let broker_epoch = all.epoch(1);
-        let asked = AlterPartitionRequest { broker_id: 1, broker_epoch, topics: vec![topic] };
-        ErrorCode::from_code(all.0.alter_partitions(&asked).topics[0].partitions[0].error_code)
+        let request = AlterPartitionRequest { broker_id: 1, broker_epoch, topics: vec![topic] };
+        ErrorCode::from_code(all.0.alter_partitions(&request).topics[0].partitions[0].error_code)
     };
-    assert_eq!(error(answer(&|one| one.leader_epoch -= 1)), ErrorCode::FencedLeaderEpoch);
-    assert_eq!(error(answer(&|one| one.leader_epoch += 1)), ErrorCode::NotController);
-    assert_eq!(error(answer(&|one| one.partition_epoch -= 1)), ErrorCode::InvalidUpdateVersion);
-    assert_eq!(error(answer(&|_| {})), ErrorCode::None);
+    assert_eq!(error(respond(&|one| one.leader_epoch -= 1)), ErrorCode::FencedLeaderEpoch);
+    assert_eq!(error(respond(&|one| one.leader_epoch += 1)), ErrorCode::NotController);
+    assert_eq!(error(respond(&|one| one.partition_epoch -= 1)), ErrorCode::InvalidUpdateVersion);
+    assert_eq!(error(respond(&|_| {})), ErrorCode::None);
     let stale = AlterPartitionRequest { broker_id: 1, broker_epoch: 99, ..Default::default() };
     assert_eq!(all.0.alter_partitions(&stale).error_code, ErrorCode::StaleBrokerEpoch.code());
 }
@@ -404,16 +404,16 @@ fn retargeted_reassignment_keeps_the_only_in_sync_replica() {
 #[test]
 fn controlled_shutdown_waits_until_other_brokers_apply_the_changes() {
     let mut all = Cluster::new(3);
-    let answer = all.heartbeat(1, |asked| asked.want_shut_down = true);
-    assert!(!answer.should_shut_down);
+    let response = all.heartbeat(1, |requested| requested.want_shut_down = true);
+    assert!(!response.should_shut_down);
     assert_eq!(all.leadership(), (2, vec![2, 3], vec![]));
     all.heartbeat(2, |_| {});
     assert!(
-        !all.heartbeat(1, |asked| asked.want_shut_down = true).should_shut_down,
+        !all.heartbeat(1, |requested| requested.want_shut_down = true).should_shut_down,
         "broker 3 has not applied the changes"
     );
     all.heartbeat(3, |_| {});
-    assert!(all.heartbeat(1, |asked| asked.want_shut_down = true).should_shut_down);
+    assert!(all.heartbeat(1, |requested| requested.want_shut_down = true).should_shut_down);
     // The broker may register again immediately, even as a new incarnation.
     let epoch = all.epoch(1);
     all.start(1, 2, epoch);
@@ -428,15 +428,15 @@ fn controlled_shutdown_waits_until_other_brokers_apply_the_changes() {
 fn replicas_are_spread_over_brokers_and_racks() {
     let mut all = Cluster::new(3);
     for id in 4..=6 {
-        let mut asked = registration(id, 1, -1);
-        asked.rack = Some("b".to_owned());
-        assert_eq!(all.0.register(&asked, CLUSTER).error_code, 0);
+        let mut request = registration(id, 1, -1);
+        request.rack = Some("b".to_owned());
+        assert_eq!(all.0.register(&request, CLUSTER).error_code, 0);
         all.heartbeat(id, |_| {});
     }
     for id in 1..=3 {
-        let mut asked = registration(id, 1, -1);
-        asked.rack = Some("a".to_owned());
-        assert_eq!(all.0.register(&asked, CLUSTER).error_code, 0);
+        let mut request = registration(id, 1, -1);
+        request.rack = Some("a".to_owned());
+        assert_eq!(all.0.register(&request, CLUSTER).error_code, 0);
     }
     let name = "spread".to_owned();
     let (num_partitions, replication_factor) = (Some(60), Some(2));
@@ -483,8 +483,8 @@ fn an_unregistered_broker_is_not_eligible() {
 impl Cluster {
     fn start_with_another_directory(&mut self, id: i32, previous: i64) {
         let log_dirs = vec![directory(77)];
-        let asked = BrokerRegistrationRequest { log_dirs, ..registration(id, 2, previous) };
-        assert_eq!(self.0.register(&asked, CLUSTER).error_code, 0);
+        let request = BrokerRegistrationRequest { log_dirs, ..registration(id, 2, previous) };
+        assert_eq!(self.0.register(&request, CLUSTER).error_code, 0);
         self.heartbeat(id, |_| {});
     }
 }
@@ -595,10 +595,10 @@ fn feature_upgrade_requires_support_from_every_voter() {
         max_version_level: 2,
         ..Default::default()
     };
-    let asked = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
-    let why = all.0.update_features(&asked, &[1, 7]).error_message.unwrap();
+    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    let why = all.0.update_features(&request, &[1, 7]).error_message.unwrap();
     assert!(why.starts_with("controller 7 does not support"), "{why}");
-    assert_eq!(all.0.update_features(&asked, &[1]).error_code, 0);
+    assert_eq!(all.0.update_features(&request, &[1]).error_code, 0);
 }
 
 #[test]

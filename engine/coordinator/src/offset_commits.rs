@@ -192,7 +192,7 @@ impl GroupCoordinator {
             }
         };
         match topics {
-            Some(asked) => asked
+            Some(requested) => requested
                 .iter()
                 .map(|topic| {
                     let known = offsets.and_then(|offsets| offsets.get(&topic.name));
@@ -245,8 +245,8 @@ impl GroupCoordinator {
         for topic in &request.topics {
             let subscribed = !group.is_empty() && group.is_subscribed(&topic.name, &self.patterns);
             let mut partitions = Vec::new();
-            for asked in &topic.partitions {
-                let index = asked.partition_index;
+            for requested in &topic.partitions {
+                let index = requested.partition_index;
                 let error = if !partition_exists(&topic.name, index) {
                     ErrorCode::UnknownTopicOrPartition
                 } else if subscribed {
@@ -267,12 +267,13 @@ impl GroupCoordinator {
             }
             topics.push(OffsetDeleteTopicResponse { name: topic.name.clone(), partitions });
         }
-        // As in Kafka, a group without offsets remains until the next expiration check, so DeleteGroups still finds it.
+        // As in Kafka, a group without offsets remains until the next expiration check, so
+        // DeleteGroups still finds it.
         OffsetDeleteResponse { topics, ..Default::default() }
     }
 
-    /// Compares every group with the topics. It deletes the offsets of deleted topics, and starts a new
-    /// assignment where a subscribed topic was created, was deleted or has grown.
+    /// Compares every group with the topics. It deletes the offsets of deleted topics, and starts a
+    /// new assignment where a subscribed topic was created, was deleted or has grown.
     pub fn on_topics(&mut self, topics: &dyn Topics) {
         self.follow_topics(None, topics);
         self.update_share_groups_for_topics(topics);

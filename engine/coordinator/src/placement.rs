@@ -5,14 +5,16 @@ fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
-/// The partition that Apache Kafka assigns to `name`: the absolute value of its hash, modulo the partition count.
+/// The partition that Apache Kafka assigns to `name`: the absolute value of its hash, modulo the
+/// partition count.
 #[must_use]
 pub fn partition_of_name(name: &str, partitions: i32) -> i32 {
     java_hash(name).checked_abs().unwrap_or(0) % partitions
 }
 
-/// The partition in which a data directory older than format 6 may hold `name`, if that is not Kafka's partition.
-/// Those formats could clear the sign bit of the hash instead of negating it, which moves about half of all names.
+/// The partition in which a data directory older than format 6 may hold `name`, if that is not
+/// Kafka's partition. Those formats could clear the sign bit of the hash instead of negating it,
+/// which moves about half of all names.
 #[must_use]
 pub fn legacy_partition_of_name(name: &str, partitions: i32) -> Option<i32> {
     let legacy = (java_hash(name) & i32::MAX) % partitions;

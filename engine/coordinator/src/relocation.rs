@@ -1,8 +1,9 @@
-//! Plans the records that move a name from its legacy partition of an internal topic to Kafka's partition.
+//! Plans the records that move a name from its legacy partition of an internal topic to Kafka's
+//! partition.
 //!
-//! The caller makes a move's copies durable before it appends the move's tombstones. A move that a crash interrupts
-//! can therefore be planned again from what the logs hold: copies keep their timestamps, the target wins a tie, and a
-//! tombstone in the source is never copied.
+//! The caller makes a move's copies durable before it appends the move's tombstones. A move that a
+//! crash interrupts can therefore be planned again from what the logs hold: copies keep their
+//! timestamps, the target wins a tie, and a tombstone in the source is never copied.
 
 use crate::log_record::LogRecord;
 use crate::share::state_records::{self, ShareStateRecord};
@@ -15,7 +16,8 @@ use wire::primitives::Reader;
 
 /// A batch holds at most this many offset records.
 const OFFSETS_PER_BATCH: usize = 200;
-/// The key types whose tombstone deletes a consumer, share or streams group. Kafka expects them after the others.
+/// The key types whose tombstone deletes a consumer, share or streams group. Kafka expects them
+/// after the others.
 const GROUP_EPOCH_KEYS: [i16; 3] = [3, 11, 17];
 
 /// An internal topic whose records are placed by name.
@@ -46,7 +48,8 @@ impl StateTopic {
         reader.string(false).ok()?.map(str::to_owned)
     }
 
-    /// Offsets are merged key by key. All other records of a name describe one state and move together.
+    /// Offsets are merged key by key. All other records of a name describe one state and move
+    /// together.
     fn is_offset(self, key: &[u8]) -> bool {
         self == Self::Offsets && matches!(key_type(key), 0 | 1)
     }
@@ -100,7 +103,8 @@ impl NameRecords {
         self.pending.keys().map(|(id, _)| *id)
     }
 
-    /// Drops the pending offsets of a producer whose transaction no coordinator knows, since they can never commit.
+    /// Drops the pending offsets of a producer whose transaction no coordinator knows, since they
+    /// can never commit.
     pub fn abort_pending(&mut self, producer: ProducerId) {
         self.pending.retain(|(id, _), _| *id != producer);
     }
@@ -163,8 +167,9 @@ impl CollectedNames {
         self.names.into_iter().filter(move |(_, records)| is_live(records))
     }
 
-    /// In a partition of `__transaction_state`, adds `partition` to the unfinished transaction of `producer`, so that
-    /// the marker reaches offsets that move there. Returns `None` if this partition has no such transaction.
+    /// In a partition of `__transaction_state`, adds `partition` to the unfinished transaction of
+    /// `producer`, so that the marker reaches offsets that move there. Returns `None` if this
+    /// partition has no such transaction.
     pub fn add_to_transaction(
         &mut self,
         producer: ProducerId,
@@ -274,7 +279,8 @@ fn in_batches(records: &[TimedRecord]) -> Vec<PlannedBatch> {
     records.chunks(OFFSETS_PER_BATCH).map(batch).collect()
 }
 
-/// Tombstones in the order in which Kafka deletes a group: assignments, then members, then the group.
+/// Tombstones in the order in which Kafka deletes a group: assignments, then members, then the
+/// group.
 fn tombstones<'k>(keys: impl Iterator<Item = &'k Vec<u8>>, now_ms: i64) -> Vec<TimedRecord> {
     let mut keys: Vec<_> = keys.collect();
     keys.sort_by_key(|key| (GROUP_EPOCH_KEYS.contains(&key_type(key)), Reverse(key_type(key))));
@@ -350,7 +356,8 @@ mod tests {
         let group = plain(5, group_record("g", Some(vec![1])));
         let mut source = vec![group, offset(10, 0, 4), offset(10, 1, 5), offset(10, 2, 6), pending];
         source.extend((3..500).map(|partition| offset(10, partition, 1)));
-        // The target has a newer offset of partition 1, and the group has deleted its offset of partition 2 there.
+        // The target has a newer offset of partition 1, and the group has deleted its offset of
+        // partition 2 there.
         let target = vec![offset(20, 1, 50), plain(20, offset_record("g", "t", 2, None))];
         let batches = run(StateTopic::Offsets, &mut source.clone(), &mut target.clone(), 0);
         for steps in 0..=batches {

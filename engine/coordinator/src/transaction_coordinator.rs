@@ -859,8 +859,8 @@ mod tests {
             let mut harness = Harness::new();
             let first = harness.init(None).unwrap();
             harness.add(first).unwrap();
-            let asks = Some(first).filter(|_| !is_taken_over);
-            assert_eq!(harness.init(asks), Err(ErrorCode::ConcurrentTransactions));
+            let requests = Some(first).filter(|_| !is_taken_over);
+            assert_eq!(harness.init(requests), Err(ErrorCode::ConcurrentTransactions));
             assert!(!harness.complete().marker.commit);
             let expected =
                 if is_taken_over { Err(ErrorCode::ProducerFenced) } else { Ok(at(first, 1)) };

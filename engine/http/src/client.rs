@@ -121,10 +121,10 @@ impl Client {
         let body_bytes: usize = request.body.iter().map(|piece| piece.len()).sum();
         let head = SharedBytes::copy_of(self.head_of(request, body_bytes).as_bytes());
         let mut incoming = Incoming::new(Rc::clone(&connection.stream), Rc::clone(&self.pool));
-        let patience =
+        let timeout =
             self.stall_timeout + Duration::from_secs((body_bytes / STORED_BYTES_PER_S) as u64);
         let sending = send_all(&connection.stream, head, request.body);
-        let head = exchange(sending, incoming.response(), patience).await?;
+        let head = exchange(sending, incoming.response(), timeout).await?;
         if let Some(proxy) = self.forwarding_proxy().filter(|_| head.status == 407) {
             return Err(Error::Connect(self.endpoint.to_string(), refusal(proxy, head.status)));
         }
@@ -321,7 +321,7 @@ impl Response<'_> {
 async fn exchange(
     sending: impl Future<Output = Result<(), Error>>,
     receiving: impl Future<Output = Result<Head, Error>>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Head, Error> {
     enum First {
         Sent(Result<(), Error>),
@@ -332,7 +332,7 @@ async fn exchange(
     let first = race(sent, async { First::Response(receiving.as_mut().await) }).await;
     let rejection = match first {
         First::Sent(Ok(())) => {
-            return within(patience, receiving).await.unwrap_or(Err(Error::Stalled(patience)));
+            return within(timeout, receiving).await.unwrap_or(Err(Error::Stalled(timeout)));
         }
         First::Sent(Err(reason)) => {
             let head = within(EXPLANATION_TIMEOUT, receiving).await.and_then(Result::ok);

@@ -250,7 +250,8 @@ impl Incoming {
         }
     }
 
-    /// Whether the next `length` bytes of a body can be received directly into a chunk of that size.
+    /// Whether the next `length` bytes of a body can be received directly into a chunk of that
+    /// size.
     pub(crate) fn can_receive_whole(&self, framing: Framing, length: usize) -> bool {
         matches!(framing, Framing::Length(left) if left >= length as u64)
             && length > RECEIVE_CHUNK_BYTES

@@ -137,7 +137,8 @@ struct Connection {
     has_request: Cell<bool>,
 }
 
-/// Serves until the listener is shut down. `respond` also chooses the response to an invalid request.
+/// Serves until the listener is shut down. `respond` also chooses the response to an invalid
+/// request.
 pub async fn serve<F: Future<Output = Response> + 'static>(
     listener: &Listener,
     options: Options,

@@ -119,7 +119,8 @@ const BROKER_SETTINGS: &[TopicSetting] = &[
     },
 ];
 
-/// As `overridden_on_broker`, for a node that is only a controller. It applies only the topic defaults.
+/// As `overridden_on_broker`, for a node that is only a controller. It applies only the topic
+/// defaults.
 #[must_use]
 pub fn overridden_settings(configured: &SettingValues, in_force: &SettingValues) -> Vec<String> {
     let mut applied = in_force.clone();
@@ -127,7 +128,8 @@ pub fn overridden_settings(configured: &SettingValues, in_force: &SettingValues)
     overridden_on_broker(configured, &applied)
 }
 
-/// One warning for each setting from a file or flag that a different cluster-wide dynamic value overrides.
+/// One warning for each setting from a file or flag that a different cluster-wide dynamic value
+/// overrides.
 #[must_use]
 pub fn overridden_on_broker(configured: &SettingValues, in_force: &SettingValues) -> Vec<String> {
     let warning = |(name, value): (&String, &String)| {
@@ -339,15 +341,15 @@ pub fn apply(
                 Some(value) => value.clone(),
                 None => EffectiveConfig { on_topic: set, on_broker }.value_of(setting).value,
             };
-            let asked = change.value.clone().unwrap_or_default();
-            let asked: Vec<&str> = asked.split(',').map(str::trim).collect();
+            let requested = change.value.clone().unwrap_or_default();
+            let requested: Vec<&str> = requested.split(',').map(str::trim).collect();
             let mut words: Vec<&str> = before.split(',').map(str::trim).collect();
             // Use a set, because both lists may name thousands of replicas.
-            let named: BTreeSet<&str> = asked.iter().copied().collect();
+            let named: BTreeSet<&str> = requested.iter().copied().collect();
             // An appended element that the list already has keeps its position.
             words.retain(|word| !word.is_empty() && (operation == APPEND || !named.contains(word)));
             if operation == APPEND {
-                words.extend(asked);
+                words.extend(requested);
             }
             topic_settings::distinct(&words.join(",")).join(",")
         }

@@ -123,7 +123,7 @@ pub trait InParts {
     fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<Self::Answer>;
 
     /// Merges the errors for the removed entries into the response.
-    fn put_back(answer: &mut Self::Answer, withheld: Withheld<Self::Answer>);
+    fn put_back(response: &mut Self::Answer, withheld: Withheld<Self::Answer>);
 }
 
 fn why(error: ErrorCode) -> Option<String> {
@@ -171,15 +171,15 @@ impl InParts for CreateTopicsRequest {
         Withheld { refused, hidden_configs: unseen }
     }
 
-    fn put_back(answer: &mut CreateTopicsResponse, withheld: Withheld<CreateTopicsResponse>) {
-        for topic in &mut answer.topics {
+    fn put_back(response: &mut CreateTopicsResponse, withheld: Withheld<CreateTopicsResponse>) {
+        for topic in &mut response.topics {
             if topic.error_code == 0 && withheld.hidden_configs.contains(&topic.name) {
                 topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
                 (topic.num_partitions, topic.replication_factor) = (-1, -1);
                 topic.configs = Some(Vec::new());
             }
         }
-        answer.topics.extend(withheld.refused.topics);
+        response.topics.extend(withheld.refused.topics);
     }
 }
 
@@ -215,8 +215,8 @@ impl InParts for DeleteTopicsRequest {
         Withheld::new(DeleteTopicsResponse { responses, ..Default::default() })
     }
 
-    fn put_back(answer: &mut DeleteTopicsResponse, withheld: Withheld<DeleteTopicsResponse>) {
-        answer.responses.extend(withheld.refused.responses);
+    fn put_back(response: &mut DeleteTopicsResponse, withheld: Withheld<DeleteTopicsResponse>) {
+        response.responses.extend(withheld.refused.responses);
     }
 }
 
@@ -238,10 +238,10 @@ impl InParts for CreatePartitionsRequest {
     }
 
     fn put_back(
-        answer: &mut CreatePartitionsResponse,
+        response: &mut CreatePartitionsResponse,
         withheld: Withheld<CreatePartitionsResponse>,
     ) {
-        answer.results.extend(withheld.refused.results);
+        response.results.extend(withheld.refused.results);
     }
 }
 
@@ -303,19 +303,19 @@ mod tests {
             topic_exists: &is_there,
         };
         let new = |name: &str| CreatableTopic { name: name.to_owned(), ..Default::default() };
-        let mut asked =
+        let mut request =
             CreateTopicsRequest { topics: vec![new("mine"), new("theirs")], ..Default::default() };
-        let refused = asked.withhold(&permits);
-        assert_eq!((asked.topics.len(), refused.refused.topics[0].name.as_str()), (1, "theirs"));
+        let refused = request.withhold(&permits);
+        assert_eq!((request.topics.len(), refused.refused.topics[0].name.as_str()), (1, "theirs"));
         let states = (1..5).map(|id| DeleteTopicState { name: None, topic_id: TopicId([id; 16]) });
-        let mut asked = DeleteTopicsRequest {
+        let mut request = DeleteTopicsRequest {
             topic_names: ["theirs", "mine-2", "gone", "a", "a"].map(str::to_owned).into(),
             topics: states.collect(),
             ..Default::default()
         };
-        let refused = asked.withhold(&permits);
+        let refused = request.withhold(&permits);
         // Unknown and duplicate topics also stay in the request.
-        assert_eq!((asked.topic_names.len(), asked.topics.len()), (4, 2));
+        assert_eq!((request.topic_names.len(), request.topics.len()), (4, 2));
         let names: Vec<_> =
             refused.refused.responses.iter().map(|one| one.name.as_deref()).collect();
         assert_eq!(names, [Some("theirs"), Some("theirs"), None]);
@@ -325,9 +325,9 @@ mod tests {
             ..Default::default()
         };
         let resources = vec![of(2, "mine"), of(2, "theirs"), of(4, "1"), of(32, "mine")];
-        let mut asked = AlterConfigsRequest { resources, ..Default::default() };
-        let refused = asked.withhold(&permits);
+        let mut request = AlterConfigsRequest { resources, ..Default::default() };
+        let refused = request.withhold(&permits);
         let codes: Vec<i16> = refused.refused.responses.iter().map(|one| one.error_code).collect();
-        assert_eq!((asked.resources.len(), codes), (1, vec![29, 31, 30]));
+        assert_eq!((request.resources.len(), codes), (1, vec![29, 31, 30]));
     }
 }

@@ -22,8 +22,8 @@ pub struct Edits {
 }
 
 impl MetadataImage {
-    /// The image of a standalone broker's catalog. `configured` are the broker's own settings. It shares
-    /// the unchanged topics with `before`.
+    /// The image of a standalone broker's catalog. `configured` are the broker's own settings. It
+    /// shares the unchanged topics with `before`.
     pub fn new(
         topics: &[Topic],
         groups: &BTreeMap<String, SettingValues>,
@@ -106,8 +106,8 @@ impl MetadataImage {
         Arc::new(image)
     }
 
-    /// The image of a cluster's metadata up to an offset, as the broker `me` sees it. It also returns a
-    /// message for each changed setting that is not applied as given.
+    /// The image of a cluster's metadata up to an offset, as the broker `me` sees it. It also
+    /// returns a message for each changed setting that is not applied as given.
     pub async fn following(
         &self,
         cluster: &Cluster,

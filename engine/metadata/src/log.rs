@@ -193,11 +193,11 @@ fn apply(cluster: &mut Cluster, bytes: &[u8]) -> Result<bool, String> {
     };
     let mut changed = false;
     for (key, value) in if batch.is_control() { records(batch)? } else { Vec::new() } {
-        let told = KRaftVersion::read_from(&key, &value);
-        if let Some(told) =
-            told.map_err(|error| format!("the {KRAFT_VERSION} record cannot be read: {error}"))?
+        let reported = KRaftVersion::read_from(&key, &value);
+        if let Some(reported) = reported
+            .map_err(|error| format!("the {KRAFT_VERSION} record cannot be read: {error}"))?
         {
-            cluster.features.insert(KRAFT_VERSION.to_owned(), told.k_raft_version);
+            cluster.features.insert(KRAFT_VERSION.to_owned(), reported.k_raft_version);
             changed = true;
         }
     }

@@ -55,7 +55,8 @@ impl QuotaKind {
     }
 }
 
-/// The quota that applies to a client. Clients share it if they agree in the parts that are flagged.
+/// The quota that applies to a client. Clients share it if they agree in the parts that are
+/// flagged.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ClientQuota {
     /// The value, which is positive.

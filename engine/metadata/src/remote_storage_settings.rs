@@ -46,7 +46,8 @@ pub fn check_change(
              {SYSTEM_ENABLE}=true on nodes that are only controllers"
         )),
         (false, true) => check_limits(after),
-        // A contradiction that a broker default caused must not block other changes, such as throttles.
+        // A contradiction that a broker default caused must not block other changes, such as
+        // throttles.
         (true, true) if check_limits(before) == check_limits(after) => Ok(()),
         (true, true) => check_limits(after),
     }

@@ -198,15 +198,15 @@ pub fn alter_users(
     let mut users = known.users.size() - altered.iter().filter(removes_user).count();
     for one in &request.upsertions {
         let is_new = !known.users.contains_key(&one.name);
-        let made = match users >= EACH_MAX && is_new {
+        let created = match users >= EACH_MAX && is_new {
             true => {
                 let why = format!("the cluster has reached the limit of {EACH_MAX} users");
                 Err((ErrorCode::PolicyViolation, why))
             }
             false => upsert(one),
         };
-        users += usize::from(is_new && made.is_ok() && !twice.contains(&one.name));
-        altered.insert(&one.name, made);
+        users += usize::from(is_new && created.is_ok() && !twice.contains(&one.name));
+        altered.insert(&one.name, created);
     }
     let (mut records, mut results) = (Vec::new(), Vec::new());
     for (user, result) in altered {
@@ -272,25 +272,25 @@ pub fn describe_users(
         of.iter().map(info).collect::<Vec<_>>()
     };
     let result = |user: &str| {
-        let told = ScramUserResult { user: user.to_owned(), ..Default::default() };
+        let reported = ScramUserResult { user: user.to_owned(), ..Default::default() };
         let refused = |error: ErrorCode, why: &str| ScramUserResult {
             error_code: error.code(),
             error_message: Some(format!("{why}: {user}")),
-            ..told.clone()
+            ..reported.clone()
         };
         match known.users.get(user) {
             _ if twice.contains(user) => {
                 refused(ErrorCode::DuplicateResource, "the request names this user twice")
             }
-            Some(of) => ScramUserResult { credential_infos: infos(of), ..told },
+            Some(of) => ScramUserResult { credential_infos: infos(of), ..reported },
             None => refused(ErrorCode::ResourceNotFound, "the user does not exist"),
         }
     };
     let results = match named.is_empty() {
         true => known.users.keys().map(|user| result(user)).collect(),
         false => {
-            let mut told = BTreeSet::new();
-            named.into_iter().filter(|name| told.insert(*name)).map(result).collect()
+            let mut reported = BTreeSet::new();
+            named.into_iter().filter(|name| reported.insert(*name)).map(result).collect()
         }
     };
     DescribeUserScramCredentialsResponse { results, ..Default::default() }
@@ -333,12 +333,12 @@ mod tests {
             ..Default::default()
         };
         let creations = vec![new("t", 3), new("t", 3), new("t", 1), new("u", 4)];
-        let asked = CreateAclsRequest { creations };
-        let (records, answer) = create_acls(&known, &asked, &mut fresh);
-        let codes: Vec<i16> = answer.results.iter().map(|result| result.error_code).collect();
+        let request = CreateAclsRequest { creations };
+        let (records, response) = create_acls(&known, &request, &mut fresh);
+        let codes: Vec<i16> = response.results.iter().map(|result| result.error_code).collect();
         assert_eq!((records.len(), codes), (2, vec![0, 0, 42, 0]));
         apply(&mut known, &records);
-        assert_eq!(create_acls(&known, &asked, &mut fresh).0, []);
+        assert_eq!(create_acls(&known, &request, &mut fresh).0, []);
         assert_eq!(again(&known), known);
         let any = DescribeAclsRequest {
             resource_type_filter: 1,
@@ -359,9 +359,9 @@ mod tests {
             ..Default::default()
         };
         let filters = vec![filter.clone(), filter, DeleteAclsFilter::default()];
-        let (records, answer) = delete_acls(&known, &DeleteAclsRequest { filters });
+        let (records, response) = delete_acls(&known, &DeleteAclsRequest { filters });
         let matching: Vec<_> =
-            answer.filter_results.iter().map(|one| one.matching_acls.len()).collect();
+            response.filter_results.iter().map(|one| one.matching_acls.len()).collect();
         assert_eq!((records.len(), matching), (1, vec![1, 1, 0]));
         apply(&mut known, &records);
         assert_eq!(known.acls.len(), 1);
@@ -379,14 +379,14 @@ mod tests {
         };
         let gone = |name: &str| ScramDeletion { name: name.to_owned(), mechanism: 1 };
         let mut alter = |deletions, upsertions| {
-            let asked = AlterUserScramCredentialsRequest { deletions, upsertions };
-            let (records, answer) = alter_users(&known, &asked);
+            let request = AlterUserScramCredentialsRequest { deletions, upsertions };
+            let (records, response) = alter_users(&known, &request);
             apply(&mut known, &records);
             assert_eq!(again(&known), known);
-            let told = answer.results.into_iter().map(|one| (one.user, one.error_code));
+            let reported = response.results.into_iter().map(|one| (one.user, one.error_code));
             let all = DescribeUserScramCredentialsRequest::default();
             let all = describe_users(&known, &all).results;
-            (told.collect::<Vec<_>>(), all.into_iter().map(|one| one.user).collect::<Vec<_>>())
+            (reported.collect::<Vec<_>>(), all.into_iter().map(|one| one.user).collect::<Vec<_>>())
         };
         let upsertions = vec![
             new("a", 1, 4096),
@@ -398,7 +398,7 @@ mod tests {
             new("twice", 1, 4096),
             new("twice", 2, 4096),
         ];
-        let (told, all) = alter(vec![gone("none")], upsertions);
+        let (reported, all) = alter(vec![gone("none")], upsertions);
         let expected = [
             ("", 93),
             ("a", 0),
@@ -409,13 +409,13 @@ mod tests {
             ("odd", 33),
             ("twice", 92),
         ];
-        assert_eq!(told, expected.map(|(user, code)| (user.to_owned(), code)));
+        assert_eq!(reported, expected.map(|(user, code)| (user.to_owned(), code)));
         assert_eq!(all, ["a", "b"]);
-        let (told, all) = alter(vec![gone("a"), gone("b")], vec![new("b", 1, 4096)]);
-        assert_eq!((told[0].1, told[1].1, all), (0, 92, vec!["b".to_owned()]));
+        let (reported, all) = alter(vec![gone("a"), gone("b")], vec![new("b", 1, 4096)]);
+        assert_eq!((reported[0].1, reported[1].1, all), (0, 92, vec!["b".to_owned()]));
         let named = ["b", "c", "b"].map(|name| ScramUser { name: name.to_owned() });
-        let asked = DescribeUserScramCredentialsRequest { users: Some(named.into()) };
-        let told = describe_users(&known, &asked).results;
-        assert_eq!(told.iter().map(|one| one.error_code).collect::<Vec<_>>(), [92, 91]);
+        let request = DescribeUserScramCredentialsRequest { users: Some(named.into()) };
+        let reported = describe_users(&known, &request).results;
+        assert_eq!(reported.iter().map(|one| one.error_code).collect::<Vec<_>>(), [92, 91]);
     }
 }

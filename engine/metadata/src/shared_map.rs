@@ -1,7 +1,8 @@
 //! An ordered map whose clones share their entries, and that can list how two versions differ.
 //!
-//! Each version has a persistent list of the keys that were changed. If one version's list ends with the
-//! other's, only the keys before that can differ. Otherwise the two maps are compared in full.
+//! Each version has a persistent list of the keys that were changed. If one version's list ends
+//! with the other's, only the keys before that can differ. Otherwise the two maps are compared in
+//! full.
 
 use rpds::{ListSync, RedBlackTreeMapSync};
 use std::borrow::Borrow;

@@ -310,16 +310,20 @@ mod tests {
         let text: Vec<u8> = (0..800_000u32).flat_map(|i| (i / 7).to_le_bytes()).collect();
         for codec in &Compression::ALL[1..] {
             let (mut packed, mut sliced, mut out) = (Vec::new(), Vec::new(), b"kept".to_vec());
-            let mut rests = 0;
+            let mut backoffs = 0;
             codec.compress(&text, &mut packed);
-            at_once(codec.compress_yielding(&text, &mut sliced, &mut async || rests += 1));
+            at_once(codec.compress_yielding(&text, &mut sliced, &mut async || backoffs += 1));
             assert_eq!(packed, sliced, "{}", codec.name());
-            assert!(rests >= text.len() / XERIAL_BLOCK_BYTES, "{}: {rests}", codec.name());
-            rests = 0;
-            let mut rest = async || rests += 1;
+            assert!(backoffs >= text.len() / XERIAL_BLOCK_BYTES, "{}: {backoffs}", codec.name());
+            backoffs = 0;
+            let mut rest = async || backoffs += 1;
             at_once(codec.decompress_yielding(&packed, &mut out, &mut rest)).unwrap();
             assert_eq!(&out[4..], text);
-            assert!(rests >= text.len() / DECOMPRESS_CHUNK_BYTES, "{}: {rests}", codec.name());
+            assert!(
+                backoffs >= text.len() / DECOMPRESS_CHUNK_BYTES,
+                "{}: {backoffs}",
+                codec.name()
+            );
         }
     }
 

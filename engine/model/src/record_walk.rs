@@ -343,12 +343,12 @@ mod tests {
             let tail = if n == 70_000 { &headers[..] } else { PLAIN };
             record(&mut body, n % 7, n, (n % 2 > 0).then_some(b"k"), tail);
         }
-        let mut rests = 0;
-        let found = at_once(walk_records_yielding(&body, 100_000, 5, &mut async || rests += 1));
+        let mut backoffs = 0;
+        let found = at_once(walk_records_yielding(&body, 100_000, 5, &mut async || backoffs += 1));
         assert_eq!(found, walk_records(&body, 100_000, 5));
         let expected = RecordsFound { min_timestamp: 5, max_timestamp: 11, without_key: 50_000 };
         assert_eq!(found, Ok(expected));
-        assert!(rests >= 150_000 / ITEMS_PER_YIELD - 2, "{rests}");
+        assert!(backoffs >= 150_000 / ITEMS_PER_YIELD - 2, "{backoffs}");
         for count in [0, -1, i32::MIN] {
             assert!(walk_records(&body, count, 5).is_err());
         }

@@ -110,7 +110,8 @@ impl Renewal {
             self.start();
         }
         self.ended.until(|| (!self.is_running.get()).then_some(())).await;
-        // A key that the service has just issued is used even if it seems expired. The store decides.
+        // A key that the service has just issued is used even if it seems expired. The store
+        // decides.
         match (&*self.failure.borrow(), &*self.current.borrow()) {
             (Some((kind, reason)), _) => Err(Failure {
                 is_transient: *kind == ErrorKind::Unavailable,

@@ -36,8 +36,9 @@ impl Bucket {
         Rc::new(Self { backend, store, anchor: OnceCell::new() })
     }
 
-    /// Names an object without which the location is not the store, as after an unmount. While it is
-    /// missing, `get` fails instead of returning `None`, and a directory is neither changed nor listed.
+    /// Names an object without which the location is not the store, as after an unmount. While it
+    /// is missing, `get` fails instead of returning `None`, and a directory is neither changed nor
+    /// listed.
     pub fn set_anchor(&self, key: String) {
         self.anchor.get_or_init(|| key);
     }

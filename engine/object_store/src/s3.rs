@@ -156,7 +156,8 @@ impl S3 {
         Ok(version)
     }
 
-    /// Uploads to `key` with a wrong and a correct CRC-32C, and remembers if only the latter succeeds.
+    /// Uploads to `key` with a wrong and a correct CRC-32C, and remembers if only the latter
+    /// succeeds.
     pub(crate) async fn probe_crc32c(&self, key: &str) {
         let body = [SharedBytes::copy_of(b"checksum")];
         let call = |summed: &[u8]| Call {
@@ -172,7 +173,8 @@ impl S3 {
         }
     }
 
-    /// `directory` is empty or ends with a slash. Keys that this crate cannot have written are skipped.
+    /// `directory` is empty or ends with a slash. Keys that this crate cannot have written are
+    /// skipped.
     pub(crate) async fn list(&self, directory: &str) -> Result<Vec<Listed>, Failure> {
         let own = |listed: Listed| {
             let key = listed.key.strip_prefix(&self.config.prefix)?;

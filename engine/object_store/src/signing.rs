@@ -97,7 +97,8 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 mod tests {
     use super::*;
 
-    /// Signs an example of "Signature Calculations for the Authorization Header" in the S3 API reference.
+    /// Signs an example of "Signature Calculations for the Authorization Header" in the S3 API
+    /// reference.
     fn signature(line: [&str; 3], extra: &[(&'static str, &str)], body: &[u8]) -> String {
         let key = AccessKey {
             id: "AKIAIOSFODNN7EXAMPLE".to_owned(),

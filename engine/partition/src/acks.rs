@@ -120,7 +120,7 @@ impl AckRequirement {
             Durability::Disk => Level::Durable,
             Durability::Acks | Durability::Memory | Durability::Os => Level::Written,
         };
-        let answer = match acks {
+        let response = match acks {
             Acks::None => AckPoint::AtOnce,
             // With followers, `acks=all` waits for the ISR even if the topic's durability is
             // `Memory`.
@@ -128,7 +128,7 @@ impl AckRequirement {
             _ if durability == Durability::Memory => AckPoint::AtOnce,
             _ => AckPoint::WhenReached,
         };
-        Ok(Self { level, ack_point: answer })
+        Ok(Self { level, ack_point: response })
     }
 }
 
@@ -172,8 +172,8 @@ mod tests {
             (1, Durability::Disk, Durable, WhenReached),
             (-1, Durability::Disk, Durable, WhenReached),
         ];
-        for (code, durability, level, answer) in cases {
-            assert_eq!(of(code, durability), (level, answer), "acks={code}, {durability:?}");
+        for (code, durability, level, response) in cases {
+            assert_eq!(of(code, durability), (level, response), "acks={code}, {durability:?}");
         }
         assert!([-2, 2, i16::MAX].iter().all(|code| Acks::from_code(*code).is_none()));
     }

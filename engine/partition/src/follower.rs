@@ -59,7 +59,7 @@ pub enum Correction {
     /// the only remaining data.
     Keep(Offset),
     /// Delete the log and its producer state, and replicate from scratch.
-    BeginAnew,
+    Recreate,
     /// Change nothing, and fetch again after a backoff.
     Rest,
 }
@@ -94,7 +94,7 @@ pub enum SkipAhead {
     AfterDeleting,
     /// The replica starts from scratch, because the missed records may have changed its producers
     /// and transactions.
-    BeginAnew,
+    Recreate,
 }
 
 /// The replication state of the partitions that are fetched from one leader. A replica keeps no
@@ -268,7 +268,7 @@ impl Follower {
         } else if end < at.start || at.start == at.end && at.latest_epoch > Some(epoch) {
             // After an unclean election, the leader's log ends before this log starts, or the
             // leader never had the epoch that this empty log retains.
-            Correction::BeginAnew
+            Correction::Recreate
         } else {
             Correction::Rest
         }
@@ -303,7 +303,7 @@ impl Follower {
                 self.backoff_until_ms.remove(&id);
             }
             Correction::Keep(_) => _ = self.backoff_until_ms.insert(id, now_ms + KEEP_BACKOFF_MS),
-            Correction::Cut(_) | Correction::BeginAnew | Correction::Rest => {}
+            Correction::Cut(_) | Correction::Recreate | Correction::Rest => {}
         }
     }
 
@@ -353,8 +353,8 @@ impl Follower {
     /// divergence later. Such a leader rejects the next fetch. A leader that responds again has a
     /// log that is ahead of the metadata, as after `recover-quorum`, so its batch is accepted.
     fn rejects_newer_epoch(&mut self, at: Position, batch: LeaderEpoch) -> bool {
-        let asked = at.leader_epoch.filter(|asked| batch > *asked);
-        asked.is_some_and(|asked| self.retried_epochs.insert((at.id, asked)))
+        let requested = at.leader_epoch.filter(|requested| batch > *requested);
+        requested.is_some_and(|requested| self.retried_epochs.insert((at.id, requested)))
     }
 
     /// Records whether the replica is still below the high watermark after it appended a whole
@@ -375,7 +375,7 @@ impl Follower {
         start.filter(|start| at.end < *start).map(|_| match self.mode {
             _ if at.end == Offset::ZERO => SkipAhead::AtOnce,
             FetchMode::Client => SkipAhead::AfterDeleting,
-            FetchMode::Replica => SkipAhead::BeginAnew,
+            FetchMode::Replica => SkipAhead::Recreate,
         })
     }
 
@@ -394,7 +394,7 @@ impl Follower {
             (Some(end), FetchMode::Client) => self.truncate_or_keep(at, end),
             // The leader detects a replica's divergence by its last epoch, but a replica without
             // records has none.
-            (Some(_), FetchMode::Replica) if at.latest_epoch.is_none() => Correction::BeginAnew,
+            (Some(_), FetchMode::Replica) if at.latest_epoch.is_none() => Correction::Recreate,
             _ => Correction::Rest,
         }
     }

@@ -212,8 +212,8 @@ impl InSyncReplicas {
         assert!(!self.others.contains_key(&self.me), "the leader is not its own follower");
     }
 
-    /// Replaces the ISR. The position of a removed follower is unknown until it fetches again, because its disk or its
-    /// broker may have failed.
+    /// Replaces the ISR. The position of a removed follower is unknown until it fetches again,
+    /// because its disk or its broker may have failed.
     fn set_in_sync(&mut self, in_sync: Vec<BrokerId>) {
         let before = std::mem::replace(&mut self.in_sync, in_sync);
         for gone in before.iter().filter(|id| !self.in_sync.contains(id)) {
@@ -343,7 +343,8 @@ impl InSyncReplicas {
         let (mut is_waiting, mut has_slow) = (false, false);
         for (id, follower) in &mut self.others {
             let is_in_sync = self.in_sync.contains(id);
-            // The high watermark also waits for a follower outside the ISR that has recently caught up.
+            // The high watermark also waits for a follower outside the ISR that has recently caught
+            // up.
             let is_awaited = is_in_sync || follower.caught_up_ms.is_some();
             if follower.end.unwrap_or(self.epoch_start_offset) < mark && is_awaited {
                 match looks + 1 < CHECKS_UNTIL_SLOW {
@@ -368,10 +369,10 @@ impl InSyncReplicas {
     /// Tracks whether the local disk lags and whether the followers keep up. Call it together with
     /// `check_slow_followers`.
     pub fn check_local_disk(&mut self, own: &Leader) {
-        let (owed, looks) = self.disk_target;
+        let (pending, looks) = self.disk_target;
         // Cap the target at the log end offset, because a full disk may have dropped appends.
-        self.disk_target = match own.reached() < owed.min(own.log_end()) {
-            true => (owed, looks.saturating_add(1)),
+        self.disk_target = match own.reached() < pending.min(own.log_end()) {
+            true => (pending, looks.saturating_add(1)),
             false => (own.log_end(), 0),
         };
         // Once the disk catches up, metadata is applied again and identifies the leader.
@@ -394,12 +395,11 @@ impl InSyncReplicas {
     #[must_use]
     pub fn should_resign(&self, own: &Leader) -> bool {
         let Some(others_have) = self.least_in_sync() else { return false };
-        let (owed, looks) = self.disk_target;
+        let (pending, looks) = self.disk_target;
         // If the disk writes nothing, the followers cannot get ahead of it, so wait longer before
         // resigning.
-        let patience =
-            if others_have > own.reached() { CHECKS_UNTIL_SLOW } else { CHECKS_KEPT_OUT };
-        let is_slow = own.reached() < owed.min(own.log_end()) && looks >= patience;
+        let timeout = if others_have > own.reached() { CHECKS_UNTIL_SLOW } else { CHECKS_KEPT_OUT };
+        let is_slow = own.reached() < pending.min(own.log_end()) && looks >= timeout;
         let are_enough = self.in_sync.len() > self.followers_needed() + 1;
         // Every ISR follower must be fit to lead, because the controller chooses the successor.
         let mut others = self.in_sync.iter().filter_map(|id| self.others.get(id));
@@ -629,14 +629,14 @@ mod tests {
         let readable = |from| replicas.readable(Offset(from)).collect::<Vec<_>>();
         assert_eq!(readable(110), [(BrokerId(2), Offset(110))], "broker 3 is not in sync");
         assert_eq!(readable(111), [], "broker 2 has not reached the offset");
-        let mut tell = |to, high_watermark| {
+        let mut report = |to, high_watermark| {
             replicas.advertise_high_watermark(BrokerId(to), Offset(high_watermark))
         };
         assert!(
-            tell(2, 110) && !tell(2, 110) && tell(3, 110) && tell(2, 111),
+            report(2, 110) && !report(2, 110) && report(3, 110) && report(2, 111),
             "each value is new once"
         );
-        assert!(!tell(9, 110), "broker 9 is not a replica");
+        assert!(!report(9, 110), "broker 9 is not a replica");
     }
 
     /// Runs this number of slow-follower checks, and returns the ISR that is then proposed.

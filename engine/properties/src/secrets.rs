@@ -23,7 +23,8 @@ pub fn check_has_no_secret(name: &str, value: &str) -> Result<(), String> {
     ))
 }
 
-/// Hides the texts that came from config providers. Hiding a very short one would garble the message.
+/// Hides the texts that came from config providers. Hiding a very short one would garble the
+/// message.
 #[must_use]
 pub fn hide(message: &str, provided: &[String]) -> String {
     let secrets =

@@ -72,7 +72,8 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumE
     }
     let mut tell_at = now_ms() + LOG_INTERVAL_MS;
     let settled_at = now_ms() + DNS_SETTLES_MS;
-    // A service name that shows fewer controllers than a cluster is meant to have may not list all of them yet.
+    // A service name that shows fewer controllers than a cluster is meant to have may not list all
+    // of them yet.
     let expected = usize::try_from(node.settings.defaults.replication_factor).unwrap_or(0).max(2);
     while !node.is_stopping() {
         let Survey { found, missing, may_grow } = survey(node).await;
@@ -111,8 +112,9 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumE
 /// Returns the id and the discovered voter ids of another controller whose initial voter set
 /// differs from this node's.
 fn disagrees<'f>(node: &Node, found: &'f [Found]) -> Option<(i32, &'f [i32])> {
-    let mut all =
-        found.iter().filter_map(|told| Some((told.voters.first()?.id, &*told.initial_voters)));
+    let mut all = found
+        .iter()
+        .filter_map(|reported| Some((reported.voters.first()?.id, &*reported.initial_voters)));
     all.find(|(id, theirs)| {
         *id != node.settings.node_id && **theirs != **node.initial_voters.borrow()
     })
@@ -126,8 +128,9 @@ fn decide(
     is_complete: bool,
 ) -> Result<Option<(String, Vec<VoterAt>)>, QuorumError> {
     let me = node.me();
-    let mut clusters = found.iter().filter(|told| !told.cluster_id.is_empty());
-    let is_own = |told: &&Found| node.settings.member_of.iter().all(|own| *own == told.cluster_id);
+    let mut clusters = found.iter().filter(|reported| !reported.cluster_id.is_empty());
+    let is_own =
+        |reported: &&Found| node.settings.member_of.iter().all(|own| *own == reported.cluster_id);
     if let Some(cluster) = clusters.clone().find(is_own) {
         return Ok(Some(cluster.joined_by(me.id)));
     }
@@ -141,7 +144,8 @@ fn decide(
             other.cluster_id
         )));
     }
-    let mut voters: Vec<VoterAt> = found.iter().flat_map(|told| told.voters.clone()).collect();
+    let mut voters: Vec<VoterAt> =
+        found.iter().flat_map(|reported| reported.voters.clone()).collect();
     voters.sort();
     let ids: Vec<i32> = voters.iter().map(|voter| voter.id).collect();
     if ids.windows(2).any(|pair| pair[0] == pair[1]) {

@@ -13,8 +13,8 @@ use wire::messages::{
     DescribeConfigsResult,
 };
 
-/// Lists the dynamic values of each resource. Only the active controller responds with them, and only to a principal
-/// that may describe the cluster's configuration.
+/// Lists the dynamic values of each resource. Only the active controller responds with them, and
+/// only to a principal that may describe the cluster's configuration.
 pub(crate) fn describe(
     node: &Node,
     who: &Identity,
@@ -68,7 +68,8 @@ fn entries(
     };
     let keys = resource.configuration_keys.as_deref().unwrap_or_default();
     let entry = |(name, value): (String, String)| {
-        // Kafka's controllers may have stored settings that Weir does not know, including passwords.
+        // Kafka's controllers may have stored settings that Weir does not know, including
+        // passwords.
         let is_sensitive =
             metadata::alterations::setting_of(resource.resource_type, &name).is_err();
         let value = (!is_sensitive).then_some(value);

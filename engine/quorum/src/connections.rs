@@ -45,11 +45,11 @@ impl Connections {
             self.close_first(|one| Some((one.has_sent_request.get(), one.last_request_at.get())));
         }
         let number = self.count.replace(self.count.get() + 1);
-        let (heard, has_spoken, large) = (Cell::new(now), Cell::default(), Cell::default());
+        let (received, has_spoken, large) = (Cell::new(now), Cell::default(), Cell::default());
         let connection = Rc::new(InboundConnection {
             socket,
             number,
-            last_request_at: heard,
+            last_request_at: received,
             has_sent_request: has_spoken,
             large,
         });

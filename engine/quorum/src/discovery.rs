@@ -1,4 +1,5 @@
-//! Finds the controllers behind `controller.quorum.bootstrap.servers`. One entry may resolve to several controllers.
+//! Finds the controllers behind `controller.quorum.bootstrap.servers`. One entry may resolve to
+//! several controllers.
 
 use crate::node::{self, Node};
 use crate::voters::VoterAt;
@@ -60,8 +61,8 @@ impl Found {
 
 /// Describes the controller at `server`. Returns `None` on an error or a timeout.
 pub(crate) async fn probe(own: &node::Settings, server: &str) -> Option<Found> {
-    let ask = async { describe(Connection::open(server, &settings_of(own)).await?).await };
-    within(REQUEST_TIMEOUT, ask).await?.ok()
+    let request = async { describe(Connection::open(server, &settings_of(own)).await?).await };
+    within(REQUEST_TIMEOUT, request).await?.ok()
 }
 
 async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
@@ -76,9 +77,9 @@ async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
     // Among Apache Kafka's controllers, only the leader serves this request.
     let request = DescribeQuorumRequest::of_metadata();
     let quorum: DescribeQuorumResponse = connection.request(&request).await.unwrap_or_default();
-    let told = quorum.metadata().map_or(&[][..], |told| &told.current_voters);
+    let reported = quorum.metadata().map_or(&[][..], |reported| &reported.current_voters);
     let directory = |id: i32| {
-        let one = told.iter().find(|one| one.replica_id == id);
+        let one = reported.iter().find(|one| one.replica_id == id);
         one.map_or(TopicId::ZERO, |one| one.replica_directory_id)
     };
     let voters = cluster.brokers.into_iter().map(|one| VoterAt {
@@ -87,9 +88,11 @@ async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
         host: one.host,
         port: one.port as u16,
     });
-    let active = quorum.metadata().filter(|told| told.error_code == 0 && told.high_watermark >= 0);
-    let active_as = active.map(|told| told.leader_id);
-    let found = quorum.metadata().map_or(&[][..], |told| &told.observers);
+    let active = quorum
+        .metadata()
+        .filter(|reported| reported.error_code == 0 && reported.high_watermark >= 0);
+    let active_as = active.map(|reported| reported.leader_id);
+    let found = quorum.metadata().map_or(&[][..], |reported| &reported.observers);
     let founders = found.iter().map(|one| one.replica_id).collect();
     let (cluster_id, itself) = (cluster.cluster_id, responder(&quorum));
     Ok(Found { cluster_id, active_as, voters: voters.collect(), initial_voters: founders, itself })
@@ -97,9 +100,12 @@ async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
 
 /// A controller that is not active reports a log end offset only for itself.
 fn responder(quorum: &DescribeQuorumResponse) -> Option<VoterAt> {
-    let told = quorum.metadata().filter(|told| told.error_code != 0)?;
-    let itself =
-        told.current_voters.iter().chain(&told.observers).find(|one| one.log_end_offset >= 0)?;
+    let reported = quorum.metadata().filter(|reported| reported.error_code != 0)?;
+    let itself = reported
+        .current_voters
+        .iter()
+        .chain(&reported.observers)
+        .find(|one| one.log_end_offset >= 0)?;
     let at =
         quorum.nodes.iter().find(|node| node.node_id == itself.replica_id)?.listeners.first()?;
     let (id, directory_id) = (itself.replica_id, itself.replica_directory_id);
@@ -150,8 +156,8 @@ pub(crate) async fn survey(node: &Node) -> Survey {
     survey
 }
 
-/// A host has responded once one of its addresses has. A service name stands for all controllers, so all of its IPv4
-/// addresses or all of its IPv6 addresses must respond.
+/// A host has responded once one of its addresses has. A service name stands for all controllers,
+/// so all of its IPv4 addresses or all of its IPv6 addresses must respond.
 fn has_responded(addresses: &[SocketAddr], failed: &[SocketAddr], is_service: bool) -> bool {
     let is_family_complete =
         |one: &SocketAddr| failed.iter().all(|at| at.is_ipv4() != one.is_ipv4());
@@ -161,13 +167,14 @@ fn has_responded(addresses: &[SocketAddr], failed: &[SocketAddr], is_service: bo
 }
 
 async fn probe_at(node: &Node, server: &str, address: SocketAddr) -> Result<Found, ClientError> {
-    let ask =
+    let request =
         async { describe(Connection::open_at(server, address, &settings(node)).await?).await };
     let timed_out = || Err(ErrorKind::TimedOut.with(format!("{address} does not respond")));
-    within(REQUEST_TIMEOUT, ask).await.unwrap_or_else(timed_out)
+    within(REQUEST_TIMEOUT, request).await.unwrap_or_else(timed_out)
 }
 
-/// Learns the current addresses of the voters, which the metadata log cannot record while the quorum has no leader.
+/// Learns the current addresses of the voters, which the metadata log cannot record while the
+/// quorum has no leader.
 pub(crate) async fn locate_voters(node: &Node) {
     let found = survey(node).await.found;
     let of_cluster = found.into_iter().filter(|found| found.cluster_id == node.cluster_id());

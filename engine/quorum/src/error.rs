@@ -4,7 +4,8 @@ use client::ClientError;
 use model::ErrorCode;
 use std::fmt;
 
-/// Why an operation of the controller failed. The text of a variant is the message for the operator.
+/// Why an operation of the controller failed. The text of a variant is the message for the
+/// operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumError {
     /// A request to another controller failed.

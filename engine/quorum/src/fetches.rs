@@ -96,15 +96,15 @@ fn check(node: &Node, request: &LogFetchPartition) -> Result<(), ErrorCode> {
     check_epoch(node, request.current_leader_epoch.map_or(-1, |epoch| epoch.0))
 }
 
-fn check_epoch(node: &Node, asked: i32) -> Result<(), ErrorCode> {
+fn check_epoch(node: &Node, requested: i32) -> Result<(), ErrorCode> {
     let (leader, epoch) = node.leader();
-    match asked {
-        asked if asked > epoch => Err(ErrorCode::UnknownLeaderEpoch),
+    match requested {
+        requested if requested > epoch => Err(ErrorCode::UnknownLeaderEpoch),
         _ if leader != node.settings.node_id => Err(ErrorCode::NotLeaderOrFollower),
         // The leader is about to resign. Fetches no longer wait, so a successful response would
         // make the fetcher spin.
         _ if node.is_stopping() => Err(ErrorCode::NotLeaderOrFollower),
-        asked if asked < epoch => Err(ErrorCode::FencedLeaderEpoch),
+        requested if requested < epoch => Err(ErrorCode::FencedLeaderEpoch),
         _ => Ok(()),
     }
 }

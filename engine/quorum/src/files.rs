@@ -227,7 +227,8 @@ impl Files {
             }
             let replaced = fs::replace(&path, bytes).await;
             if path == log {
-                // The name may lead to the new file even after a failure, so appends must follow it.
+                // The name may lead to the new file even after a failure, so appends must follow
+                // it.
                 let reopened = File::open(&path, WRITES).map_err(|e| file_error(&path, "open", &e));
                 self.file = reopened.map_err(QuorumError::into_fatal)?;
                 let synced =

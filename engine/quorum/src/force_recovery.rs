@@ -18,20 +18,23 @@ use std::path::{Path, PathBuf};
 use wire::control_records::{ControlRecord, LeaderChange};
 use wire::metadata_records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
 
-/// The lost voters may have used leader epochs and producer ids that this log does not know. Replicas would take two
-/// different logs with the same epoch for one, and a second producer with a used id would have its batches dropped as
-/// duplicates. A recovery therefore skips at least this many epochs, and as many blocks of producer ids.
+/// The lost voters may have used leader epochs and producer ids that this log does not know.
+/// Replicas would take two different logs with the same epoch for one, and a second producer with a
+/// used id would have its batches dropped as duplicates. A recovery therefore skips at least this
+/// many epochs, and as many blocks of producer ids.
 const SKIPPED_MIN: i32 = 50_000;
 const PRODUCER_IDS_PER_SKIP: i64 = 1 << 20;
 /// A batch of the recovery holds at most this many records.
 const RECORDS_PER_BATCH: usize = 2000;
 
-/// The number to skip. It depends on the time, so that two recoveries from copies of one log skip to different numbers.
+/// The number to skip. It depends on the time, so that two recoveries from copies of one log skip
+/// to different numbers.
 fn skipped(unix_ms: i64) -> i32 {
     SKIPPED_MIN + (unix_ms / 1000).rem_euclid(i64::from(SKIPPED_MIN)) as i32
 }
 
-/// The records that skip leader epochs, partition epochs and producer ids, and fence the brokers of `stopped` in order.
+/// The records that skip leader epochs, partition epochs and producer ids, and fence the brokers of
+/// `stopped` in order.
 fn recovery_records(state: State, end: i64, stopped: &[i32], skip: i32) -> Vec<MetadataRecord> {
     let mut controller = Controller::new(state, end, Defaults::offline(), 0, 1);
     for id in stopped {
@@ -123,8 +126,8 @@ impl Survivor {
     }
 
     fn voters(&self) -> Vec<VoterAt> {
-        let said = self.log.voters_at(i64::MAX).map(|(_, voters)| voters.to_vec());
-        said.unwrap_or_else(|| self.identity.voters.clone())
+        let reported = self.log.voters_at(i64::MAX).map(|(_, voters)| voters.to_vec());
+        reported.unwrap_or_else(|| self.identity.voters.clone())
     }
 
     /// The id and HOST:PORT of every other voter.
@@ -139,8 +142,8 @@ impl Survivor {
         others.into_iter().collect()
     }
 
-    /// Moves the log and the vote to the directory's quarantine, so that the controller starts as a new replica.
-    /// Returns the new path.
+    /// Moves the log and the vote to the directory's quarantine, so that the controller starts as a
+    /// new replica. Returns the new path.
     ///
     /// # Errors
     /// The rename or a sync failed.
@@ -179,7 +182,8 @@ impl Survivor {
         let epoch =
             self.identity.election_state().epoch.max(self.log.end().epoch).saturating_add(skip);
         let from = self.log.bytes().len();
-        // The survivor's own broker is fenced first, so it does not count as the last replica that had every record.
+        // The survivor's own broker is fenced first, so it does not count as the last replica that
+        // had every record.
         let others = self.other_voters().into_iter().map(|(id, _)| id);
         let stopped: Vec<i32> = std::iter::once(self.node_id()).chain(others).collect();
         let state = self.log.state_at(i64::MAX)?;

@@ -84,10 +84,10 @@ impl Log {
     /// The voter set according to the records below `offset`, with the offset from which it
     /// applies. Returns `None` if the log and the snapshot have none.
     pub(crate) fn voters_at(&self, offset: i64) -> Option<(i64, &[VoterAt])> {
-        let said = self.voters.iter().rev().find(|(at, _)| *at <= offset);
+        let reported = self.voters.iter().rev().find(|(at, _)| *at <= offset);
         let snapshot = self.snapshot.as_ref();
         let before = || Some((snapshot?.end.offset, snapshot?.voters.as_deref()?));
-        said.map(|(at, voters)| (*at, &voters[..])).or_else(before)
+        reported.map(|(at, voters)| (*at, &voters[..])).or_else(before)
     }
 
     /// The directory id of the node's most recent voter entry in the log or the snapshot.

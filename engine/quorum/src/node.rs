@@ -275,8 +275,8 @@ impl Node {
     /// a voters record, the set comes from the state file.
     pub(crate) fn voters(&self) -> (i64, Vec<VoterAt>) {
         let log = self.log.borrow();
-        let said = log.voters_at(i64::MAX).map(|(at, voters)| (at, voters.to_vec()));
-        said.unwrap_or_else(|| (0, self.identity.borrow().voters.clone()))
+        let reported = log.voters_at(i64::MAX).map(|(at, voters)| (at, voters.to_vec()));
+        reported.unwrap_or_else(|| (0, self.identity.borrow().voters.clone()))
     }
 
     /// The other voters, with their current addresses.
@@ -304,15 +304,15 @@ impl Node {
 
     /// The address of another controller, if known.
     pub(crate) fn peer(&self, id: i32) -> Option<VoterAt> {
-        let heard = self.advertised_peer.borrow().clone().filter(|heard| heard.id == id);
-        heard.or_else(|| self.peers().into_iter().find(|peer| peer.id == id))
+        let received = self.advertised_peer.borrow().clone().filter(|received| received.id == id);
+        received.or_else(|| self.peers().into_iter().find(|peer| peer.id == id))
     }
 
     /// Records a controller's advertised address, which overrides the one in the log.
     pub(crate) fn set_advertised_peer(&self, id: i32, host: String, port: u16) {
-        let heard = VoterAt { id, directory_id: TopicId::ZERO, host, port };
+        let received = VoterAt { id, directory_id: TopicId::ZERO, host, port };
         if id != self.settings.node_id {
-            *self.advertised_peer.borrow_mut() = Some(heard);
+            *self.advertised_peer.borrow_mut() = Some(received);
         }
     }
 

@@ -85,8 +85,8 @@ fn other_controllers(
     known: Option<&NodeIdentity>,
     log: &Log,
 ) -> BTreeSet<String> {
-    let said = log.voters_at(i64::MAX).map(|(_, voters)| voters);
-    let voters = known.map(|known| &known.voters[..]).or(said).unwrap_or_default();
+    let reported = log.voters_at(i64::MAX).map(|(_, voters)| voters);
+    let voters = known.map(|known| &known.voters[..]).or(reported).unwrap_or_default();
     let others = voters.iter().filter(|voter| voter.id != settings.node_id);
     let mut all: BTreeSet<String> = others.map(VoterAt::address).collect();
     if voters.is_empty() || !all.is_empty() {

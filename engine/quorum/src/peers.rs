@@ -38,19 +38,19 @@ fn known(leader: i32) -> Option<NodeId> {
 
 /// Runs one sender task for every other voter, until this controller stops.
 pub(crate) async fn run_senders(node: Rc<Node>) {
-    let asked = Rc::new(RefCell::new(BTreeSet::new()));
+    let requested = Rc::new(RefCell::new(BTreeSet::new()));
     while !node.is_stopping() {
-        let is_new = |peer: &VoterAt| !asked.borrow().contains(peer);
+        let is_new = |peer: &VoterAt| !requested.borrow().contains(peer);
         let new = || {
             let new: Vec<VoterAt> = node.peers().into_iter().filter(is_new).collect();
             (!new.is_empty() || node.is_stopping()).then_some(new)
         };
         for peer in node.changed.until(new).await {
-            asked.borrow_mut().insert(peer.clone());
-            let (node, asked) = (Rc::clone(&node), Rc::clone(&asked));
+            requested.borrow_mut().insert(peer.clone());
+            let (node, requested) = (Rc::clone(&node), Rc::clone(&requested));
             spawn(async move {
                 run_sender(node, &peer).await;
-                asked.borrow_mut().remove(&peer);
+                requested.borrow_mut().remove(&peer);
             });
         }
     }
@@ -63,8 +63,8 @@ async fn run_sender(node: Rc<Node>, peer: &VoterAt) {
     while !node.is_stopping() && node.peers().contains(peer) {
         let next = || {
             let voter = node.voter.borrow();
-            let ask = voter.as_ref()?.request_for(NodeId(peer.id), now_ms());
-            ask.map(Some).or_else(|| node.is_stopping().then_some(None))
+            let request = voter.as_ref()?.request_for(NodeId(peer.id), now_ms());
+            request.map(Some).or_else(|| node.is_stopping().then_some(None))
         };
         let next =
             timer::before(Some(clock::now() + POLL_INTERVAL), node.changed.until(next)).await;
@@ -146,11 +146,11 @@ async fn request_vote(
     node: &Node,
     peer: &VoterAt,
     connection: &mut Option<Connection>,
-    asked: &Vote,
+    request: &Vote,
 ) -> Result<(), QuorumError> {
     let connection = connect(node, peer, connection).await?;
-    let answer = send_vote(node, connection, (peer.id, peer.directory_id), asked).await?;
-    node.with_raft(|voter, now| voter.on_vote_response(NodeId(peer.id), asked, &answer, now));
+    let response = send_vote(node, connection, (peer.id, peer.directory_id), request).await?;
+    node.with_raft(|voter, now| voter.on_vote_response(NodeId(peer.id), request, &response, now));
     Ok(())
 }
 
@@ -178,21 +178,21 @@ pub(crate) async fn send_vote(
         topics: vec![VoteTopic { topic_name, partitions: vec![partition] }],
     };
     let response: VoteResponse = connection.request(&request).await?;
-    let told = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(response.error_code))?;
+    let reported = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let reported = reported.ok_or_else(|| ErrorCode::from_code(response.error_code))?;
     // The leader's address may be newer than the local log, and the leader announces it only to
     // voters.
     let (leader, epoch) = node.leader();
-    let is_news = leader < 0 && told.leader_epoch >= epoch;
+    let is_news = leader < 0 && reported.leader_epoch >= epoch;
     for at in response.node_endpoints {
         if is_news || node.peer(at.node_id).is_none() {
             node.set_advertised_peer(at.node_id, at.host, at.port);
         }
     }
     Ok(VoteResult {
-        is_granted: told.vote_granted,
-        epoch: told.leader_epoch,
-        leader: known(told.leader_id),
+        is_granted: reported.vote_granted,
+        epoch: reported.leader_epoch,
+        leader: known(reported.leader_id),
     })
 }
 
@@ -222,9 +222,9 @@ async fn begin_quorum_epoch(
         }],
     };
     let response: BeginQuorumEpochResponse = connection.request(&request).await?;
-    let told = response.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(response.error_code))?;
-    let (epoch, leader) = (told.leader_epoch, known(told.leader_id));
+    let reported = response.topics.iter().flat_map(|topic| &topic.partitions).next();
+    let reported = reported.ok_or_else(|| ErrorCode::from_code(response.error_code))?;
+    let (epoch, leader) = (reported.leader_epoch, known(reported.leader_id));
     node.with_raft(|voter, now| voter.on_peer_epoch(NodeId(peer.id), epoch, leader, now));
     Ok(())
 }
@@ -341,16 +341,16 @@ async fn fetch(
     };
     let version = connection.version(ApiKey::Fetch, 17)?;
     let timeout = Duration::from_millis(node.settings.fetch_timeout_ms).min(RESPONSE_TIMEOUT);
-    let answer =
+    let response =
         unless_leader_changes(node, connection.request_in_version(&request, version, timeout))
             .await;
-    let answer: LogFetchResponse = answer.ok_or_else(QuorumError::leader_changed)??;
-    let told = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code))?;
+    let response: LogFetchResponse = response.ok_or_else(QuorumError::leader_changed)??;
+    let reported = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+    let reported = reported.ok_or_else(|| ErrorCode::from_code(response.error_code))?;
     if node.leader() != (leads, epoch) {
         return Err(QuorumError::leader_changed());
     }
-    apply_fetch_response(node, leader, connection, epoch, told).await
+    apply_fetch_response(node, leader, connection, epoch, reported).await
 }
 
 async fn apply_fetch_response(

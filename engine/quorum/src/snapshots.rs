@@ -21,7 +21,7 @@ const RETAINED_DIVISOR: usize = 4;
 /// postponed if disk space is short or a metadata transaction is open there.
 pub(crate) fn create_if_due(node: &Node) -> Result<(), QuorumError> {
     let after = node.settings.snapshot_after_bytes;
-    let made = {
+    let created = {
         let log = node.log.borrow();
         let place = log.latest_snapshot_end(node.high_watermark(), after / RETAINED_DIVISOR);
         let Some(end) = place.filter(|_| log.bytes().len() >= after) else { return Ok(()) };
@@ -37,7 +37,7 @@ pub(crate) fn create_if_due(node: &Node) -> Result<(), QuorumError> {
         }
         Snapshot::new(end, bytes_of(&state, voters, end.epoch))?
     };
-    node.log.borrow_mut().install_snapshot(made);
+    node.log.borrow_mut().install_snapshot(created);
     node.changed.notify();
     Ok(())
 }

@@ -132,8 +132,8 @@ fn without_former(
 }
 
 async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Refusal> {
-    let patience = Duration::from_millis(timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
-    let until = clock::now() + patience;
+    let timeout = Duration::from_millis(timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
+    let until = clock::now() + timeout;
     let leader_at_start = node.leader();
     if leader_at_start.0 != node.settings.node_id {
         return Err(not_leader());
@@ -160,7 +160,7 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
     };
     timer::before(Some(until), node.changed.until(has_all)).await.unwrap_or_else(|| {
         let why = format!(
-            "controller {} did not catch up with the metadata log within {patience:?}",
+            "controller {} did not catch up with the metadata log within {timeout:?}",
             new.id
         );
         Err((ErrorCode::RequestTimedOut, why))

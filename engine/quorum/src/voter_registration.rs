@@ -34,10 +34,10 @@ const LOG_INTERVAL_MS: u64 = 30_000;
 /// Queries the other controllers whenever no leader is known, until this controller stops. A leader
 /// announces itself only to voters, so observers and removed voters depend on this.
 pub(crate) async fn discover_leader(node: Rc<Node>) {
-    let patience = Duration::from_millis(node.settings.fetch_timeout_ms / 4).max(POLL_INTERVAL);
+    let timeout = Duration::from_millis(node.settings.fetch_timeout_ms / 4).max(POLL_INTERVAL);
     let (mut taken_since, mut led_at) = (None, now_ms());
     while !node.is_stopping() {
-        timer::sleep(patience).await;
+        timer::sleep(timeout).await;
         if node.leader().0 >= 0 {
             (taken_since, led_at) = (None, now_ms());
             continue;
@@ -55,8 +55,8 @@ pub(crate) async fn discover_leader(node: Rc<Node>) {
         let mut is_taken = false;
         for server in all {
             if node.leader().0 < 0 && !node.is_stopping() {
-                let told = within(QUERY_TIMEOUT, query_leader(&node, &server)).await;
-                is_taken |= told.is_some_and(|told| told == Ok(node.me().id));
+                let reported = within(QUERY_TIMEOUT, query_leader(&node, &server)).await;
+                is_taken |= reported.is_some_and(|reported| reported == Ok(node.me().id));
             }
         }
         taken_since = is_taken.then(|| taken_since.unwrap_or(now_ms()));
@@ -90,7 +90,7 @@ async fn query_leader(node: &Node, server: &str) -> Result<i32, QuorumError> {
 pub(crate) async fn maintain(node: Rc<Node>) {
     let (mut tell_at, mut registered_in) = (0, -1);
     let incarnation_id = fresh_id();
-    let patience = Duration::from_millis(node.settings.fetch_timeout_ms / 2).max(POLL_INTERVAL);
+    let timeout = Duration::from_millis(node.settings.fetch_timeout_ms / 2).max(POLL_INTERVAL);
     let mut pause = POLL_INTERVAL;
     while !node.is_stopping() {
         timer::sleep(std::mem::replace(&mut pause, POLL_INTERVAL)).await;
@@ -98,7 +98,7 @@ pub(crate) async fn maintain(node: Rc<Node>) {
         if leader >= 0 && registered_in != epoch {
             match register(&node, incarnation_id).await {
                 Ok(()) => registered_in = epoch,
-                Err(_) => pause = patience,
+                Err(_) => pause = timeout,
             }
         }
         let ((at, voters), me) = (node.voters(), node.me());
@@ -129,7 +129,7 @@ pub(crate) async fn maintain(node: Rc<Node>) {
             None => request_add_voter(&node, me).await,
         };
         if let Err(why) = kept {
-            pause = patience;
+            pause = timeout;
             if now_ms() >= tell_at {
                 tell_at = now_ms() + LOG_INTERVAL_MS;
                 node.info(&format!("Voter registration is incomplete: {why}."));

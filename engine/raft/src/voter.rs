@@ -107,8 +107,8 @@ impl Voter {
         if voter == self.settings.me.id {
             return true;
         }
-        let heard = leading.followers.get(&voter).map(|follower| follower.last_fetch_ms);
-        heard.is_some_and(|heard| heard + self.check_quorum_timeout_ms() >= now_ms)
+        let received = leading.followers.get(&voter).map(|follower| follower.last_fetch_ms);
+        received.is_some_and(|received| received + self.check_quorum_timeout_ms() >= now_ms)
     }
 
     /// Whether this node is in the current voter set.
@@ -171,9 +171,9 @@ impl Voter {
             | Role::Candidate { until_ms, .. }
             | Role::Follower { until_ms, .. } => *until_ms,
             Role::Leader(leading) => {
-                let heard =
+                let received =
                     self.majority_of(leading.followers.values().map(|one| one.last_fetch_ms));
-                heard.map_or(u64::MAX, |heard| heard + self.check_quorum_timeout_ms())
+                received.map_or(u64::MAX, |received| received + self.check_quorum_timeout_ms())
             }
         }
     }
@@ -238,8 +238,8 @@ impl Voter {
     fn request_votes(&mut self, is_pre_vote: bool, now_ms: u64) {
         let until_ms = now_ms + self.settings.election_timeout_ms + self.random_backoff_ms();
         let own = self.is_voter().then_some((self.settings.me.id, true));
-        let answers = own.into_iter().collect();
-        self.role = Role::Candidate { is_pre_vote, until_ms, votes: answers };
+        let responses = own.into_iter().collect();
+        self.role = Role::Candidate { is_pre_vote, until_ms, votes: responses };
     }
 
     /// Increments the epoch, votes for itself and requests binding votes.
@@ -319,8 +319,8 @@ impl Voter {
             Some(OutboundRequest::Vote(VoteRequest { candidate, epoch, log, is_pre_vote }))
         };
         match &self.role {
-            Role::Candidate { is_pre_vote, votes: answers, .. }
-                if !answers.contains_key(&voter) =>
+            Role::Candidate { is_pre_vote, votes: responses, .. }
+                if !responses.contains_key(&voter) =>
             {
                 vote(*is_pre_vote)
             }
@@ -374,16 +374,16 @@ impl Voter {
         self.observe_epoch(response.epoch, response.leader, now_ms);
         let (majority, count) = (self.majority(), self.voters.len());
         let is_voter = self.voters.iter().any(|voter| voter.id == from);
-        let Role::Candidate { is_pre_vote, votes: answers, .. } = &mut self.role else { return };
+        let Role::Candidate { is_pre_vote, votes: responses, .. } = &mut self.role else { return };
         if !is_voter
             || request.epoch != self.election_state.epoch
             || request.is_pre_vote != *is_pre_vote
         {
             return;
         }
-        answers.insert(from, response.is_granted);
-        let granted = answers.values().filter(|is_granted| **is_granted).count();
-        let refused = answers.len() - granted;
+        responses.insert(from, response.is_granted);
+        let granted = responses.values().filter(|is_granted| **is_granted).count();
+        let refused = responses.len() - granted;
         if granted >= majority {
             if *is_pre_vote { self.start_election(now_ms) } else { self.become_leader(now_ms) }
         } else if refused > count - majority {
@@ -508,12 +508,12 @@ mod tests {
         let mut voter = Voter::new(settings, vec![me, other, third], kept, log, 0, 7);
         voter.on_time(voter.next_ms());
         for is_pre_vote in [true, false] {
-            let Some(OutboundRequest::Vote(asked)) = voter.request_for(other.id, 0) else {
+            let Some(OutboundRequest::Vote(request)) = voter.request_for(other.id, 0) else {
                 panic!("the node is a candidate")
             };
-            assert_eq!(asked.is_pre_vote, is_pre_vote);
-            let answer = VoteResult { is_granted: true, epoch: asked.epoch, leader: None };
-            voter.on_vote_response(other.id, &asked, &answer, 0);
+            assert_eq!(request.is_pre_vote, is_pre_vote);
+            let response = VoteResult { is_granted: true, epoch: request.epoch, leader: None };
+            voter.on_vote_response(other.id, &request, &response, 0);
         }
         assert!(voter.is_leader() && voter.epoch() == 3);
         voter.on_fetch(other, 5, 0);

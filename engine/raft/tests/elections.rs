@@ -305,10 +305,10 @@ impl Run {
         if now % 10 == me as u64 {
             for peer in (0..count).filter(|peer| *peer != me) {
                 match self.nodes[me].voter.request_for(id(peer), now) {
-                    Some(OutboundRequest::Vote(asked)) => {
+                    Some(OutboundRequest::Vote(request)) => {
                         let (voters, _) = self.nodes[me].voters();
                         if let Some(voter) = voters.into_iter().find(|one| one.id == id(peer)) {
-                            self.send(me, peer, Packet::Vote(voter, asked));
+                            self.send(me, peer, Packet::Vote(voter, request));
                         }
                     }
                     Some(OutboundRequest::BeginQuorumEpoch(epoch)) => {
@@ -349,13 +349,13 @@ impl Run {
 
     fn receive(&mut self, from: usize, me: usize, packet: Packet) {
         let now = self.now_ms;
-        let answer = match packet {
+        let response = match packet {
             Packet::Vote(voter, _) if voter != self.nodes[me].key(me) => None,
-            Packet::Vote(_, asked) => {
-                Some(Packet::VoteResponse(asked, self.nodes[me].voter.on_vote(&asked, now)))
+            Packet::Vote(_, request) => {
+                Some(Packet::VoteResponse(request, self.nodes[me].voter.on_vote(&request, now)))
             }
-            Packet::VoteResponse(asked, answer) => {
-                self.nodes[me].voter.on_vote_response(id(from), &asked, &answer, now);
+            Packet::VoteResponse(request, response) => {
+                self.nodes[me].voter.on_vote_response(id(from), &request, &response, now);
                 None
             }
             Packet::BeginQuorumEpoch(epoch) => {
@@ -397,8 +397,8 @@ impl Run {
                 None
             }
         };
-        if let Some(answer) = answer {
-            self.send(me, from, answer);
+        if let Some(response) = response {
+            self.send(me, from, response);
         }
     }
 

@@ -8,10 +8,12 @@ use runtime::random;
 use runtime::spare_chunks::SpareChunks;
 use std::sync::Arc;
 
-/// A chunk exceeds this size only if its one batch does. It is the default size of a partition's fetch.
+/// A chunk exceeds this size only if its one batch does. It is the default size of a partition's
+/// fetch.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 
-/// The fingerprint of a batch. Its header includes the offset, the leader epoch and the records' CRC.
+/// The fingerprint of a batch. Its header includes the offset, the leader epoch and the records'
+/// CRC.
 #[must_use]
 pub fn header_crc(batch: RecordBatch<'_>) -> u32 {
     crc32c::checksum(&batch.bytes()[..model::limits::BATCH_HEADER_BYTES])
@@ -47,7 +49,8 @@ pub struct NewObject {
 }
 
 impl ObjectBuilder {
-    /// Starts an object at an offset. `object_bytes` is the size at which the caller will finish it.
+    /// Starts an object at an offset. `object_bytes` is the size at which the caller will finish
+    /// it.
     pub fn new(base: Offset, object_bytes: usize, buffers: Arc<SpareChunks>) -> Self {
         let chunk_bytes_max = (object_bytes / 4).min(CHUNK_BYTES_MAX);
         let (body, chunks) = (Vec::new(), Vec::new());
@@ -128,8 +131,8 @@ impl ObjectBuilder {
         self.body.extend(self.buffer.take().map(|buffer| buffer.share(0..buffer.filled())));
     }
 
-    /// Adds the producer state as of `end` and the footer, under a new name. `aborted` must have every
-    /// aborted transaction that overlaps the object.
+    /// Adds the producer state as of `end` and the footer, under a new name. `aborted` must have
+    /// every aborted transaction that overlaps the object.
     pub fn finish(
         mut self,
         writer: Writer,

@@ -231,8 +231,8 @@ impl ChunkCache {
         slot.chunk.clone().filter(|_| *of == id && slot.base <= offset)
     }
 
-    /// Starts a download, unless the chunk is cached or a download of its offsets is in progress. Chunks
-    /// from before a compaction, which have other boundaries, are dropped.
+    /// Starts a download, unless the chunk is cached or a download of its offsets is in progress.
+    /// Chunks from before a compaction, which have other boundaries, are dropped.
     pub fn begin(self: &Rc<Self>, id: TopicPartition, chunk: &Chunk) -> Option<Download> {
         let (key, mut slots) = ((id, chunk.end), self.slots.borrow_mut());
         let later = slots.range((id, chunk.base.plus(1))..);
@@ -248,8 +248,8 @@ impl ChunkCache {
         Some(Download { cache: Rc::clone(self), key, charge: None })
     }
 
-    /// Drops the cached chunks of an object that the head no longer names. They may hold a value whose
-    /// tombstone compaction will remove.
+    /// Drops the cached chunks of an object that the head no longer names. They may hold a value
+    /// whose tombstone compaction will remove.
     pub fn forget(&self, id: TopicPartition, entry: &Entry) {
         let mut slots = self.slots.borrow_mut();
         let within = slots.range((id, entry.base().plus(1))..(id, entry.end.plus(1)));
@@ -288,8 +288,8 @@ impl ChunkCache {
         }
     }
 
-    /// Drops idle chunks, and those that readers have seen if another shard waits for memory. Returns
-    /// whether anything is left.
+    /// Drops idle chunks, and those that readers have seen if another shard waits for memory.
+    /// Returns whether anything is left.
     pub fn trim(&self) -> bool {
         let (mut slots, now) = (self.slots.borrow_mut(), clock::now());
         let is_wanted = self.memory.is_short() && !self.queue.has_queue(&());

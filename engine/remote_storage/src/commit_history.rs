@@ -91,7 +91,8 @@ impl CommitHistory {
         history
     }
 
-    /// An empty history that must be stored, in place of one that is corrupt or belongs to another log.
+    /// An empty history that must be stored, in place of one that is corrupt or belongs to another
+    /// log.
     #[must_use]
     pub fn replacement() -> Self {
         Self { is_dirty: true, ..Self::default() }
@@ -112,7 +113,8 @@ impl CommitHistory {
             .map(HistoryEntry)
     }
 
-    /// Applies a commit or a deletion outside any transaction. It overrides the pending commits of its key.
+    /// Applies a commit or a deletion outside any transaction. It overrides the pending commits of
+    /// its key.
     pub fn on_plain(&mut self, key: OffsetKey, commit: Option<Commit>, at_ms: i64, period_ms: i64) {
         self.drop_pending(&key, i64::MAX);
         match (self.keys.get(&key).is_some_and(|versions| versions.is_transactional), commit) {

@@ -15,13 +15,16 @@ pub struct CompactionPolicy {
     pub lag_ms_min: i64,
     /// The topic's `max.compaction.lag.ms`.
     pub lag_ms_max: i64,
-    /// The time that tombstones and markers stay after their horizon, for a replica outside the ISR.
+    /// The time that tombstones and markers stay after their horizon, for a replica outside the
+    /// ISR.
     pub grace_ms: i64,
     /// The leader's local log start offset.
     pub local_start: Offset,
-    /// The base offset of its active segment. Only `lag_ms_max` makes an object from there on cleanable.
+    /// The base offset of its active segment. Only `lag_ms_max` makes an object from there on
+    /// cleanable.
     pub active_base: Offset,
-    /// A restore may abort transactions from this offset on, so their records must replace no others.
+    /// A restore may abort transactions from this offset on, so their records must replace no
+    /// others.
     pub settled_end: Offset,
 }
 
@@ -74,9 +77,9 @@ impl Head {
         self.entries.splice(first..end.max(first), [entry]);
     }
 
-    /// Notes that a pass has cleaned all objects below an offset. Their footers now list every aborted
-    /// transaction that has records left. An entry here must not outlive its marker, or consumers would
-    /// skip the producer's later transactions.
+    /// Notes that a pass has cleaned all objects below an offset. Their footers now list every
+    /// aborted transaction that has records left. An entry here must not outlive its marker, or
+    /// consumers would skip the producer's later transactions.
     pub fn on_cleaned_below(&mut self, offset: Offset) {
         self.aborted.retain(|aborted| aborted.last >= offset);
     }

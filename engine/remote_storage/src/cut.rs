@@ -1,8 +1,9 @@
 //! The cut: the time as of which a restore keeps transactions.
 //!
-//! All markers of a transaction carry the time of its decision. Each leader publishes the time up to
-//! which the bucket has its partition's transactions, and the earliest of those times is the cut. The
-//! cluster stores the cut now and then, and neither compacts nor forgets anything that a later cut needs.
+//! All markers of a transaction carry the time of its decision. Each leader publishes the time up
+//! to which the bucket has its partition's transactions, and the earliest of those times is the
+//! cut. The cluster stores the cut now and then, and neither compacts nor forgets anything that a
+//! later cut needs.
 
 use crate::commit_history::CommitHistory;
 use crate::failure::Failure;
@@ -138,7 +139,8 @@ impl StoredCut {
 }
 
 impl Archive {
-    /// Gives the directory its first cut and an identity, and returns the identity that it has then.
+    /// Gives the directory its first cut and an identity, and returns the identity that it has
+    /// then.
     pub async fn create_identity(&self, id: TopicId) -> Result<Identity, Failure> {
         StoredCut::create(self).await?;
         let identity = Identity { id, created_ms: clock::unix_ms() };
@@ -203,7 +205,8 @@ impl Evidence {
         Ok(evidence)
     }
 
-    /// Reads the evidence and the time of the stored cut, and adds what is lost of either to `corrupt`.
+    /// Reads the evidence and the time of the stored cut, and adds what is lost of either to
+    /// `corrupt`.
     pub async fn read_with_cut(archive: &Archive) -> Result<(Self, Option<i64>), Failure> {
         let before = StoredCut::read_to_replace(archive).await?;
         let was_advanced = before.is_advanced && before.generation == archive.generation;

@@ -33,7 +33,8 @@ struct Search {
     open: BTreeMap<ProducerId, Offset>,
     /// It exists from the first commit after the cut on.
     point: Option<CutPoint>,
-    /// Once a commit is well after the cut, only the transactions that were open then can precede the cut.
+    /// Once a commit is well after the cut, only the transactions that were open then can precede
+    /// the cut.
     awaited: Option<BTreeSet<ProducerId>>,
 }
 
@@ -112,7 +113,8 @@ impl Archive {
                     continue;
                 }
                 search.open = open_transactions(&self.producers_before(id, head, index).await?);
-                // A restore or an unclean leader may have aborted them without a marker in the bucket.
+                // A restore or an unclean leader may have aborted them without a marker in the
+                // bucket.
                 search.open.retain(|_, first| head.aborted.iter().all(|one| one.first != *first));
             }
             self.scan(id, entry, |batch| search.visit(batch)).await?;

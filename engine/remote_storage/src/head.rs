@@ -154,8 +154,9 @@ impl Head {
         Ok(())
     }
 
-    /// Whether an object can never be named again, given that the swap to this head has succeeded and
-    /// that its writer has no upload in progress. Objects of later writers may be about to be named.
+    /// Whether an object can never be named again, given that the swap to this head has succeeded
+    /// and that its writer has no upload in progress. Objects of later writers may be about to be
+    /// named.
     #[must_use]
     pub fn is_garbage(&self, name: ObjectName) -> bool {
         let is_named = self.entry_at(name.base).is_some_and(|entry| entry.name == name);
@@ -229,8 +230,8 @@ impl Head {
     }
 
     /// The log start offset after retention. `unuploaded_bytes` are the local bytes above `end`, so
-    /// that a record in both tiers counts once. As with segments, an object is deleted by size only if
-    /// the rest still reaches the limit, and by age according to the timestamps of its records.
+    /// that a record in both tiers counts once. As with segments, an object is deleted by size only
+    /// if the rest still reaches the limit, and by age according to the timestamps of its records.
     #[must_use]
     pub fn retained(
         &self,

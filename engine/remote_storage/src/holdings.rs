@@ -1,4 +1,5 @@
-//! What the bucket says about its partitions apart from their heads, for the case that a head is lost.
+//! What the bucket says about its partitions apart from their heads, for the case that a head is
+//! lost.
 //!
 //! Leaders publish the range of each head with their progress, and a restore records where it has
 //! ended each partition. Without those ends, a repair could not tell the objects that a restore has

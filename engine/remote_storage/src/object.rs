@@ -11,7 +11,8 @@ pub(crate) const MAGIC: &[u8; 8] = b"WEIRFOOT";
 /// Whole batches, as consumers receive them: the unit of downloading, verifying and caching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// The first offset that it covers. Its first batch may start before or, if compacted, after it.
+    /// The first offset that it covers. Its first batch may start before or, if compacted, after
+    /// it.
     pub base: Offset,
     /// The offset after its last batch.
     pub end: Offset,
@@ -62,7 +63,8 @@ impl Chunk {
 }
 
 impl Footer {
-    /// The bytes of the footer. They include the name, so that no other object can pass for this one.
+    /// The bytes of the footer. They include the name, so that no other object can pass for this
+    /// one.
     #[must_use]
     pub fn encode(&self, name: ObjectName) -> Vec<u8> {
         let mut out = Encoder::new(MAGIC);

@@ -22,7 +22,8 @@ pub struct Archive {
     pub generation: u32,
     /// Another cluster owns the directory, so this one may only read.
     pub is_fenced: bool,
-    /// In a rehearsal: the source's store, which has the objects of earlier generations. It is only read.
+    /// In a rehearsal: the source's store, which has the objects of earlier generations. It is only
+    /// read.
     pub source: Option<Rc<Bucket>>,
 }
 
@@ -93,8 +94,9 @@ impl Archive {
         Ok(StoredHead { head: Rc::new(head), version: Some(version) })
     }
 
-    /// Replaces the head `before` with `next`, in the name of `writer`. A claim is a swap without any
-    /// other change. After an error the swap may still take effect, until a later one has succeeded.
+    /// Replaces the head `before` with `next`, in the name of `writer`. A claim is a swap without
+    /// any other change. After an error the swap may still take effect, until a later one has
+    /// succeeded.
     pub async fn swap(
         &self,
         id: TopicPartition,
@@ -139,7 +141,8 @@ impl Archive {
         Footer::decode(&bytes, entry).ok_or(Failure::Corrupt(key))
     }
 
-    /// Reads a whole object with one request. Returns its footer, and the unverified bytes of its chunks.
+    /// Reads a whole object with one request. Returns its footer, and the unverified bytes of its
+    /// chunks.
     pub async fn whole(
         &self,
         id: TopicPartition,

@@ -8,8 +8,9 @@ const IDENTITY_MAGIC: &[u8; 8] = b"WEIRIDNT";
 
 /// The content of an `owner` object.
 ///
-/// A restore writes the same content twice: into the directory of `home`, where it fences the earlier
-/// cluster, and into the directory of the new `cluster_id`, where that cluster finds its home.
+/// A restore writes the same content twice: into the directory of `home`, where it fences the
+/// earlier cluster, and into the directory of the new `cluster_id`, where that cluster finds its
+/// home.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The id of the cluster that created the directory with the data.

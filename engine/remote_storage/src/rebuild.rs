@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// The search for a footer reads this much of an object's end, and then the second amount.
 const TAIL_BYTES: [u64; 2] = [64 << 10, 64 << 20];
 
-/// Chooses the objects of a head. Failed uploads and compaction leave several with the same offsets.
-/// A missing range gets an entry without bytes.
+/// Chooses the objects of a head. Failed uploads and compaction leave several with the same
+/// offsets. A missing range gets an entry without bytes.
 #[must_use]
 pub fn chain(mut found: Vec<Entry>) -> Vec<Entry> {
     let bases: Vec<Offset> = found.iter().map(Entry::base).collect();
@@ -83,8 +83,8 @@ impl Archive {
         Ok(None)
     }
 
-    /// The head of a chain. It reads the last chunk of each object, and all chunks of those in which
-    /// the leader epoch changes.
+    /// The head of a chain. It reads the last chunk of each object, and all chunks of those in
+    /// which the leader epoch changes.
     pub async fn head_of(&self, id: TopicPartition, chain: &[Entry]) -> Result<Head, Failure> {
         let (mut head, mut listed) = (Head::absent(), Vec::<Aborted>::new());
         head.start_at(chain.first().map_or(Offset::ZERO, Entry::base));
@@ -92,7 +92,8 @@ impl Archive {
             let (mut epochs, mut crc) = (Vec::new(), 0);
             if entry.data_bytes > 0 {
                 let footer = self.footer(id, entry).await?;
-                // A restore or an unclean leader has aborted these after the earlier footers were written.
+                // A restore or an unclean leader has aborted these after the earlier footers were
+                // written.
                 let is_late = |one: &&Aborted| one.first < entry.base() && !listed.contains(one);
                 head.aborted.extend(footer.aborted.iter().filter(is_late));
                 let mut visit = |batch: RecordBatch<'_>| {

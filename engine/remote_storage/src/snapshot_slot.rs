@@ -1,7 +1,8 @@
 //! The key of one snapshot, whose object changes only by compare-and-swap.
 //!
-//! Each snapshot replaces its predecessor, so none accumulate. The writer compares stamps first, and
-//! the swap fails if the object has changed since, so a stale broker cannot overwrite newer state.
+//! Each snapshot replaces its predecessor, so none accumulate. The writer compares stamps first,
+//! and the swap fails if the object has changed since, so a stale broker cannot overwrite newer
+//! state.
 
 use crate::failure::Failure;
 use crate::snapshot_format::{self as format, Header, Stamp, Unreadable};

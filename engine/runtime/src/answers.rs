@@ -65,13 +65,13 @@ impl<T> Answers<T> {
 
     /// Delivers a response. Returns false if the waiter was dropped or its slot already holds a
     /// response.
-    pub fn deliver(&self, id: AnswerId, answer: T) -> bool {
+    pub fn deliver(&self, id: AnswerId, response: T) -> bool {
         let mut slots = self.slots.borrow_mut();
         let Some(slot) = slots.get_mut(id.index()) else { return false };
         if !slot.is_open || slot.generation != id.generation() || slot.answer.is_some() {
             return false;
         }
-        slot.answer = Some(answer);
+        slot.answer = Some(response);
         if let Some(waker) = slot.waker.take() {
             waker.wake();
         }
@@ -107,7 +107,7 @@ impl<T> Future for Awaited<'_, T> {
             "the slot is reserved until the future is dropped"
         );
         match slot.answer.take() {
-            Some(answer) => Poll::Ready(answer),
+            Some(response) => Poll::Ready(response),
             None => {
                 if !slot.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
                     slot.waker = Some(cx.waker().clone());
@@ -124,12 +124,12 @@ impl<T> Drop for Awaited<'_, T> {
         let slot = &mut slots[self.id.index()];
         slot.generation = slot.generation.wrapping_add(1);
         (slot.is_open, slot.waker) = (false, None);
-        let answer = slot.answer.take();
+        let response = slot.answer.take();
         drop(slots);
         self.answers.free.borrow_mut().push(self.id.index());
         // The response is dropped after the borrows end, because its destructor may open another
         // slot.
-        drop(answer);
+        drop(response);
     }
 }
 
@@ -144,26 +144,26 @@ mod tests {
 
     #[test]
     fn each_response_is_delivered_to_its_waiter() {
-        let answers = Answers::default();
-        let (mut a, mut b) = (pin!(answers.open()), pin!(answers.open()));
+        let responses = Answers::default();
+        let (mut a, mut b) = (pin!(responses.open()), pin!(responses.open()));
         assert!(poll(a.as_mut()).is_pending());
-        assert_eq!(answers.open_ids(), [a.id(), b.id()]);
-        assert!(answers.deliver(b.id(), "b") && answers.deliver(a.id(), "a"));
-        assert!(!answers.deliver(a.id(), "again"), "a response is delivered only once");
-        assert!(answers.open_ids().is_empty());
+        assert_eq!(responses.open_ids(), [a.id(), b.id()]);
+        assert!(responses.deliver(b.id(), "b") && responses.deliver(a.id(), "a"));
+        assert!(!responses.deliver(a.id(), "again"), "a response is delivered only once");
+        assert!(responses.open_ids().is_empty());
         assert_eq!((poll(a.as_mut()), poll(b.as_mut())), (Poll::Ready("a"), Poll::Ready("b")));
     }
 
     #[test]
     fn response_for_dropped_waiter_does_not_reach_next_user_of_slot() {
-        let answers = Answers::default();
-        let gone = answers.open().id();
-        assert!(!answers.deliver(gone, 1));
-        let mut next = pin!(answers.open());
+        let responses = Answers::default();
+        let gone = responses.open().id();
+        assert!(!responses.deliver(gone, 1));
+        let mut next = pin!(responses.open());
         assert_eq!(next.id().index(), gone.index(), "the slot is reused");
-        assert!(!answers.deliver(gone, 2), "a late response is discarded");
+        assert!(!responses.deliver(gone, 2), "a late response is discarded");
         assert!(poll(next.as_mut()).is_pending());
-        assert!(answers.deliver(next.id(), 3));
+        assert!(responses.deliver(next.id(), 3));
         assert_eq!(poll(next.as_mut()), Poll::Ready(3));
     }
 }

@@ -264,7 +264,7 @@ impl ChunkWriter {
     fn from_chunk(chunk: Arc<Chunk>) -> Self {
         let (start, capacity) = (chunk.start, chunk.capacity as u32);
         let header = match chunk.source {
-            Source::Lasting { header: told, .. } => Some(told),
+            Source::Lasting { header: reported, .. } => Some(reported),
             _ => None,
         };
         let writer = Self { chunk, start, header, capacity, filled: 0 };
@@ -285,7 +285,7 @@ impl ChunkWriter {
     pub fn published_bytes(&self) -> usize {
         // SAFETY: the header is in the shared-memory mapping, which the chunk keeps alive, and
         // `self` holds the chunk.
-        self.header.map_or(0, |told| unsafe { told.as_ref() }.bytes())
+        self.header.map_or(0, |reported| unsafe { reported.as_ref() }.bytes())
     }
 
     /// Publishes the first `bytes` bytes, so that the next process can recover them after a crash.
@@ -557,9 +557,9 @@ impl ChunkPool {
 
     fn make_chunk(&mut self) -> Chunk {
         if let Some(memory) = &self.lasting
-            && let Some(Part { start, header: told, unit }) = memory.take(self.chunk_bytes)
+            && let Some(Part { start, header: reported, unit }) = memory.take(self.chunk_bytes)
         {
-            let source = Source::Lasting { memory: Arc::clone(memory), header: told, unit };
+            let source = Source::Lasting { memory: Arc::clone(memory), header: reported, unit };
             return Chunk { start, capacity: self.chunk_bytes, source };
         }
         if !self.uses_extents {

@@ -68,7 +68,8 @@ impl FileCall {
     /// # Safety
     /// The slot that the call was made from is still in flight, and its descriptor is open.
     pub(crate) unsafe fn run(&self) -> i32 {
-        // SAFETY: the caller keeps the memory and the descriptor valid; each length is its buffer's.
+        // SAFETY: the caller keeps the memory and the descriptor valid; each length is its
+        // buffer's.
         let result = retrying(|| unsafe {
             match *self {
                 Self::Read { fd, into, len, position } => {

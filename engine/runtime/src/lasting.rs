@@ -253,7 +253,8 @@ impl TailMemory {
         Ok(())
     }
 
-    /// Returns the pages of all free units to the system. Only the thread that takes parts calls it.
+    /// Returns the pages of all free units to the system. Only the thread that takes parts calls
+    /// it.
     pub fn release_free(&self) {
         self.is_full.store(false, Ordering::Relaxed);
         let (units, mut start) = (self.taken.len(), 0);

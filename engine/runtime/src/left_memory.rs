@@ -238,8 +238,8 @@ fn is_orphaned(file: &File, owner: &Path) -> bool {
 }
 
 fn age(file: &File) -> Duration {
-    let made = file.metadata().and_then(|file| file.modified());
-    made.ok().and_then(|made| made.elapsed().ok()).unwrap_or_default()
+    let created = file.metadata().and_then(|file| file.modified());
+    created.ok().and_then(|created| created.elapsed().ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -74,7 +74,8 @@ fn no_address() -> io::Error {
 
 /// Returns `None` on a real back end.
 fn simulated(host: &str, port: u16) -> Option<io::Result<Vec<SocketAddr>>> {
-    let entry = with_simulation(|twin| twin.place()?.shared.names.borrow().get(host).cloned())?;
+    let entry =
+        with_simulation(|simulation| simulation.place()?.shared.names.borrow().get(host).cloned())?;
     let Some(ips) = entry else {
         panic!("a simulation attempted a real lookup of {host:?}; add it with World::set_name");
     };

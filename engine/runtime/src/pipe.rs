@@ -13,7 +13,8 @@ use std::rc::Rc;
 
 /// The default of `fs.pipe-max-size`.
 const PIPE_BYTES: libc::c_int = 1024 * 1024;
-/// A smaller pipe, which is what a user beyond `fs.pipe-user-pages-soft` gets, is slower than a copy.
+/// A smaller pipe, which is what a user beyond `fs.pipe-user-pages-soft` gets, is slower than a
+/// copy.
 const PIPE_BYTES_MIN: libc::c_int = 64 * 1024;
 /// Each pipe takes two descriptors, and a peer that does not read keeps its pipe.
 const PIPES_MAX: usize = 16;

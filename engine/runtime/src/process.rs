@@ -226,8 +226,8 @@ pub fn is_contained() -> bool {
     std::fs::read_link("/proc/self/ns/pid").map_or(true, |link| link.as_os_str() != FIRST)
 }
 
-/// Makes the allocator return every freed block of 64 KiB or more to the kernel. By default glibc keeps such blocks,
-/// which under load costs tens of megabytes that no budget accounts for.
+/// Makes the allocator return every freed block of 64 KiB or more to the kernel. By default glibc
+/// keeps such blocks, which under load costs tens of megabytes that no budget accounts for.
 pub fn return_freed_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: mallopt takes two integers and locks the allocator itself.

@@ -1,7 +1,8 @@
 //! A file that holds disk space for the small writes that must succeed on a full disk.
 //!
 //! Other writers take any space that becomes free. The file therefore lends only as much as a write
-//! needs, and takes it back right afterwards. Its length is its only state, so threads can share it.
+//! needs, and takes it back right afterwards. Its length is its only state, so threads can share
+//! it.
 
 use crate::file::{BLOCK_BYTES, File, OpenOptions};
 use crate::fs;
@@ -50,7 +51,8 @@ impl ReserveFile {
         file.len().map(|len| (file, len))
     }
 
-    /// Grows the file to `bytes` if twice the missing space is free. Returns whether it has that size.
+    /// Grows the file to `bytes` if twice the missing space is free. Returns whether it has that
+    /// size.
     ///
     /// # Errors
     /// As open(2) and fallocate(2).

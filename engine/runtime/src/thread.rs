@@ -24,7 +24,8 @@ thread_local! {
 }
 
 /// Starts a thread with this name. Pinning to `cpu` is best effort: a container may forbid it.
-/// Without a `cpu` the thread may use all CPUs of the process, also if the calling thread is pinned.
+/// Without a `cpu` the thread may use all CPUs of the process, also if the calling thread is
+/// pinned.
 ///
 /// # Errors
 /// A limit on threads or memory is reached. The text names the remedy.
@@ -56,7 +57,8 @@ pub fn on_shortage(report: fn()) {
 /// A shortage of threads has occurred and has not been passed to `ON_SHORTAGE` yet.
 static IS_SHORTAGE_DUE: AtomicBool = AtomicBool::new(false);
 
-/// The back end calls this while it is borrowed, so the registered function runs later, in `deliver_shortage`.
+/// The back end calls this while it is borrowed, so the registered function runs later, in
+/// `deliver_shortage`.
 pub(crate) fn report_shortage() {
     static REPORTED: AtomicBool = AtomicBool::new(false);
     if !REPORTED.swap(true, Ordering::Relaxed) {

@@ -120,9 +120,9 @@ impl Core {
         match &mut *self.backend.borrow_mut() {
             Backend::Ring(ring) => ring.push(index, slots.get(index), descriptor),
             Backend::Epoll(epoll) => epoll.push(index, slots.get(index), descriptor),
-            Backend::Simulated(twin) => {
+            Backend::Simulated(simulation) => {
                 assert!(descriptor.is_none(), "a simulation used a real socket or file");
-                twin.push(index, slots.get(index));
+                simulation.push(index, slots.get(index));
             }
         }
         index

@@ -89,8 +89,8 @@ pub(crate) fn filter_breaks_rings() -> bool {
     has_seccomp_filter() && *BREAKS.get_or_init(|| fails_in_child(ring_cannot_be_entered))
 }
 
-/// Whether a seccomp filter would kill this process for calling mincore(2), which is not in systemd's
-/// `@system-service`.
+/// Whether a seccomp filter would kill this process for calling mincore(2), which is not in
+/// systemd's `@system-service`.
 pub(crate) fn filter_kills_mincore() -> bool {
     static KILLS: OnceLock<bool> = OnceLock::new();
     let call = || {

@@ -20,7 +20,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Returns `None` if the path cannot be examined, or leads through something that is no directory.
+    /// Returns `None` if the path cannot be examined, or leads through something that is no
+    /// directory.
     #[must_use]
     pub fn of(dir: &Path) -> Option<Self> {
         let absolute = std::path::absolute(dir).ok()?;

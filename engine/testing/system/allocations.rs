@@ -71,9 +71,9 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
             exchange(&mut client, &produce, &mut memory);
             let counted = runtime::allocations::count();
             let offset = (phase * REQUESTS + request) as i64 * 3;
-            let asks = [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset });
+            let requests = [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset });
             let fetch = client.frame(ApiKey::Fetch, 12, |out| {
-                put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
+                put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests);
             });
             let next =
                 [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset: offset + 3 });

@@ -302,9 +302,9 @@ impl Login {
         let (key, header, mut body) = RequestHeader::read(payload).map_err(malformed)?;
         let (version, id) = (header.version, header.correlation_id);
         if key == ApiKey::SaslHandshake {
-            let asked =
+            let request =
                 SaslHandshakeRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
-            let (error, why) = self.choose(&asked.mechanism, &sasl, version == 0);
+            let (error, why) = self.choose(&request.mechanism, &sasl, version == 0);
             let mechanisms = sasl.served.iter().map(|one| one.name().to_owned()).collect();
             let response = SaslHandshakeResponse { error_code: error.code(), mechanisms };
             let frame = framed(&response, version, id);
@@ -313,9 +313,9 @@ impl Login {
                 |why| Turn::Refused(frame.clone(), why),
             ));
         }
-        let asked =
+        let request =
             SaslAuthenticateRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
-        let (answer, why) = match self.prove(&asked.auth_bytes, &sasl, credential) {
+        let (answer, why) = match self.prove(&request.auth_bytes, &sasl, credential) {
             Ok(auth_bytes) => {
                 let lifetime = Some(self.session_lifetime).filter(|_| !self.is_authenticating());
                 let session_lifetime_ms = lifetime.map_or(0, |lasts| lasts.as_millis() as i64);
@@ -343,7 +343,8 @@ impl Login {
         })
     }
 
-    /// Before authentication, a client may repeat ApiVersions only to fall back to an older version.
+    /// Before authentication, a client may repeat ApiVersions only to fall back to an older
+    /// version.
     fn check_api_versions(&mut self, payload: &[u8]) -> Result<(), AdmissionError> {
         let version = payload.first_chunk().map_or(0, |[_, _, a, b]| i16::from_be_bytes([*a, *b]));
         let newest = ApiKey::ApiVersions.api().version_max;
@@ -375,9 +376,9 @@ impl Login {
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
     ) -> Turn {
         match self.prove(message, sasl, credential) {
-            Ok(answer) => {
-                let mut frame = (answer.len() as u32).to_be_bytes().to_vec();
-                frame.extend_from_slice(&answer);
+            Ok(response) => {
+                let mut frame = (response.len() as u32).to_be_bytes().to_vec();
+                frame.extend_from_slice(&response);
                 Turn::Answered(frame)
             }
             Err((_, why)) => Turn::Refused(Vec::new(), why),
@@ -439,8 +440,8 @@ impl Login {
             tokens.expect("a listener with OAUTHBEARER has a validator").validate(token)
         };
         match proof.step(message, sasl, credential, validate, &nonce).map_err(failed)? {
-            Step::Continue(answer) => Ok(answer),
-            Step::Authenticated(answer, user) => {
+            Step::Continue(response) => Ok(response),
+            Step::Authenticated(response, user) => {
                 let principal = format!("User:{user}");
                 if self.session.is_some() && self.identity.principal != principal {
                     let why = format!(
@@ -459,7 +460,7 @@ impl Login {
                 self.credential = proof.credential().cloned().map(Box::new);
                 self.identity = Arc::new(Identity { principal, host: self.identity.host.clone() });
                 self.state = State::Idle;
-                Ok(answer)
+                Ok(response)
             }
         }
     }
@@ -473,10 +474,10 @@ fn auth_bytes_of(payload: &[u8]) -> Option<Vec<u8>> {
     Some(request?.ok()?.auth_bytes)
 }
 
-fn framed<M: Message>(answer: &M, version: i16, correlation_id: i32) -> Vec<u8> {
+fn framed<M: Message>(response: &M, version: i16, correlation_id: i32) -> Vec<u8> {
     let mut out = Vec::new();
     begin_response(&mut out, M::KEY, version, correlation_id);
-    answer.encode(&mut out, version);
+    response.encode(&mut out, version);
     finish_frame(&mut out, 0, 0);
     out
 }
@@ -550,8 +551,8 @@ mod tests {
             assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
             let large = (UNAUTHENTICATED_BYTES_MAX as u32 + 1).to_be_bytes();
             assert!(login.frame_bytes(&large, 100 << 20).is_err());
-            let told = authenticate(&mut login, b"\0a\0x");
-            assert_eq!((told.error_code, told.session_lifetime_ms), (0, 0));
+            let response = authenticate(&mut login, b"\0a\0x");
+            assert_eq!((response.error_code, response.session_lifetime_ms), (0, 0));
             assert_eq!((&*login.identity().principal, login.deadline()), ("User:a", None));
             assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
             assert!(login.frame_bytes(&large, 100 << 20).is_ok());

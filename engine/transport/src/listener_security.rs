@@ -91,7 +91,8 @@ impl ListenerSecurity {
         self.tokens.as_ref()
     }
 
-    /// As `Reloadable::reload`, for the keystore and truststore. A listener without TLS returns `None`.
+    /// As `Reloadable::reload`, for the keystore and truststore. A listener without TLS returns
+    /// `None`.
     #[must_use]
     pub fn reload_tls(&self) -> Option<Result<bool, String>> {
         self.tls.as_ref().map(|tls| tls.reload())
@@ -144,7 +145,8 @@ impl ListenerSecurity {
         self.tls.as_ref()?.now(self.on_reload_error).expiry_unix_seconds
     }
 
-    /// Lets somebody in: shakes hands if that is asked for. What comes is received in chunks of the pool.
+    /// Admits a connection, after a TLS handshake if the listener uses TLS. `pool` provides the
+    /// receive buffers.
     ///
     /// # Errors
     /// The handshake fails, or the certificate is rejected.

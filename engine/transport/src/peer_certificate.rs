@@ -43,8 +43,8 @@ pub struct PeerCertificate {
 }
 
 impl PeerCertificate {
-    /// Verifies the chain of a completed handshake again if the verifier has CRLs. A resumed session
-    /// skips the verification, and the CRLs may have changed during the handshake.
+    /// Verifies the chain of a completed handshake again if the verifier has CRLs. A resumed
+    /// session skips the verification, and the CRLs may have changed during the handshake.
     pub(crate) fn verify(
         verifier: Verifier,
         chain: &[CertificateDer<'_>],

@@ -17,7 +17,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// Builds the reloadable value from the settings.
 type Make<T> = fn(&BTreeMap<String, String>) -> Result<Arc<T>, String>;
-/// The inode, length and change time of each watched file. A copy can preserve the modification time.
+/// The inode, length and change time of each watched file. A copy can preserve the modification
+/// time.
 type Stamp = Vec<Option<(u64, u64, i64, i64)>>;
 
 /// A value that is built from files and rebuilt when they change.
@@ -103,10 +104,10 @@ impl<T> Reloadable<T> {
             return self.state().failure.clone().map_or(Ok(false), |(why, _)| Err(why));
         }
         let stamp = stamp_of(&self.properties);
-        let (made, mut state) = ((self.make)(&self.properties), self.state());
+        let (created, mut state) = ((self.make)(&self.properties), self.state());
         state.stamp = stamp;
-        state.failure = made.as_ref().err().map(|why| (why.clone(), clock::now() + LOOK_EVERY));
-        let previous = std::mem::replace(&mut state.value, made?);
+        state.failure = created.as_ref().err().map(|why| (why.clone(), clock::now() + LOOK_EVERY));
+        let previous = std::mem::replace(&mut state.value, created?);
         self.version.fetch_add(1, SeqCst);
         drop((state, previous));
         Ok(true)
@@ -129,14 +130,14 @@ mod tests {
     fn a_file_that_changes_is_read_again_and_a_bad_one_changes_nothing() {
         let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "renewed").unwrap();
         let file = dir.path().join("file");
-        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
-        let done = twin.block_on(async {
+        let simulation = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        let done = simulation.block_on(async {
             std::fs::write(&file, "one").unwrap();
             let name = ("ssl.keystore.location".to_owned(), file.display().to_string());
             let renewed = Reloadable::new(&BTreeMap::from([name]), read).unwrap();
-            let mut told = Vec::new();
+            let mut reported = Vec::new();
             let mut now = |renewed: &Reloadable<String>| {
-                renewed.now(|why| told.push(why.to_owned())).to_string()
+                renewed.now(|why| reported.push(why.to_owned())).to_string()
             };
             std::fs::write(&file, "three").unwrap();
             assert_eq!(now(&renewed), "one", "it is not looked at each time");
@@ -148,7 +149,7 @@ mod tests {
             std::fs::write(&file, "later").unwrap();
             timer::sleep(LOOK_EVERY).await;
             assert_eq!(now(&renewed), "later");
-            assert_eq!(told, ["it is empty"]);
+            assert_eq!(reported, ["it is empty"]);
         });
         done.expect("no power cut");
     }

@@ -1,4 +1,5 @@
-//! `weir recover-quorum`, `weir rejoin` and `weir promote`: recovery steps on the directories of a stopped node.
+//! `weir recover-quorum`, `weir rejoin` and `weir promote`: recovery steps on the directories of a
+//! stopped node.
 //!
 //! Each command explains what it would do, and changes nothing without `--execute`.
 

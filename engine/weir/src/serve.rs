@@ -105,7 +105,8 @@ pub(crate) fn with_settings(command: Command) -> Command {
     command.args(options).args(settings)
 }
 
-/// Rewrites the flags of settings that `--help` does not list, such as `--broker.id 1`, as overrides.
+/// Rewrites the flags of settings that `--help` does not list, such as `--broker.id 1`, as
+/// overrides.
 pub(crate) fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
     if args.get(1).is_none_or(|name| name != "serve" && name != "doctor" && name != "remote") {
         return args;

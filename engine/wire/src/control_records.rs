@@ -164,10 +164,13 @@ mod tests {
             },
         };
         let voters = Voters { voters: vec![voter], ..Default::default() };
-        let said = ControlRecord::Voters(voters);
-        let (key, value) = said.encode();
+        let reported = ControlRecord::Voters(voters);
+        let (key, value) = reported.encode();
         assert_eq!(key, [0, 0, 0, 6]);
-        assert_eq!(ControlRecord::Voters(Voters::read_from(&key, &value).unwrap().unwrap()), said);
+        assert_eq!(
+            ControlRecord::Voters(Voters::read_from(&key, &value).unwrap().unwrap()),
+            reported
+        );
         let read = theirs::VotersRecord::decode(&mut &value[..], 0).unwrap();
         let (voter, endpoint) = (&read.voters[0], &read.voters[0].endpoints[0]);
         assert_eq!((voter.voter_id.0, endpoint.port, &*endpoint.host), (7, 9093, "h"));

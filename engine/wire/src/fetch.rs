@@ -86,12 +86,16 @@ impl<'a> FetchPartition<'a> {
 
     /// A consumer's entry, which has no leader epochs and no log start offset.
     #[must_use]
-    pub fn of_consumer(topic: TopicRef<'a>, ask: FetchPosition, partition_max_bytes: i32) -> Self {
+    pub fn of_consumer(
+        topic: TopicRef<'a>,
+        request: FetchPosition,
+        partition_max_bytes: i32,
+    ) -> Self {
         Self {
             topic,
-            partition: ask.partition,
+            partition: request.partition,
             current_leader_epoch: None,
-            fetch_offset: ask.offset,
+            fetch_offset: request.offset,
             last_fetched_epoch: None,
             log_start_offset: -1,
             partition_max_bytes,
@@ -366,7 +370,7 @@ pub fn put_response<'a>(
     let mut walk = request.walk().expect(WALKED);
     let topics = if head.error == ErrorCode::None { walk.topics_left } else { 0 };
     let count_included = |from: usize, count: usize| match head.included {
-        Some(told) => told[from..from + count].iter().filter(|told| **told).count(),
+        Some(reported) => reported[from..from + count].iter().filter(|reported| **reported).count(),
         None => count,
     };
     let topics_included = match head.included {
@@ -389,7 +393,7 @@ pub fn put_response<'a>(
             let requested = walk.next_partition().ok().flatten().expect(WALKED);
             let result = results.next().expect("one result for each partition");
             index += 1;
-            if head.included.is_some_and(|told| !told[index - 1]) {
+            if head.included.is_some_and(|reported| !reported[index - 1]) {
                 continue;
             }
             // As in Kafka, the list is null for `read_uncommitted`.
@@ -606,7 +610,7 @@ pub fn put_request(
     partitions: &[FetchPosition],
 ) {
     let topic = if version >= 13 { TopicRef::Id(topic_id) } else { TopicRef::Name(topic) };
-    put_topics_request(out, version, limits, partitions.iter().map(|ask| (topic, *ask)));
+    put_topics_request(out, version, limits, partitions.iter().map(|request| (topic, *request)));
 }
 
 /// Client side: like `put_request`, for several topics. Consecutive partitions of the same topic
@@ -840,12 +844,12 @@ mod tests {
     fn requests_and_responses_agree_with_an_independent_codec() {
         let id = TopicId::from_random([3; 16]);
         for version in 4..=18 {
-            let asks = [
+            let requests = [
                 FetchPosition { partition: 3, offset: 70 },
                 FetchPosition { partition: 1, offset: 0 },
             ];
             let mut ours = Vec::new();
-            put_request(&mut ours, version, LIMITS, "topic", id, &asks);
+            put_request(&mut ours, version, LIMITS, "topic", id, &requests);
             let request = theirs::FetchRequest::decode(&mut &ours[..], version).unwrap();
             let mut bytes = Vec::new();
             request.encode(&mut bytes, version).unwrap();
@@ -960,8 +964,8 @@ mod tests {
     fn corrupt_request_never_panics() {
         for version in [4, 11, 12, 15, 18] {
             let mut bytes = Vec::new();
-            let asks = [FetchPosition { partition: 3, offset: 70 }];
-            put_request(&mut bytes, version, LIMITS, "topic", TopicId::ZERO, &asks);
+            let requests = [FetchPosition { partition: 3, offset: 70 }];
+            put_request(&mut bytes, version, LIMITS, "topic", TopicId::ZERO, &requests);
             for at in 0..bytes.len() {
                 for value in [0, 1, 2, 0x7f, 0x80, 0xff] {
                     let mut corrupt = bytes.clone();

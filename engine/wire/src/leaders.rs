@@ -59,7 +59,7 @@ impl<'a, F: Fn(TopicRef<'_>, i32) -> Option<LeaderHint<'a>>> LeaderHints<'a, F> 
             out.extend_from_slice(&leader.epoch.0.to_be_bytes());
             put_no_tags(out, true);
         });
-        if self.leaders.iter().all(|told| told.id != leader.id) {
+        if self.leaders.iter().all(|reported| reported.id != leader.id) {
             self.leaders.push(leader);
         }
     }

@@ -704,11 +704,11 @@ mod tests {
         };
         let head = bytes_of(&fetch, 1).len() - 3;
         assert_eq!(bytes_of(&fetch, 2)[head - 4..], *b"\0\0\0\x07\x01\x01\x01\x01\0");
-        let told = ShareAcknowledgeRequest { is_renew_ack: true, ..Default::default() };
-        assert_eq!(bytes_of(&told, 2), *b"\0\0\0\0\0\0\x01\x01\0");
-        let told =
+        let reported = ShareAcknowledgeRequest { is_renew_ack: true, ..Default::default() };
+        assert_eq!(bytes_of(&reported, 2), *b"\0\0\0\0\0\0\x01\x01\0");
+        let response =
             ShareAcknowledgeResponse { acquisition_lock_timeout_ms: 5, ..Default::default() };
-        assert_eq!(bytes_of(&told, 2), *b"\0\0\0\0\0\0\0\0\0\0\x05\x01\x01\0");
+        assert_eq!(bytes_of(&response, 2), *b"\0\0\0\0\0\0\0\0\0\0\x05\x01\x01\0");
         let partition = ShareOffsetsPartition { start_offset: 2, lag: 3, ..Default::default() };
         let version = |number| Version { number, flexible: true };
         let mut bytes = Vec::new();

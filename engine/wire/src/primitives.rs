@@ -139,7 +139,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A topic or rack name that is only looked up. One that is not UTF-8 becomes U+FFFD, which names no topic.
+    /// A topic or rack name that is only looked up. One that is not UTF-8 becomes U+FFFD, which
+    /// names no topic.
     ///
     /// # Errors
     /// `Count`.
@@ -488,8 +489,9 @@ impl<T: Field> Field for Option<Vec<T>> {
 
     fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, WireError> {
         let Some(count) = reader.count(version.flexible)? else { return Ok(None) };
-        // Within a budget the array is allocated once, because growing it would briefly take three times its size.
-        // Without one it grows as elements arrive, so that a count alone takes next to no memory.
+        // Within a budget the array is allocated once, because growing it would briefly take three
+        // times its size. Without one it grows as elements arrive, so that a count alone takes next
+        // to no memory.
         let has_budget = MEMORY.get() < usize::MAX / 2;
         if has_budget {
             charge(count.saturating_mul(size_of::<T>()))?;

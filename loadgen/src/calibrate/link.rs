@@ -37,7 +37,8 @@ pub(super) struct Shape {
     pub(super) stall: Option<(Duration, Duration)>,
     /// Produce responses arrive only at multiples of this period.
     pub(super) bursts: Option<Duration>,
-    /// Every produce request with this ordinal is acknowledged and dropped. Only one may be in flight.
+    /// Every produce request with this ordinal is acknowledged and dropped. Only one may be in
+    /// flight.
     pub(super) loses_every: Option<u64>,
 }
 

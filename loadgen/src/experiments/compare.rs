@@ -2,9 +2,10 @@
 //!
 //! The unit of replication is a run, because the records of one run are correlated. Runs are
 //! interleaved (A B B A), so that drift affects both sides equally. A round with a broken
-//! measurement is repeated; overload and loss are results. The report shows the ratio of the medians with a bootstrap interval. A
-//! difference is significant if the interval excludes 1 and a rank test, corrected for multiple
-//! comparisons, agrees. A comparison of A with itself shows the noise.
+//! measurement is repeated; overload and loss are results. The report shows the ratio of the
+//! medians with a bootstrap interval. A difference is significant if the interval excludes 1 and a
+//! rank test, corrected for multiple comparisons, agrees. A comparison of A with itself shows the
+//! noise.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;

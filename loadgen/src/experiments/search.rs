@@ -184,12 +184,12 @@ pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
         return (TrialOutcome::Invalid, why.map_or(OWN_LIMIT, String::as_str).to_owned());
     }
     if let Some(why) = result.invalid.first() {
-        let said = if !is_complete || result.is_result() {
+        let reported = if !is_complete || result.is_result() {
             TrialOutcome::Fail
         } else {
             TrialOutcome::Invalid
         };
-        return (said, why.clone());
+        return (reported, why.clone());
     }
     if let Some(missed) = missed {
         if missed.outcome == "INCONCLUSIVE" && missed.found.is_some() {
@@ -309,7 +309,7 @@ impl TrialRunner<'_> {
         // Each trial starts its own embedded broker, so that no state carries over.
         let target = Target::of(&run)?;
         let result = execute(&run, &target, self.session, &dir).await?;
-        let (said, why) = match self.session.is_interrupted() {
+        let (reported, why) = match self.session.is_interrupted() {
             true => (TrialOutcome::Invalid, "interrupted".to_owned()),
             false => evaluate_trial(&result),
         };
@@ -317,7 +317,7 @@ impl TrialRunner<'_> {
             number,
             phase,
             rate,
-            said,
+            said: reported,
             why,
             achieved_per_s: result.throughput.acknowledged_per_s,
             produce_p99_ms: result.latency.produce.p99_ms,
@@ -331,7 +331,7 @@ impl TrialRunner<'_> {
         };
         let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.2}"));
         let line = format!(
-            "{phase:<8} {:>12}/s  {said:?}  p99 ms: produce {}, e2e {}  lag {}  {}",
+            "{phase:<8} {:>12}/s  {reported:?}  p99 ms: produce {}, e2e {}  lag {}  {}",
             thousands(rate),
             ms(trial.produce_p99_ms),
             ms(trial.end_to_end_p99_ms),
@@ -341,7 +341,7 @@ impl TrialRunner<'_> {
         batch::progress(&self.args.run, &line);
         self.trials.push(trial);
         self.results.push(result);
-        Ok(said)
+        Ok(reported)
     }
 }
 
@@ -438,7 +438,7 @@ fn report(
         args.trial(args.from, false).assert.iter().map(ToString::to_string).collect();
     let goal =
         if objectives.is_empty() { "the offered rate".to_owned() } else { objectives.join(", ") };
-    let above = search.failed.map(|(rate, said)| match said {
+    let above = search.failed.map(|(rate, reported)| match reported {
         TrialOutcome::Invalid | TrialOutcome::TooFew => {
             format!("{}/s was inconclusive, so the cluster may sustain more", thousands(rate))
         }
@@ -481,8 +481,8 @@ fn report(
     let mut chart =
         Chart::new("Latency by offered rate", "records/s offered (log)", "p99 ms (log)");
     (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
-    let points = |said: TrialOutcome| -> Vec<(f64, f64)> {
-        let matching = trials.iter().filter(|t| t.said == said);
+    let points = |reported: TrialOutcome| -> Vec<(f64, f64)> {
+        let matching = trials.iter().filter(|t| t.said == reported);
         matching.filter_map(|t| Some((t.rate, t.end_to_end_p99_ms.or(t.produce_p99_ms)?))).collect()
     };
     let drawn = [
@@ -516,7 +516,7 @@ fn report(
         "objectives": objectives,
         "confirmed_rate": confirmed,
         "lowest_failed_rate": search.failed.map(|(rate, _)| rate),
-        "bounded_by_generator": search.failed.is_some_and(|(_, said)| said == TrialOutcome::Invalid),
+        "bounded_by_generator": search.failed.is_some_and(|(_, reported)| reported == TrialOutcome::Invalid),
         "noisy": mixed,
         "options": redaction::options(&args.run),
         "trials": trials,
@@ -572,12 +572,12 @@ mod tests {
         let mut search = Search::new(from, 1e7, 0.05);
         let mut trials = 0;
         while let Some(rate) = search.rate() {
-            let said = match rate {
+            let reported = match rate {
                 rate if rate > generator => TrialOutcome::Invalid,
                 rate if rate > limit => TrialOutcome::Fail,
                 _ => TrialOutcome::Pass,
             };
-            search.record_outcome(rate, said);
+            search.record_outcome(rate, reported);
             trials += 1;
             assert!(trials < 60);
         }
@@ -588,9 +588,9 @@ mod tests {
     fn the_limit_is_bracketed_from_above_and_below() {
         for (limit, from) in [(73_000.0, 10_000.0), (900.0, 10_000.0), (2_500_000.0, 1_000.0)] {
             let (search, trials) = find(limit, f64::INFINITY, from);
-            let (passed, (failed, said)) = (search.passed().unwrap(), search.failed.unwrap());
+            let (passed, (failed, reported)) = (search.passed().unwrap(), search.failed.unwrap());
             assert!(passed <= limit && limit < failed && failed / passed <= 1.05, "{search:?}");
-            assert_eq!(said, TrialOutcome::Fail);
+            assert_eq!(reported, TrialOutcome::Fail);
             assert!(trials <= 20, "{trials}");
         }
     }

@@ -57,7 +57,8 @@ impl FromStr for Vary {
     }
 }
 
-/// The values as reports and directory names show them. Redacted values are numbered to stay distinct.
+/// The values as reports and directory names show them. Redacted values are numbered to stay
+/// distinct.
 fn labels(vary: &[Vary]) -> Vec<Vary> {
     let mut labels = vary.to_vec();
     for (index, value) in labels.iter_mut().flat_map(|one| one.values.iter_mut().enumerate()) {
@@ -113,7 +114,8 @@ pub(crate) struct Point {
 }
 
 impl Point {
-    /// The medians of the runs that measured the cluster, also if it was overloaded, or else of all.
+    /// The medians of the runs that measured the cluster, also if it was overloaded, or else of
+    /// all.
     fn of(values: Vec<(String, String)>, all: &[RunResult]) -> Self {
         let valid: Vec<RunResult> = all.iter().filter(|r| r.is_result()).cloned().collect();
         let is_invalid = all.iter().all(|run| !run.invalid.is_empty());
@@ -276,8 +278,8 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
     })
 }
 
-/// The columns after `text_columns` are numbers: they lose their thousands separators, and a missing
-/// number is an empty cell.
+/// The columns after `text_columns` are numbers: they lose their thousands separators, and a
+/// missing number is an empty cell.
 fn csv_table(head: &[&str], rows: &[Vec<String>], text_columns: usize) -> String {
     let number = |cell: &String| if cell == "-" { String::new() } else { cell.replace(',', "") };
     let rows = rows.iter().map(|row| {

@@ -155,8 +155,8 @@ mod tests {
             assert_eq!(keys.to_string(), text);
             let mut random = Random::new(5);
             let mut counts: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
-            for made in 0..10_000 {
-                assert!(keys.next(&mut random, 1, made, 16, &mut key));
+            for created in 0..10_000 {
+                assert!(keys.next(&mut random, 1, created, 16, &mut key));
                 assert_eq!(key.len(), 16);
                 *counts.entry(key.clone()).or_default() += 1;
             }

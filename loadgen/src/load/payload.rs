@@ -152,9 +152,9 @@ mod tests {
     #[test]
     fn payloads_have_the_requested_compressibility() {
         assert!(ratio("random", 0.0) > 0.99);
-        for asked in [0.25, 0.5, 0.75] {
-            let found = ratio("random", asked);
-            assert!((found - (1.0 - asked)).abs() < 0.06, "{asked}: {found}");
+        for requested in [0.25, 0.5, 0.75] {
+            let found = ratio("random", requested);
+            assert!((found - (1.0 - requested)).abs() < 0.06, "{requested}: {found}");
         }
         assert!((0.1..0.5).contains(&ratio("text", 0.0)));
     }

@@ -47,7 +47,8 @@ pub(crate) fn parse_run(flags: impl IntoIterator<Item = OsString>) -> Result<Arg
     parse_behind(Vec::new(), flags)
 }
 
-/// Parses `front`, then the files that `flags` name, then `flags`. The last value of an option wins.
+/// Parses `front`, then the files that `flags` name, then `flags`. The last value of an option
+/// wins.
 fn parse_behind(
     front: Vec<String>,
     flags: impl IntoIterator<Item = OsString>,

@@ -1,5 +1,6 @@
 //! Translates workload and Kafka driver files of the OpenMessaging Benchmark into flags. A field
-//! that would change the load and has no counterpart is refused, and a small difference causes a note.
+//! that would change the load and has no counterpart is refused, and a small difference causes a
+//! note.
 
 use crate::options::properties::{Pairs, Translation, pairs_of, translate};
 use client::is_security_setting;
@@ -380,7 +381,7 @@ mod tests {
 
     #[test]
     fn untranslatable_workload_fields_are_rejected_with_a_remedy() {
-        for (text, said) in [
+        for (text, message) in [
             ("payloadFile: no/such.data", "--payload"),
             ("keyDistributor: X", "X"),
             ("wondrous: 1", "wondrous"),
@@ -388,7 +389,7 @@ mod tests {
         ] {
             let why = read(text).unwrap_err();
             assert!(
-                why.contains(said) && why.contains(text.split(':').next().unwrap()),
+                why.contains(message) && why.contains(text.split(':').next().unwrap()),
                 "{text}: {why}"
             );
         }

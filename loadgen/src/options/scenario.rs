@@ -93,8 +93,8 @@ fn flags_of_plan(path: &str) -> Result<Vec<String>, String> {
     let named = |why: String| format!("--from {path}: {why}");
     let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
     let plan: Value = serde_json::from_str(&text).map_err(|error| named(error.to_string()))?;
-    let asked = plan["asked"].as_array().into_iter().flatten();
-    Ok(asked.filter_map(|flag| Some(flag.as_str()?.to_owned())).collect())
+    let requested = plan["asked"].as_array().into_iter().flatten();
+    Ok(requested.filter_map(|flag| Some(flag.as_str()?.to_owned())).collect())
 }
 
 /// The values of every occurrence of a flag.
@@ -232,9 +232,9 @@ mod tests {
             "loadgen search --assert=a --assert=b --partitions=12 --rate=100k --scale-consumers --scenario"
         ), "{line}");
         assert!(line.ends_with("--rate 5"), "{line}");
-        for (bad, said) in [("rate = ", "TOML"), ("[load]\nrate = 5", "[load]")] {
+        for (bad, message) in [("rate = ", "TOML"), ("[load]\nrate = 5", "[load]")] {
             let why = expanded("s.toml", bad, "loadgen --scenario FILE").unwrap_err();
-            assert!(why.contains(said) && why.contains("s.toml"), "{why}");
+            assert!(why.contains(message) && why.contains("s.toml"), "{why}");
         }
         assert!(expanded("s.toml", "", "loadgen --scenario /no/such").is_err());
     }
@@ -282,22 +282,22 @@ mod tests {
 
     #[test]
     fn plan_from_a_plan_keeps_its_options_unless_overridden() {
-        let asked = |line: &str| {
+        let requested = |line: &str| {
             let line = line.split_whitespace().map(OsString::from);
             match crate::cli::parse(line).unwrap().command {
                 Some(crate::cli::Command::Plan(args)) => args.asked(),
                 other => panic!("{other:?}"),
             }
         };
-        let first = asked(
+        let first = requested(
             "loadgen plan --target-rate 40k..50k..80k --retention 24h --node-disk 4T --objective 10ms \
              --growth=-2.5 --headroom 0.5",
         );
         let dir = TemporaryDir::new(&std::env::temp_dir(), "plan").unwrap();
         let path = dir.path().join("plan.json");
         std::fs::write(&path, serde_json::json!({ "asked": first }).to_string()).unwrap();
-        assert_eq!(asked(&format!("loadgen plan --from {}", path.display())), first);
-        let second = asked(&format!("loadgen plan --from {} --retention 72h", path.display()));
+        assert_eq!(requested(&format!("loadgen plan --from {}", path.display())), first);
+        let second = requested(&format!("loadgen plan --from {} --retention 72h", path.display()));
         let changed: Vec<_> = second.iter().filter(|flag| !first.contains(flag)).collect();
         assert_eq!(changed, ["--retention=259200s"]);
     }

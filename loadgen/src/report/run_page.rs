@@ -123,7 +123,8 @@ fn latency(result: &RunResult, body: &mut String) {
     stages(result, body);
 }
 
-/// The axis starts at the power of ten below the lowest median, which leaves its height to the tail.
+/// The axis starts at the power of ten below the lowest median, which leaves its height to the
+/// tail.
 pub(super) fn percentile_chart(result: &RunResult) -> String {
     let latency = &result.latency;
     let medians = [&latency.end_to_end, &latency.produce, &latency.service].map(|of| of.p50_ms);
@@ -334,8 +335,8 @@ fn verification(result: &RunResult, body: &mut String) {
             pauses.longest_ms, pauses.median_ms
         );
     }
-    for told in reread_and_transactions(result) {
-        let _ = write!(*body, "<p>{}</p>", escape(&told));
+    for message in reread_and_transactions(result) {
+        let _ = write!(*body, "<p>{}</p>", escape(&message));
     }
     if !verified.complete {
         *body += &verdict(
@@ -344,8 +345,8 @@ fn verification(result: &RunResult, body: &mut String) {
         );
     }
     let mut items = String::new();
-    for told in summary::fault_lines(result) {
-        items += &format!("<li>{}</li>", escape(&told));
+    for message in summary::fault_lines(result) {
+        items += &format!("<li>{}</li>", escape(&message));
     }
     for anomaly in verified.anomalies.iter().take(200) {
         items += &format!("<li>{}</li>", escape(&anomaly_line(anomaly)));

@@ -41,7 +41,8 @@ const RELEASES: [(i16, &str); 15] = [
 const WEIR_VERSION: &str = "weir.version";
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
-/// Settings of Apache Kafka's own implementation, which a compatible broker has no reason to report.
+/// Settings of Apache Kafka's own implementation, which a compatible broker has no reason to
+/// report.
 const KAFKA_INTERNALS: [&str; 3] =
     ["background.threads", "log.cleaner.dedupe.buffer.size", "num.replica.alter.log.dirs.threads"];
 /// Prefixes of the settings that products derived from Apache Kafka add.
@@ -212,7 +213,8 @@ async fn broker_settings(
     Err("it did not return a broker's settings".to_owned())
 }
 
-/// One or all settings of a resource. The error is the broker's error code, if there was a response.
+/// One or all settings of a resource. The error is the broker's error code, if there was a
+/// response.
 async fn settings(
     connection: &mut Connection,
     resource_type: i8,

@@ -145,23 +145,24 @@ impl ProxiedPorts {
     fn open(count: usize) -> Result<Self, Failure> {
         let mut controllers = free_ports(2 * count)?;
         let brokers = controllers.split_off(count);
-        let door = |(at, port): (usize, &u16)| ProxiedListener { broker: at % count, port: *port };
-        let doors = controllers.iter().chain(&brokers).enumerate().map(door);
-        let (links, told) = Proxy::open(count, doors.collect())?;
-        Ok(Self { controllers, brokers, advertised: told, proxy: links })
+        let listener =
+            |(at, port): (usize, &u16)| ProxiedListener { broker: at % count, port: *port };
+        let doors = controllers.iter().chain(&brokers).enumerate().map(listener);
+        let (links, reported) = Proxy::open(count, doors.collect())?;
+        Ok(Self { controllers, brokers, advertised: reported, proxy: links })
     }
 
     /// The listener settings that make the broker at index `at` use these ports.
     fn settings_of(&self, at: usize) -> Vec<String> {
-        let (count, told) = (self.brokers.len(), &self.advertised);
+        let (count, reported) = (self.brokers.len(), &self.advertised);
         let listeners = format!(
             "127.0.0.1:0,PEERS://127.0.0.1:{},CONTROLLER://127.0.0.1:{}",
             self.brokers[at], self.controllers[at]
         );
         let advertised = format!(
             "PLAINTEXT://127.0.0.1:0,PEERS://127.0.0.1:{},CONTROLLER://127.0.0.1:{}",
-            told[count + at],
-            told[at]
+            reported[count + at],
+            reported[at]
         );
         let settings = [
             (LISTENERS, listeners),
@@ -322,10 +323,10 @@ impl EmbeddedCluster {
             spawned.push((child, path.clone(), settings.clone()));
         }
         let pids = spawned.iter().map(|(child, ..)| child.id()).collect();
-        let (tell, told) = std::sync::mpsc::channel();
-        let wait = move || drop(tell.send(until_all_ready(spawned)));
+        let (report, reported) = std::sync::mpsc::channel();
+        let wait = move || drop(report.send(until_all_ready(spawned)));
         runtime::thread::spawn("brokers-start", None, wait).map_err(start_failure)?;
-        Ok(Starting { which, pids, ready: told })
+        Ok(Starting { which, pids, ready: reported })
     }
 
     /// Returns whether the restarted brokers are ready. If so, they replace the killed ones.
@@ -379,9 +380,9 @@ fn spawn_broker(data: &Path, settings: &[String]) -> Result<Child, Failure> {
 /// others would wait for it indefinitely.
 fn until_all_ready(spawned: Vec<(Child, PathBuf, Vec<String>)>) -> Result<Vec<Broker>, Failure> {
     let pids: Vec<u32> = spawned.iter().map(|(child, ..)| child.id()).collect();
-    let (tell, told) = std::sync::mpsc::channel();
+    let (report, reported) = std::sync::mpsc::channel();
     for (at, (child, path, settings)) in spawned.into_iter().enumerate() {
-        let tell = tell.clone();
+        let report = report.clone();
         let wait = move || {
             let is_muted = Arc::new(AtomicBool::new(false));
             let ready = until_ready(child, &settings, Arc::clone(&is_muted));
@@ -393,13 +394,13 @@ fn until_all_ready(spawned: Vec<(Child, PathBuf, Vec<String>)>) -> Result<Vec<Br
                 path,
                 is_muted,
             };
-            let _ = tell.send((at, ready.map(broker)));
+            let _ = report.send((at, ready.map(broker)));
         };
         runtime::thread::spawn("broker-start", None, wait).map_err(start_failure)?;
     }
-    drop(tell);
+    drop(report);
     let mut ready = std::collections::BTreeMap::new();
-    for (at, broker) in told {
+    for (at, broker) in reported {
         if broker.is_err() {
             let others = pids.iter().filter(|pid| **pid != pids[at]);
             others.for_each(|pid| runtime::process::terminate(*pid));
@@ -421,21 +422,21 @@ fn until_ready(
     let mut stdout = BufReader::new(stdout);
     let _ = stdout.read_line(&mut line);
     let Some(address) = line.trim().strip_prefix("listening on ") else {
-        let mut said = String::new();
+        let mut message = String::new();
         let stderr = BufReader::new(child.stderr.take().expect("piped"));
         for line in stderr.lines().map_while(Result::ok).filter(|line| !line.trim().is_empty()) {
             // Keep the last line, except for a usage error, whose first line states the cause.
-            if said.is_empty() || !said.starts_with("error:") {
-                said = line;
+            if message.is_empty() || !message.starts_with("error:") {
+                message = line;
             }
         }
         let _ = child.wait();
-        return Err(start_failure(said));
+        return Err(start_failure(message));
     };
     let address = address.to_owned();
     let mut metrics = None;
-    let said = settings.chunks_exact(2).find(|pair| pair[0] == METRICS);
-    if said.is_none_or(|pair| !pair[1].is_empty()) {
+    let reported = settings.chunks_exact(2).find(|pair| pair[0] == METRICS);
+    if reported.is_none_or(|pair| !pair[1].is_empty()) {
         line.clear();
         let _ = stdout.read_line(&mut line);
         let told = line.trim().strip_prefix("metrics at http://");

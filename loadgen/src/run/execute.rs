@@ -116,10 +116,10 @@ pub(super) struct Ready {
 impl Ready {
     /// Creates the topics and checks that the run can start. If it cannot, they are deleted again.
     pub(super) async fn of(args: &Args, target: &Target) -> Result<Self, Failure> {
-        let (run, mut made) = (random::seed() >> 16, Vec::new());
-        let ready = Self::prepare(args, target, run, &mut made).await;
-        if ready.is_err() && !made.is_empty() {
-            let _ = within(CLEAN_UP_TIMEOUT, delete_topics(args, target, &made)).await;
+        let (run, mut created) = (random::seed() >> 16, Vec::new());
+        let ready = Self::prepare(args, target, run, &mut created).await;
+        if ready.is_err() && !created.is_empty() {
+            let _ = within(CLEAN_UP_TIMEOUT, delete_topics(args, target, &created)).await;
         }
         ready
     }
@@ -128,7 +128,7 @@ impl Ready {
         args: &Args,
         target: &Target,
         run: u64,
-        made: &mut Vec<String>,
+        created: &mut Vec<String>,
     ) -> Result<Self, Failure> {
         let seed = args.seed.unwrap_or_else(|| random::seed() >> 32);
         let environment = environment::describe(target.data_dir.as_deref());
@@ -139,7 +139,7 @@ impl Ready {
         // one connects, or their time would count against its timeout.
         timer::sleep(Duration::from_millis(1)).await;
         let (mut connection, servers) = bootstrap(target.servers(), &args.client()).await?;
-        let views = topics_of(&mut connection, args, run, made).await?;
+        let views = topics_of(&mut connection, args, run, created).await?;
         cold_reads::require_tiered(&mut connection, args, &views).await?;
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
         let keeping = Retention::of_all(&mut connection, args, &views).await;
@@ -191,7 +191,7 @@ impl Ready {
             cluster,
             topic_settings,
             retention: keeping,
-            created_topics: made.clone(),
+            created_topics: created.clone(),
             job,
             intervals,
         })

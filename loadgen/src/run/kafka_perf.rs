@@ -51,7 +51,7 @@ async fn read_only(
         let layout = &ready.job.layout;
         for slot in 0..layout.slots() {
             let (topic, partition) = layout.place(slot);
-            let asked = async {
+            let sending = async {
                 let mut leader = Connection::open(&layout.leaders[slot], &args.client()).await?;
                 let found = start_offsets(&mut leader, topic, &[partition]).await?;
                 found
@@ -59,7 +59,7 @@ async fn read_only(
                     .copied()
                     .ok_or_else(|| format!("{topic}: the broker returned no start offset"))
             };
-            starts.push(asked.await.map_err(Failure::unreachable)?);
+            starts.push(sending.await.map_err(Failure::unreachable)?);
         }
         ready.job.progress = Arc::new(Progress::new(args, starts.clone()));
         ready.job.starts = Arc::new(starts);

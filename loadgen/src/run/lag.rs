@@ -131,11 +131,11 @@ impl LagSampler {
         }
         let mut ends = vec![-1; layout.slots()];
         for ((leader, topic), partitions) in requests {
-            let asked = async {
+            let sending = async {
                 let connection = self.connection(&leader).await?;
                 Ok(end_offsets(connection, &layout.topics[topic], &partitions).await?)
             };
-            let found = within(REQUEST_TIMEOUT, asked).await;
+            let found = within(REQUEST_TIMEOUT, sending).await;
             let found = found.unwrap_or_else(|| Err("the request timed out".to_owned()));
             if found.is_err() {
                 self.connections.remove(&leader);

@@ -29,7 +29,8 @@ fn spoiled(whole: &LatencyFound, delays: &[&LatencyFound]) -> Vec<String> {
     let is_spoiled = |(name, value): &(&str, Option<f64>)| {
         let same = |delay: &&LatencyFound| {
             let found = delay.named().find(|(other, _)| other == name);
-            // The next lower percentile would miss a stall, so the maximum stands in for an unknown one.
+            // The next lower percentile would miss a stall, so the maximum stands in for an unknown
+            // one.
             found.and_then(|(_, ms)| ms).unwrap_or(delay.max_ms)
         };
         let own_ms = delays.iter().map(same).fold(0.0, f64::max);

@@ -22,13 +22,13 @@ pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u3
             Failure::unreachable(format!("--schema-registry {}: {path}: {why}", redacted(url)))
         };
         let request = request.clone().path(&path);
-        let answer = match settings.security.tls() {
+        let result = match settings.security.tls() {
             Some(tls) => request.send(Some(tls)).await.map_err(String::from),
             None => request.send_with_system_trust().await,
         };
-        let answer = answer.map_err(named)?;
-        let read: Option<serde_json::Value> = serde_json::from_str(&answer).ok();
-        let found = read.and_then(|answer| u32::try_from(answer["id"].as_u64()?).ok());
+        let response = result.map_err(named)?;
+        let read: Option<serde_json::Value> = serde_json::from_str(&response).ok();
+        let found = read.and_then(|response| u32::try_from(response["id"].as_u64()?).ok());
         id = Some(found.ok_or_else(|| named("the response has no schema id".to_owned()))?);
     }
     Ok(id)

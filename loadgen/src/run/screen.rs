@@ -182,7 +182,7 @@ mod tests {
             terminal.backend().to_string()
         };
         let whole = text(100, 30);
-        for told in [
+        for message in [
             "x:1",
             "measure, 18 s left",
             "100,000",
@@ -192,7 +192,7 @@ mod tests {
             "5,000",
             "17  retried: NOT_LEADER",
         ] {
-            assert!(whole.contains(told), "{told}: {whole}");
+            assert!(whole.contains(message), "{message}: {whole}");
         }
         assert!(text(20, 5).contains("loadgen"));
     }

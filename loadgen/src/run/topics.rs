@@ -31,7 +31,7 @@ pub(crate) async fn topics_of(
     connection: &mut Connection,
     args: &Args,
     run: u64,
-    made: &mut Vec<String>,
+    created: &mut Vec<String>,
 ) -> Result<Vec<TopicView>, Failure> {
     let name = args.topic.clone().unwrap_or_else(|| format!("loadgen-{run:012x}"));
     let mut views = Vec::new();
@@ -49,7 +49,7 @@ pub(crate) async fn topics_of(
         let configs = args.topic_config.iter().map(setting).collect();
         let view = create(connection, &name, args.partitions, args.replication_factor, configs);
         views.push(view.await.map_err(Failure::unreachable)?);
-        made.push(name);
+        created.push(name);
     }
     Ok(views)
 }
@@ -168,20 +168,20 @@ impl Retention {
 }
 
 /// Deletes the topics that a run created, unless they are to be kept.
-pub(super) async fn delete_topics(args: &Args, target: &Target, made: &[String]) {
+pub(super) async fn delete_topics(args: &Args, target: &Target, created: &[String]) {
     if args.keep_topic || target.is_temporary() {
         return;
     }
     if let Ok((mut connection, _)) = bootstrap(target.servers(), &args.client()).await {
-        for topic in made {
+        for topic in created {
             let _ = delete(&mut connection, topic).await;
         }
     }
 }
 
 /// Deletes the topics and groups that a run created, unless they are to be kept.
-pub(crate) async fn clean_up(args: &Args, target: &Target, made: &[String], run: u64) {
-    delete_topics(args, target, made).await;
+pub(crate) async fn clean_up(args: &Args, target: &Target, created: &[String], run: u64) {
+    delete_topics(args, target, created).await;
     if args.keep_topic || target.is_temporary() || args.consumer_count() == 0 {
         return;
     }
@@ -204,9 +204,9 @@ mod tests {
         let after_a_minute = |policy: &str, bytes: &str, ms: &str| {
             let all =
                 [("cleanup.policy", policy), ("retention.bytes", bytes), ("retention.ms", ms)];
-            let told = all.into_iter().filter(|(_, value)| !value.is_empty());
+            let reported = all.into_iter().filter(|(_, value)| !value.is_empty());
             let keeping =
-                Retention::of(&told.map(|(name, value)| (name.into(), value.into())).collect());
+                Retention::of(&reported.map(|(name, value)| (name.into(), value.into())).collect());
             (keeping.may_compact, keeping.may_delete(60_000_000_000))
         };
         assert_eq!(after_a_minute("delete", "-1", "604800000"), (false, false));

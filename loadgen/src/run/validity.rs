@@ -112,10 +112,10 @@ fn faults_injected_late(found: &Measurements<'_>) -> Vec<String> {
     let mut due: Vec<f64> = found.args.fault.iter().map(|fault| fault.at().as_secs_f64()).collect();
     due.sort_by(f64::total_cmp);
     let late = found.faults.iter().zip(due).map(|(fault, at)| (fault, fault.began_s - at));
-    let told = |(fault, late_s): (&FaultFound, f64)| {
+    let reported = |(fault, late_s): (&FaultFound, f64)| {
         format!("fault {} started {late_s:.1} s late", fault.fault)
     };
-    late.filter(|(_, late_s)| *late_s > FAULT_LATE_S).map(told).collect()
+    late.filter(|(_, late_s)| *late_s > FAULT_LATE_S).map(reported).collect()
 }
 
 /// Adds the reasons why data loss may have gone undetected.

@@ -61,7 +61,8 @@ impl RunResult {
         self.outcome() == Outcome::VerificationFailed
     }
 
-    /// Whether the cluster acknowledged less than the scheduled rate while loadgen kept its schedule.
+    /// Whether the cluster acknowledged less than the scheduled rate while loadgen kept its
+    /// schedule.
     pub(crate) fn cluster_fell_behind(&self) -> bool {
         self.bottleneck.as_deref() == Some("cluster")
     }

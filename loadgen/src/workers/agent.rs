@@ -501,7 +501,7 @@ pub(crate) async fn default_producers(
 ) -> Result<u32, Failure> {
     let (addresses, mut cores) = (addresses(agents), 0);
     for address in &addresses {
-        let ask = async {
+        let request = async {
             let channel = connect(address, args).await?;
             let inbox = Inbox::<AgentResponse>::of(&channel, RESPONSE_BYTES_MAX);
             Wire { channel }.send(&AgentRequest::Cores).await?;
@@ -511,7 +511,7 @@ pub(crate) async fn default_producers(
             }
         };
         cores +=
-            ask.await.map_err(|why: String| Failure::own(format!("agent {address}: {why}")))?;
+            request.await.map_err(|why: String| Failure::own(format!("agent {address}: {why}")))?;
     }
     Ok(cores.min(slots).max(addresses.len()).clamp(1, 100_000) as u32)
 }
@@ -591,11 +591,11 @@ impl Coordinator {
         self.links.iter().any(|link| link.lost_reason().is_none() && link.known.borrow().producing)
     }
 
-    fn broadcast(&self, ask: impl Fn() -> AgentRequest) {
+    fn broadcast(&self, send: impl Fn() -> AgentRequest) {
         for link in &self.links {
-            let (wire, ask) = (Wire { channel: Rc::clone(&link.wire.channel) }, ask());
+            let (wire, request) = (Wire { channel: Rc::clone(&link.wire.channel) }, send());
             spawn(async move {
-                let _ = wire.send(&ask).await;
+                let _ = wire.send(&request).await;
             });
         }
     }

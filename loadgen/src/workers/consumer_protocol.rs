@@ -126,10 +126,10 @@ impl Member {
 
     pub(super) fn slots_of(&self, assigned: &[TopicIdPartitions]) -> Vec<usize> {
         let mut slots = Vec::new();
-        for told in assigned {
-            let number = self.heartbeat_state.topics.iter().position(|id| *id == told.topic_id);
+        for reported in assigned {
+            let number = self.heartbeat_state.topics.iter().position(|id| *id == reported.topic_id);
             let Some(name) = number.map(|number| &self.layout.topics[number]) else { continue };
-            slots.extend(told.partitions.iter().filter_map(|p| self.layout.slot_of(name, *p)));
+            slots.extend(reported.partitions.iter().filter_map(|p| self.layout.slot_of(name, *p)));
         }
         slots.sort_unstable();
         slots

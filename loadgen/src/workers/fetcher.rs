@@ -231,7 +231,8 @@ impl Consumer {
         }
     }
 
-    /// Receives a response. With a backlog, the broker works on the next one while this is verified.
+    /// Receives a response. With a backlog, the broker works on the next one while this is
+    /// verified.
     async fn next_response(
         &self,
         fetcher: &mut Fetcher,
@@ -245,8 +246,8 @@ impl Consumer {
         let connection = connection.as_mut().expect("opened above");
         let settings = (self.limits(), self.args.rack_of(self.number).unwrap_or_default());
         let mut send = async |connection: &mut Connection, partitions: &Partitions| {
-            let asked = partitions.to_fetch(now).map(|position| self.ask_for(position));
-            reader::send(connection, request, settings, asked).await
+            let requested = partitions.to_fetch(now).map(|position| self.ask_for(position));
+            reader::send(connection, request, settings, requested).await
         };
         let version = match prefetched.take() {
             Some(version) => version,

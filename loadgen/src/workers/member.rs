@@ -195,15 +195,15 @@ impl Member {
     /// The group's committed offsets for these slots, with -1 where it has none.
     pub(crate) async fn committed(&mut self, slots: &[usize]) -> Result<Vec<i64>, String> {
         let by_topic = by_topic(&self.layout, slots.iter().map(|slot| (*slot, ())));
-        let asked = by_topic.into_iter().map(|(name, partitions)| OffsetFetchTopic {
+        let requested = by_topic.into_iter().map(|(name, partitions)| OffsetFetchTopic {
             name: name.to_owned(),
             partition_indexes: partitions.into_iter().map(|(index, ())| index).collect(),
             ..Default::default()
         });
-        let asked = Some(asked.collect());
+        let requested = Some(requested.collect());
         let group = self.membership.group_id.clone();
         let connection = self.coordinator().await.map_err(error_message)?;
-        let found = committed_offsets(connection, &group, asked).await?;
+        let found = committed_offsets(connection, &group, requested).await?;
         let topics = found.map_err(|error| format!("offset fetch {}", error.name()))?;
         let mut offsets: BTreeMap<usize, i64> = BTreeMap::new();
         for topic in &topics {

@@ -127,19 +127,19 @@ async fn request_producer_id(
 ) -> Result<model::Producer, String> {
     let until = clock::now() + PRODUCER_ID_TIMEOUT;
     let mut connection = Connection::open(address, settings).await?;
-    let (error, answer) = loop {
-        let answer: InitProducerIdResponse =
+    let (error, response) = loop {
+        let response: InitProducerIdResponse =
             connection.request(&InitProducerIdRequest::default()).await?;
-        let error = ErrorCode::from_code(answer.error_code);
+        let error = ErrorCode::from_code(response.error_code);
         if !error.is_retriable() || clock::now() > until {
-            break (error, answer);
+            break (error, response);
         }
         timer::sleep(RETRY).await;
     };
     match error {
         ErrorCode::None => Ok(model::Producer {
-            id: model::ProducerId(answer.producer_id),
-            epoch: answer.producer_epoch,
+            id: model::ProducerId(response.producer_id),
+            epoch: response.producer_epoch,
         }),
         error => Err(connection.refusal("IdempotentWrite", "to the cluster", error).into()),
     }

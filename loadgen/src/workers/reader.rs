@@ -59,8 +59,9 @@ pub(crate) async fn read(
 ) -> Result<(), String> {
     let (mut offset, mut out, mut empty) = (from, Vec::new(), 0);
     while offset < to && empty < EMPTY_MAX {
-        let asked = std::iter::once((TopicRef::Name(topic), FetchPosition { partition, offset }));
-        let (version, frame) = fetch_once(connection, &mut out, BULK_LIMITS, asked).await?;
+        let requested =
+            std::iter::once((TopicRef::Name(topic), FetchPosition { partition, offset }));
+        let (version, frame) = fetch_once(connection, &mut out, BULK_LIMITS, requested).await?;
         let malformed = |error| format!("malformed fetch response: {error}");
         let (_, body) = read_response_header(&frame, ApiKey::Fetch, version).map_err(malformed)?;
         let (before, mut refused) = (offset, ErrorCode::None);

@@ -77,7 +77,7 @@ impl Consumer {
         let (mut kept, mut outcome) = (StoredRecords::default(), ConsumerOutcome::default());
         let (mut connections, leaders, mut is_stale) =
             (BTreeMap::new(), self.known_leaders(), true);
-        let patience = self.args.drain_timeout.max(STALE_LEADER_GRACE + REQUEST_TIMEOUT);
+        let timeout = self.args.drain_timeout.max(STALE_LEADER_GRACE + REQUEST_TIMEOUT);
         let mut trusted_from = None;
         for (slot, &read_before) in read_before.iter().enumerate() {
             let mut place = PartitionCursor {
@@ -113,7 +113,7 @@ impl Consumer {
                 let why = stepped.unwrap_or_else(|| Err("the request timed out".to_owned())).err();
                 if place.offset > before {
                     moved_at = clock::now();
-                } else if clock::now() >= moved_at + patience {
+                } else if clock::now() >= moved_at + timeout {
                     let (topic, partition) = self.layout.place(slot);
                     let why = why.as_deref().unwrap_or("the leader returned no records");
                     return Err(format!("{topic}-{partition} at offset {before}: {why}"));
@@ -164,11 +164,11 @@ impl Consumer {
             return Ok(());
         }
         let mut position = (place.slot, place.offset);
-        let asked = std::iter::once(self.ask_for(position));
+        let requested = std::iter::once(self.ask_for(position));
         let limits =
             FetchLimits { read_committed: self.limits().read_committed, ..reader::BULK_LIMITS };
         let (version, frame) =
-            reader::fetch_once(connection, &mut Vec::new(), limits, asked).await?;
+            reader::fetch_once(connection, &mut Vec::new(), limits, requested).await?;
         let taken = self.take_response(&frame, version, &mut position, outcome);
         place.offset = position.1;
         taken

@@ -188,8 +188,15 @@ impl Consumer {
                 let connection = connection.as_mut().expect("the connection was opened above");
                 connection.request::<_, ShareFetchResponse>(&request).await
             };
-            let result = fetched.await.map_err(String::from).and_then(|answer| {
-                self.on_share_response(answer, topics, &mut session, &mut scratch, working, outcome)
+            let result = fetched.await.map_err(String::from).and_then(|response| {
+                self.on_share_response(
+                    response,
+                    topics,
+                    &mut session,
+                    &mut scratch,
+                    working,
+                    outcome,
+                )
             });
             if is_last {
                 return;
@@ -339,9 +346,9 @@ impl Member {
             let request =
                 IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
             let connection = self.coordinator().await?;
-            let answer: IncrementalAlterConfigsResponse =
+            let response: IncrementalAlterConfigsResponse =
                 connection.request(&request).await.map_err(lost)?;
-            if let Some(refused) = answer.responses.iter().find(|one| one.error_code != 0) {
+            if let Some(refused) = response.responses.iter().find(|one| one.error_code != 0) {
                 return Err(self.classify_error(ErrorCode::from_code(refused.error_code)));
             }
         }
@@ -359,9 +366,9 @@ impl Member {
             topics: self.layout.topics.iter().map(topic).collect(),
         };
         let connection = self.coordinator().await?;
-        let answer: AlterShareGroupOffsetsResponse =
+        let response: AlterShareGroupOffsetsResponse =
             connection.request(&request).await.map_err(lost)?;
-        match ErrorCode::from_code(answer.error_code) {
+        match ErrorCode::from_code(response.error_code) {
             ErrorCode::None | ErrorCode::NonEmptyGroup => Ok(()),
             error => Err(self.classify_error(error)),
         }

@@ -54,18 +54,18 @@ mod tests {
 
     #[test]
     fn stall_requires_outstanding_batches_and_spans_failed_ones() {
-        let mut owed = StallTracker::default();
-        assert_eq!(owed.on_acknowledged(0.0, 0.01), None);
-        assert_eq!(owed.on_acknowledged(5.0, 5.01), None, "an idle period is not a stall");
+        let mut pending = StallTracker::default();
+        assert_eq!(pending.on_acknowledged(0.0, 0.01), None);
+        assert_eq!(pending.on_acknowledged(5.0, 5.01), None, "an idle period is not a stall");
         assert_eq!(
-            owed.on_acknowledged(4.0, 5.02),
+            pending.on_acknowledged(4.0, 5.02),
             None,
             "steady late acknowledgements are not a stall"
         );
-        [6.0, 7.0].into_iter().for_each(|at| owed.on_failed(at, at));
-        assert_eq!(owed.open_stall(), Some(Stall { from_s: 6.0, to_s: 7.0, is_open: true }));
-        let ended = owed.on_acknowledged(8.0, 8.0);
+        [6.0, 7.0].into_iter().for_each(|at| pending.on_failed(at, at));
+        assert_eq!(pending.open_stall(), Some(Stall { from_s: 6.0, to_s: 7.0, is_open: true }));
+        let ended = pending.on_acknowledged(8.0, 8.0);
         assert_eq!(ended, Some(Stall { from_s: 6.0, to_s: 8.0, is_open: false }));
-        assert_eq!(owed.open_stall(), None);
+        assert_eq!(pending.open_stall(), None);
     }
 }

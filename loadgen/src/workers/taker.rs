@@ -112,7 +112,8 @@ impl RecordProcessor<'_> {
         outcome.report_anomaly(Anomaly { records, ..what });
     }
 
-    /// A record's delivery count, or `None` if it is not acquired or precedes the fetch offset `from`.
+    /// A record's delivery count, or `None` if it is not acquired or precedes the fetch offset
+    /// `from`.
     fn deliveries_at(&self, offset: i64, from: i64) -> Option<i16> {
         match &self.acquired {
             Some(acquired) => deliveries_of(acquired, offset),
@@ -193,14 +194,14 @@ impl RecordProcessor<'_> {
     pub(super) fn take_batch(
         &mut self,
         batch: RecordBatch<'_>,
-        ask: &mut (usize, i64),
+        request: &mut (usize, i64),
         outcome: &mut ConsumerOutcome,
     ) {
-        let (slot, from) = *ask;
+        let (slot, from) = *request;
         if batch.last_offset().0 < from {
             return;
         }
-        ask.1 = batch.last_offset().0 + 1;
+        request.1 = batch.last_offset().0 + 1;
         let consumer = self.consumer;
         let base = batch.base_offset().0;
         if !batch.crc_matches() {

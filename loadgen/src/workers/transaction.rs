@@ -139,8 +139,8 @@ impl Transactions {
             topics: by_topic.into_iter().map(topic).collect(),
             ..Default::default()
         };
-        let error = |answer: &AddPartitionsToTxnResponse| {
-            let mut all = answer.results.iter().flat_map(|topic| &topic.partitions);
+        let error = |response: &AddPartitionsToTxnResponse| {
+            let mut all = response.results.iter().flat_map(|topic| &topic.partitions);
             all.find(|partition| partition.error_code != 0).map_or(0, |found| found.error_code)
         };
         self.ask(&request, ADD_VERSION_MAX, error).await?;
@@ -158,7 +158,7 @@ impl Transactions {
             committed,
         };
         if !self.joined.borrow().is_empty() {
-            let error = |answer: &EndTxnResponse| answer.error_code;
+            let error = |response: &EndTxnResponse| response.error_code;
             self.ask(&request, END_VERSION_MAX, error).await?;
         }
         self.renew();
@@ -177,10 +177,10 @@ impl Transactions {
         turn.wait().await;
         let until = clock::now() + self.retry_timeout;
         loop {
-            let asked = self.ask_once(request, version_max).await;
-            let why = match asked {
-                Ok(answer) => match ErrorCode::from_code(error(&answer)) {
-                    ErrorCode::None => return Ok(answer),
+            let requested = self.ask_once(request, version_max).await;
+            let why = match requested {
+                Ok(response) => match ErrorCode::from_code(error(&response)) {
+                    ErrorCode::None => return Ok(response),
                     error if error.is_retriable() => {
                         if error != ErrorCode::ConcurrentTransactions {
                             *self.coordinator.borrow_mut() = None;
@@ -218,8 +218,8 @@ impl Transactions {
             }
         };
         let version = connection.version(Q::KEY, version_max)?;
-        let answer = connection.request_in_version(request, version, REQUEST_TIMEOUT).await?;
+        let response = connection.request_in_version(request, version, REQUEST_TIMEOUT).await?;
         *self.coordinator.borrow_mut() = Some(connection);
-        Ok(answer)
+        Ok(response)
     }
 }

@@ -149,7 +149,7 @@ fn scaling_groups_consume_every_record_exactly_once() {
 fn failures_have_their_exit_codes_and_a_clear_message() {
     let _machine = MACHINE.read();
     let dir = temporary();
-    for (args, code, said) in [
+    for (args, code, message) in [
         (&["--rate", "lots"][..], 1, "--rate"),
         (&["--no-such-flag"], 1, "--no-such-flag"),
         (&["--bootstrap-server", CLOSED], 5, "cannot reach broker"),
@@ -160,7 +160,7 @@ fn failures_have_their_exit_codes_and_a_clear_message() {
         let output = loadgen(args, &dir);
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(code), "{args:?}: {text}");
-        assert!(text.contains(said) && !text.contains("panicked"), "{args:?}: {text}");
+        assert!(text.contains(message) && !text.contains("panicked"), "{args:?}: {text}");
     }
 }
 
@@ -296,8 +296,8 @@ fn records_lost_after_consumption_are_counted() {
 #[test]
 fn reread_without_consumers_is_rejected() {
     let output = loadgen(&words("--read-again --consumers 0 --dry-run"), &temporary());
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("needs consumers"), "{said}");
+    let reported = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && reported.contains("needs consumers"), "{reported}");
 }
 
 #[test]
@@ -306,10 +306,10 @@ fn node_that_cannot_start_is_reported_without_a_hang() {
     let (dir, data) = (temporary(), temporary());
     std::fs::write(data.path().join("3"), "no directory").unwrap();
     let output = loadgen(&["--brokers", "3", "--data-dir", data.path().to_str().unwrap()], &dir);
-    let said = String::from_utf8_lossy(&output.stderr);
+    let reported = String::from_utf8_lossy(&output.stderr);
     assert!(
-        !output.status.success() && said.contains("cannot start the embedded broker"),
-        "{said}"
+        !output.status.success() && reported.contains("cannot start the embedded broker"),
+        "{reported}"
     );
 }
 
@@ -371,21 +371,21 @@ fn loadgen_and(args: &[&str], output: &TemporaryDir, then: impl FnOnce(u32)) -> 
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let (mut told, mut then) = (String::new(), Some(then));
+    let (mut message, mut then) = (String::new(), Some(then));
     let mut lines = BufReader::new(child.stderr.take().unwrap());
     let (mut from, mut measured) = (0, 0);
-    while lines.read_line(&mut told).unwrap() > 0 {
-        measured += usize::from(told[from..].contains(" measure "));
+    while lines.read_line(&mut message).unwrap() > 0 {
+        measured += usize::from(message[from..].contains(" measure "));
         if measured == 2
             && let Some(then) = then.take()
         {
             then(child.id());
         }
-        from = told.len();
+        from = message.len();
     }
     let output = child.wait_with_output().unwrap();
-    assert!(then.is_none(), "the measurement never started: {told}");
-    Output { stderr: told.into_bytes(), ..output }
+    assert!(then.is_none(), "the measurement never started: {message}");
+    Output { stderr: message.into_bytes(), ..output }
 }
 
 fn agent() -> (std::process::Child, String) {

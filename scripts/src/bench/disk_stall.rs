@@ -28,8 +28,8 @@ pub(crate) fn run() -> Done {
     );
     println!("  produce p50, p99, p99.9 ms; end-to-end p50, p99, p99.9 ms");
     for (settings, acks) in ROWS {
-        let told = while_stalling(|disk| measured(disk, settings, acks))?;
-        println!("  {told}  acks={acks} {}", settings.join(" "));
+        let message = while_stalling(|disk| measured(disk, settings, acks))?;
+        println!("  {message}  acks={acks} {}", settings.join(" "));
     }
     while_stalling(measure_two_directories)?;
     killed(&Disk::mounted()?)
@@ -115,7 +115,7 @@ fn killed(disk: &Disk) -> Done {
 }
 
 fn measured(disk: &Disk, settings: &[&str], acks: &str) -> Result<String, String> {
-    let mut told = String::new();
+    let mut message = String::new();
     let data = disk.dir.join("data");
     let data = ["--data-dir", data.to_str().ok_or("the checkout's name is no text")?];
     let args = [&WEIR_ARGS[..], settings, &data].concat();
@@ -125,12 +125,12 @@ fn measured(disk: &Disk, settings: &[&str], acks: &str) -> Result<String, String
         for latency in ["produce", "end_to_end"] {
             for percentile in ["p50_ms", "p99_ms", "p99.9_ms"] {
                 let value = number(&result, &format!("/latency/{latency}/{percentile}"))?;
-                told.push_str(&format!(" {value:8.2}"));
+                message.push_str(&format!(" {value:8.2}"));
             }
         }
         Ok(())
     })?;
-    Ok(told)
+    Ok(message)
 }
 
 /// A loop-mounted ext4 image that can be frozen. It is unmounted and deleted on drop.
@@ -145,12 +145,16 @@ impl Disk {
         let _ = std::fs::remove_file(&image);
         let file = std::fs::File::create(&image).and_then(|file| file.set_len(DISK_BYTES));
         file.and_then(|()| std::fs::create_dir_all(&dir)).map_err(|error| error.to_string())?;
-        let made = works("mkfs.ext4", &["-q", &text(&image)])
+        let created = works("mkfs.ext4", &["-q", &text(&image)])
             && works("mount", &["-o", "loop", &text(&image), &text(&dir)]);
         // Without direct I/O, the loop device copies each byte into the page cache again and cannot
         // keep up with the load.
         works("sh", &["-c", "losetup --direct-io=on $(findmnt -no SOURCE \"$0\")", &text(&dir)]);
-        if made { Ok(Self { dir }) } else { Err("no loop device can be mounted: be root".into()) }
+        if created {
+            Ok(Self { dir })
+        } else {
+            Err("no loop device can be mounted: be root".into())
+        }
     }
 
     fn freeze(&self, option: &str) {

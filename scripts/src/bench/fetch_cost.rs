@@ -1,5 +1,5 @@
-//! Measures the cost of a fetched byte: cached reads against plain blocking sends, and a consumer at
-//! the log end.
+//! Measures the cost of a fetched byte: cached reads against plain blocking sends, and a consumer
+//! at the log end.
 
 use crate::bench::measure::{loadgen_result, median, number, with_server, with_weir};
 use crate::support::steps::{Done, program};
@@ -103,10 +103,10 @@ fn read(address: &str, pid: u32, row: &Row, more: &[&str]) -> Result<f64, String
         .args(more)
         .output()
         .map_err(|error| format!("tail: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    let cost = said.strip_prefix("cpu_s_per_gb ").and_then(|rest| rest.split(' ').next());
+    let reported = String::from_utf8_lossy(&output.stdout);
+    let cost = reported.strip_prefix("cpu_s_per_gb ").and_then(|rest| rest.split(' ').next());
     let cost = cost.and_then(|cost| cost.parse().ok());
-    cost.ok_or_else(|| format!("tail: {said}{}", String::from_utf8_lossy(&output.stderr)))
+    cost.ok_or_else(|| format!("tail: {reported}{}", String::from_utf8_lossy(&output.stderr)))
 }
 
 fn live(readers: usize) -> Result<f64, String> {

@@ -59,12 +59,12 @@ fn cost(partitions: &str, linger: &str) -> Result<f64, String> {
 fn idle_partitions() -> Done {
     with_weir(&[], |address, pid, _| {
         let before = resident(pid)?;
-        let made = Command::new(program("weir"))
+        let created = Command::new(program("weir"))
             .args(["topic", "create", "idle", "--partitions", &IDLE_PARTITIONS.to_string()])
             .args(["--bootstrap-server", address])
             .stdout(Stdio::null())
             .status();
-        if !made.is_ok_and(|status| status.success()) {
+        if !created.is_ok_and(|status| status.success()) {
             return Err("the topic could not be made".into());
         }
         let grown = resident(pid)?.saturating_sub(before);
@@ -83,10 +83,10 @@ fn idle_connections() -> Done {
             // ID.
             let frame = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
             let mut length = [0; 4];
-            let asked = stream.write_all(&frame).and_then(|()| stream.read_exact(&mut length));
-            asked.map_err(|error| error.to_string())?;
-            let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-            stream.read_exact(&mut answer).map_err(|error| error.to_string())?;
+            let requested = stream.write_all(&frame).and_then(|()| stream.read_exact(&mut length));
+            requested.map_err(|error| error.to_string())?;
+            let mut response = vec![0; u32::from_be_bytes(length) as usize];
+            stream.read_exact(&mut response).map_err(|error| error.to_string())?;
             open.push(stream);
         }
         std::thread::sleep(Duration::from_millis(300));
@@ -97,16 +97,19 @@ fn idle_connections() -> Done {
         let mut frame = [&length[..], &[0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]].concat();
         frame.resize(frame.len() + BUSY_BYTES, 0);
         for stream in &mut open {
-            let mut answer = [0; 4];
-            let asked = stream.write_all(&frame).and_then(|()| stream.read_exact(&mut answer));
-            asked.map_err(|error| error.to_string())?;
-            let mut answer = vec![0; u32::from_be_bytes(answer) as usize];
-            stream.read_exact(&mut answer).map_err(|error| error.to_string())?;
+            let mut response = [0; 4];
+            let requested =
+                stream.write_all(&frame).and_then(|()| stream.read_exact(&mut response));
+            requested.map_err(|error| error.to_string())?;
+            let mut response = vec![0; u32::from_be_bytes(response) as usize];
+            stream.read_exact(&mut response).map_err(|error| error.to_string())?;
         }
         let busy = resident(pid)?.saturating_sub(before) / IDLE_CONNECTIONS;
         std::thread::sleep(Duration::from_secs(25));
-        let rests = resident(pid)?.saturating_sub(before) / IDLE_CONNECTIONS;
-        println!("  after a request of {BUSY_BYTES} bytes {busy} each; silent for 25 s: {rests}");
+        let backoffs = resident(pid)?.saturating_sub(before) / IDLE_CONNECTIONS;
+        println!(
+            "  after a request of {BUSY_BYTES} bytes {busy} each; silent for 25 s: {backoffs}"
+        );
         Ok(())
     })
 }

@@ -24,17 +24,17 @@ pub(crate) fn run(rounds: usize) -> Result<String, String> {
         let dir = source.display().to_string();
         steps::run("make", &["-s", "-C", &format!("{dir}/examples"), "rdkafka_performance"])?;
     }
-    let mut said = String::new();
-    cost(rounds, &tool, &mut said)?;
-    latency(rounds, &tool, &mut said)?;
-    Ok(said)
+    let mut message = String::new();
+    cost(rounds, &tool, &mut message)?;
+    latency(rounds, &tool, &mut message)?;
+    Ok(message)
 }
 
 /// Prints a line and appends it to the report.
-fn say(said: &mut String, line: &str) {
+fn say(reported: &mut String, line: &str) {
     println!("{line}");
-    *said += line;
-    said.push('\n');
+    *reported += line;
+    reported.push('\n');
 }
 
 /// Runs a shell command and returns its CPU seconds and its stdout.
@@ -56,10 +56,10 @@ fn timed(command: &str) -> Result<(f64, String), String> {
     Ok((spent.iter().sum(), text))
 }
 
-fn cost(rounds: usize, tool: &Path, said: &mut String) -> Done {
+fn cost(rounds: usize, tool: &Path, reported: &mut String) -> Done {
     let loadgen = steps::program("loadgen");
     say(
-        said,
+        reported,
         "CPU s per million 100-byte records, 12 partitions, acks=1, batches of 128 KiB, against a server that only answers",
     );
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
@@ -89,7 +89,7 @@ fn cost(rounds: usize, tool: &Path, said: &mut String) -> Done {
             }
         }
         say(
-            said,
+            reported,
             &format!(
                 "  round {}: loadgen {:.3}, librdkafka {:.3}",
                 round + 1,
@@ -100,15 +100,15 @@ fn cost(rounds: usize, tool: &Path, said: &mut String) -> Done {
     }
     let (ours, theirs) = (median(ours), median(theirs));
     say(
-        said,
+        reported,
         &format!("median: loadgen {ours:.3}, librdkafka {theirs:.3}, ratio {:.2}", ours / theirs),
     );
     Ok(())
 }
 
-fn latency(rounds: usize, tool: &Path, said: &mut String) -> Done {
+fn latency(rounds: usize, tool: &Path, reported: &mut String) -> Done {
     say(
-        said,
+        reported,
         &format!(
             "produce latency (ms) at {RATE} records/s of 1 KiB, one partition, acks=all, linger 20 ms, the same broker"
         ),
@@ -128,7 +128,7 @@ fn latency(rounds: usize, tool: &Path, said: &mut String) -> Done {
             Ok(())
         })?;
         say(
-            said,
+            reported,
             &format!(
                 "  round {}: loadgen p50 {:.3} p90 {:.3}, librdkafka p50 {:.3} p90 {:.3}",
                 round + 1,
@@ -142,7 +142,7 @@ fn latency(rounds: usize, tool: &Path, said: &mut String) -> Done {
     let [ours, theirs] = found.map(|side| side.map(median));
     for (name, ours, theirs) in [("p50", ours[0], theirs[0]), ("p90", ours[1], theirs[1])] {
         say(
-            said,
+            reported,
             &format!(
                 "median {name}: loadgen {ours:.3}, librdkafka {theirs:.3}, ratio {:.3}",
                 ours / theirs

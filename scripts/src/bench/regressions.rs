@@ -384,13 +384,16 @@ fn bench_program(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     let build = ["bench", "--no-run", "--quiet", "-p", "benches", "--bench", "hot_steps"];
     let mut command = Command::new("cargo");
     command.args(build).args(["--message-format", "json", "--target-dir"]).arg(target);
-    let (told, _) = capture(command.current_dir(tree))?;
+    let (message, _) = capture(command.current_dir(tree))?;
     let artifact = |line: &str| {
         let artifact: serde_json::Value = serde_json::from_str(line).ok()?;
         let is_bench = artifact["target"]["name"] == "hot_steps";
         is_bench.then(|| artifact["executable"].as_str().map(PathBuf::from))?
     };
-    told.lines().find_map(artifact).ok_or_else(|| "the bench hot_steps does not build".to_owned())
+    message
+        .lines()
+        .find_map(artifact)
+        .ok_or_else(|| "the bench hot_steps does not build".to_owned())
 }
 
 /// Returns the median nanoseconds of each step in a short criterion run.
@@ -433,7 +436,7 @@ fn verdict(name: &str, ratios: [Vec<f64>; 2]) -> String {
     // Report a change only if nearly all rounds agree and it exceeds the noise of the base against
     // itself.
     let own = (spreads[0].1 - 1.0).abs().max((1.0 - spreads[0].0).abs());
-    let said = if spreads[1].0 > 1.0 && ours > 1.0 + (2.0 * own).max(0.03) {
+    let message = if spreads[1].0 > 1.0 && ours > 1.0 + (2.0 * own).max(0.03) {
         "SLOWER"
     } else if spreads[1].1 < 1.0 && ours < 1.0 - (2.0 * own).max(0.03) {
         "faster"
@@ -441,7 +444,7 @@ fn verdict(name: &str, ratios: [Vec<f64>; 2]) -> String {
         ""
     };
     format!(
-        "{like:.3} ({:.3} to {:.3})  {ours:.3} ({:.3} to {:.3})  {name} {said}",
+        "{like:.3} ({:.3} to {:.3})  {ours:.3} ({:.3} to {:.3})  {name} {message}",
         spreads[0].0, spreads[0].1, spreads[1].0, spreads[1].1
     )
 }
@@ -475,8 +478,8 @@ mod tests {
         for (name, count) in [("validate", 1031.0), ("load: syncs", 11.2), ("load: enters", 62.0)] {
             let mut worse = chance.clone();
             worse.insert(name.to_owned(), count);
-            let said = compare("worse", &committed, &worse);
-            assert!(said.len() == 1 && said[0].starts_with(name), "{said:?}");
+            let reported = compare("worse", &committed, &worse);
+            assert!(reported.len() == 1 && reported[0].starts_with(name), "{reported:?}");
         }
         let mut gone = chance.clone();
         gone.remove("validate");

@@ -31,10 +31,10 @@ pub(crate) fn times_s(rounds: usize, records: u64) -> Result<Vec<f64>, String> {
         })?;
         let began = Instant::now();
         with_server(&weir, "restart", &args, |address, _, _| {
-            let answers =
+            let responses =
                 works(&weir.to_string_lossy(), &["topic", "describe", "bench", "-b", address]);
             times_s.push(began.elapsed().as_secs_f64());
-            answers.then_some(()).ok_or_else(|| "the topic is not served".to_owned())
+            responses.then_some(()).ok_or_else(|| "the topic is not served".to_owned())
         })?;
     }
     empty_home().map(|_| times_s)

@@ -1,5 +1,5 @@
-//! Selects a whole-system benchmark, and implements those that compare Weir with a bare server on the
-//! same runtime. Rounds are interleaved in one run, and the results are ratios of CPU time.
+//! Selects a whole-system benchmark, and implements those that compare Weir with a bare server on
+//! the same runtime. Rounds are interleaved in one run, and the results are ratios of CPU time.
 
 use crate::bench::audit_cost;
 use crate::bench::backends;

@@ -1,4 +1,5 @@
-//! Measures the CPU time of a scrape with 10,000 partitions, and what scrapes add to the default load.
+//! Measures the CPU time of a scrape with 10,000 partitions, and what scrapes add to the default
+//! load.
 
 use crate::bench::measure::{loadgen_result, median, number, with_weir};
 use crate::support::steps::{self, Done, program};

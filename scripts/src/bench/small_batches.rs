@@ -104,10 +104,12 @@ fn run_with(acks: &str, rounds: usize) -> Done {
 /// Returns the current value of each counter in `COUNTED`.
 fn counts_of(pid: u32, metrics: &str) -> Result<[f64; COUNTED.len()], String> {
     let read = |path| std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"));
-    let (stat, mut told) = (read("/proc/stat")?, String::new());
+    let (stat, mut message) = (read("/proc/stat")?, String::new());
     if let Ok(mut stream) = TcpStream::connect(metrics) {
-        let asked = stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n");
-        asked.and_then(|()| stream.read_to_string(&mut told)).map_err(|error| error.to_string())?;
+        let requested = stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n");
+        requested
+            .and_then(|()| stream.read_to_string(&mut message))
+            .map_err(|error| error.to_string())?;
     }
     let value = |text: &str, name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
@@ -121,7 +123,7 @@ fn counts_of(pid: u32, metrics: &str) -> Result<[f64; COUNTED.len()], String> {
     };
     let doorbells = read("/proc/diskstats")?.lines().map(requests).fold(0.0, f64::max);
     let [enters, hops] =
-        ["weir_io_enters_total ", "weir_shard_hops_total "].map(|name| value(&told, name));
+        ["weir_io_enters_total ", "weir_shard_hops_total "].map(|name| value(&message, name));
     Ok([sleeps_of(pid)?, value(&stat, "intr "), doorbells, enters, hops])
 }
 
@@ -131,8 +133,9 @@ fn sleeps_of(pid: u32) -> Result<f64, String> {
     let mut sleeps = 0.0;
     for thread in threads.flatten() {
         let status = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
-        let told = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-        sleeps += told.and_then(|count| count.trim().parse().ok()).unwrap_or(0.0);
+        let reported =
+            status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        sleeps += reported.and_then(|count| count.trim().parse().ok()).unwrap_or(0.0);
     }
     Ok(sleeps)
 }

@@ -52,12 +52,12 @@ pub(crate) fn with_broker(
     with_started("tansu", &listen, &home, &mut server, |address, pid, home| {
         // Create the topic explicitly, because an auto-created topic would get tansu's default
         // partition count.
-        let made = Command::new(steps::program("weir"))
+        let created = Command::new(steps::program("weir"))
             .args(["topic", "create", "neutral", "--partitions", PARTITIONS])
             .args(["--bootstrap-server", address])
             .stdout(Stdio::null())
             .status();
-        if !made.is_ok_and(|status| status.success()) {
+        if !created.is_ok_and(|status| status.success()) {
             return Err("tansu makes no topic".into());
         }
         body(address, pid, home)

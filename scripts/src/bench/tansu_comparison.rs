@@ -99,15 +99,15 @@ fn interleaved(
     Ok(found)
 }
 
-fn table(said: &mut String, name: &str, columns: &[&str], found: &[Vec<Vec<f64>>; 2]) {
-    let _ = writeln!(said, "### {name}\n\n| medians | weir | tansu | tansu / weir |");
-    let _ = writeln!(said, "|---|---|---|---|");
+fn table(reported: &mut String, name: &str, columns: &[&str], found: &[Vec<Vec<f64>>; 2]) {
+    let _ = writeln!(reported, "### {name}\n\n| medians | weir | tansu | tansu / weir |");
+    let _ = writeln!(reported, "|---|---|---|---|");
     for (at, column) in columns.iter().enumerate() {
         let of = |side: &Vec<Vec<f64>>| median(side.iter().map(|values| values[at]).collect());
         let [weir, other] = [of(&found[0]), of(&found[1])];
-        let _ = writeln!(said, "| {column} | {weir:.2} | {other:.2} | {:.2} |", other / weir);
+        let _ = writeln!(reported, "| {column} | {weir:.2} | {other:.2} | {:.2} |", other / weir);
     }
-    said.push('\n');
+    reported.push('\n');
 }
 
 /// Runs every load and prints the tables.
@@ -118,7 +118,7 @@ pub(crate) fn run(rounds: usize) -> Done {
         let dir = tool.parent().expect("in a directory").display().to_string();
         steps::run("make", &["-s", "-C", &dir, "rdkafka_performance"])?;
     }
-    let mut said = String::new();
+    let mut message = String::new();
     for load in BESIDE_TANSU {
         let found = interleaved(rounds, |side| {
             let mut values = Vec::new();
@@ -128,8 +128,8 @@ pub(crate) fn run(rounds: usize) -> Done {
             })?;
             Ok(values)
         })?;
-        table(&mut said, load.name, &SHOWN.map(|(name, _)| name), &found);
-        let _ = writeln!(said, "`loadgen {} --acks all`\n", load.loadgen);
+        table(&mut message, load.name, &SHOWN.map(|(name, _)| name), &found);
+        let _ = writeln!(message, "`loadgen {} --acks all`\n", load.loadgen);
     }
     let promise = "unlike: tansu keeps nothing (memory), Weir page cache";
     let found = interleaved(rounds, |side| {
@@ -144,8 +144,8 @@ pub(crate) fn run(rounds: usize) -> Done {
     })?;
     let name =
         format!("the neutral driver, {promise}: librdkafka as fast as it goes, 1 KiB records");
-    table(&mut said, &name, &["seconds", "broker CPU s per million records"], &found);
-    println!("{said}");
+    table(&mut message, &name, &["seconds", "broker CPU s per million records"], &found);
+    println!("{message}");
     Ok(())
 }
 

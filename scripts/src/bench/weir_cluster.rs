@@ -71,7 +71,9 @@ impl ThreeNodeCluster {
 
     pub(crate) fn until_all_serve(&self) -> Result<(), String> {
         for _ in 0..600 {
-            if self.weir("cluster brokers").is_ok_and(|told| told.matches("unfenced").count() == 3)
+            if self
+                .weir("cluster brokers")
+                .is_ok_and(|message| message.matches("unfenced").count() == 3)
             {
                 return Ok(());
             }

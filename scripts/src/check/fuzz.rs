@@ -1,7 +1,7 @@
 //! Runs the coverage-guided fuzz targets of `engine/testing/fuzz` with libFuzzer.
 //!
-//! The stable compiler inserts the coverage counters. No sanitizer is used, because the parsers have
-//! no unsafe code. A target fails on a panic, an overflow, a hang or an oversized allocation.
+//! The stable compiler inserts the coverage counters. No sanitizer is used, because the parsers
+//! have no unsafe code. A target fails on a panic, an overflow, a hang or an oversized allocation.
 
 use crate::support::steps::{self, Done, top};
 use testkit::Command;

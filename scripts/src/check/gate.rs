@@ -112,8 +112,8 @@ pub(crate) fn run(without_compat: bool) -> Done {
     report.finish()
 }
 
-/// Lints the workspace. The comparators add 42 crates and change the features of others, so they are
-/// linted only for the 100 commits after a change to them, and by the long check.
+/// Lints the workspace. The comparators add 42 crates and change the features of others, so they
+/// are linted only for the 100 commits after a change to them, and by the long check.
 fn clippy_job() -> Job {
     let are_unchanged =
         steps::works("git", &["diff", "--quiet", "HEAD~100", "--", "benches/comparators"]);

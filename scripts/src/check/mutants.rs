@@ -3,6 +3,7 @@
 
 use crate::check::mutant_switches::SWITCH;
 use crate::support::source_edits::{self, Edit, copy_checkout};
+use crate::support::steps::rust_files;
 use crate::support::steps::{Done, top};
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
@@ -99,10 +100,11 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Ins
     let (switched, alone): (Vec<_>, Vec<_>) =
         chosen.iter().partition(|mutant| mutant.edit.can_be_switched());
     source_edits::apply_switched(switched.iter().map(|mutant| &mutant.edit), &place.copy)?;
-    let is_asked = |rig: &str| chosen.iter().any(|m| m.by.is_none() && m.simulation == rig);
-    for rig in SIMULATIONS.into_iter().filter(|rig| is_asked(rig)) {
-        if place.test(rig, seeds_of(rig, runs.min(50)), None)?.is_some() {
-            return Err(format!("the rig {rig} fails without any mutant"));
+    let is_asked =
+        |simulation: &str| chosen.iter().any(|m| m.by.is_none() && m.simulation == simulation);
+    for simulation in SIMULATIONS.into_iter().filter(|simulation| is_asked(simulation)) {
+        if place.test(simulation, seeds_of(simulation, runs.min(50)), None)?.is_some() {
+            return Err(format!("the simulation {simulation} fails without any mutant"));
         }
     }
     let (mut missed, mut listed) = (Vec::new(), text);
@@ -122,10 +124,12 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Ins
             Some(package) => place.fails(package).map_err(|error| format!("{name}: {error}"))?,
             None => false,
         };
-        let rig = &mutant.simulation;
+        let simulation = &mutant.simulation;
         let known = mutant.seed.filter(|_| mutant.by.is_none());
-        let caught = match known.map_or(Ok(None), |seed| place.test(rig, 1, Some(seed))) {
-            Ok(None) if mutant.by.is_none() => place.test(rig, seeds_of(rig, runs), None),
+        let caught = match known.map_or(Ok(None), |seed| place.test(simulation, 1, Some(seed))) {
+            Ok(None) if mutant.by.is_none() => {
+                place.test(simulation, seeds_of(simulation, runs), None)
+            }
             caught => caught,
         };
         let seconds = start.elapsed().as_secs_f64();
@@ -151,13 +155,27 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Ins
 
 /// Reports the mutants whose source text does not occur exactly once.
 pub(crate) fn stale() -> Result<Vec<String>, String> {
-    source_edits::stale(LIST, "mutant")
+    let mut complaints = source_edits::stale(LIST, "mutant")?;
+    let source = |path| std::fs::read_to_string(path).unwrap_or_default();
+    let sources: String = rust_files(&top()).into_iter().map(source).collect();
+    let names = sources.split("fn ").chain(sources.split("mod "));
+    let names: Vec<_> = names.filter_map(|rest| rest.split(['(', ';', ' ']).next()).collect();
+    for Mutant { by, edit, .. } in read()? {
+        // A filter that matches no test would let the mutant pass for undetected.
+        let words = by.iter().flat_map(|by| by.split_whitespace().skip(2));
+        for filter in words.filter_map(|word| word.rsplit("::").next()) {
+            if filter.contains('_') && !names.iter().any(|name| name.contains(filter)) {
+                complaints.push(format!("{LIST}: {}: no test matches {filter}", edit.name));
+            }
+        }
+    }
+    Ok(complaints)
 }
 
 fn read() -> Result<Vec<Mutant>, String> {
     let mutant = |edit: Edit| Mutant {
         seed: edit.number("seed"),
-        simulation: edit.text("rig").unwrap_or("storage").to_owned(),
+        simulation: edit.text("simulation").unwrap_or("storage").to_owned(),
         by: edit.text("by").map(str::to_owned),
         edit,
     };
@@ -201,10 +219,10 @@ impl MutantBuild {
         let args: Vec<&str> = package.split_whitespace().collect();
         let output = self.cargo(&args).output().map_err(|error| format!("cargo: {error}"))?;
         // A build error does not count as a test failure, but a test that aborts does.
-        let said = String::from_utf8_lossy(&output.stderr);
-        match output.status.success() || said.contains("test failed, to rerun") {
+        let reported = String::from_utf8_lossy(&output.stderr);
+        match output.status.success() || reported.contains("test failed, to rerun") {
             true => Ok(!output.status.success()),
-            false => Err(format!("does not build:\n{said}")),
+            false => Err(format!("does not build:\n{reported}")),
         }
     }
 
@@ -226,11 +244,11 @@ impl MutantBuild {
         if output.status.success() {
             return Ok(None);
         }
-        let said =
+        let reported =
             String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        let seed = said
+        let seed = reported
             .lines()
             .find_map(|line| line.split_once("seed ")?.1.split_once(" failed")?.0.parse().ok());
-        seed.map(Some).ok_or(format!("failed without naming a seed:\n{said}"))
+        seed.map(Some).ok_or(format!("failed without naming a seed:\n{reported}"))
     }
 }

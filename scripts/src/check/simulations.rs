@@ -4,23 +4,23 @@ use crate::check::mutants;
 use crate::support::steps::{self, Done};
 
 /// Runs a simulation, either with one given seed or with `runs` seeds.
-pub(crate) fn sim(rig: &str, seed: Option<u64>, runs: u64) -> Done {
+pub(crate) fn sim(simulation: &str, seed: Option<u64>, runs: u64) -> Done {
     let budget = match seed {
         Some(seed) => format!("WEIR_SEED={seed}"),
         None => format!("WEIR_RUNS={runs}"),
     };
-    let main = mutants::main_test(rig);
-    let rig = [
+    let main = mutants::main_test(simulation);
+    let simulation = [
         "test",
         "--release",
         "--quiet",
         "-p",
-        mutants::package_of(rig),
+        mutants::package_of(simulation),
         "--test",
         "integration",
         "--",
     ];
-    let args = [&[budget.as_str(), "cargo"], &rig[..], &[&main, "--nocapture"]];
+    let args = [&[budget.as_str(), "cargo"], &simulation[..], &[&main, "--nocapture"]];
     steps::run("env", &args.concat())
 }
 

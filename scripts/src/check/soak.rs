@@ -81,10 +81,10 @@ pub(crate) fn run(minutes: u64) -> Result<String, String> {
         }
         Ok(())
     })?;
-    let said = format_report(&samples, minutes, visits, topics);
-    print!("{said}");
+    let message = format_report(&samples, minutes, visits, topics);
+    print!("{message}");
     match growths(&samples).iter().all(|growth| growth.is_flat) {
-        true => Ok(said),
+        true => Ok(message),
         false => Err("it grows".to_owned()),
     }
 }
@@ -134,8 +134,8 @@ fn visit(address: &str, number: u64) {
         0 => {
             let mut length = [0; 4];
             if stream.write_all(&frame).is_ok() && stream.read_exact(&mut length).is_ok() {
-                let mut answer = vec![0; u32::from_be_bytes(length) as usize];
-                let _ = stream.read_exact(&mut answer);
+                let mut response = vec![0; u32::from_be_bytes(length) as usize];
+                let _ = stream.read_exact(&mut response);
             }
         }
         1 => drop(stream.write_all(&[&[0, 1, 0, 0], &frame[4..]].concat())),
@@ -196,7 +196,7 @@ fn format_report(samples: &[Sample], minutes: u64, visits: u64, topics: u64) -> 
             sample.open_files
         );
     }
-    let told: Vec<String> = growths(samples)
+    let reported: Vec<String> = growths(samples)
         .iter()
         .map(|growth| {
             let verdict = if growth.is_flat { "flat" } else { "grows" };
@@ -206,7 +206,7 @@ fn format_report(samples: &[Sample], minutes: u64, visits: u64, topics: u64) -> 
     let _ = writeln!(
         out,
         "{minutes} minutes, median of the second quarter to that of the last: {}",
-        told.join("; ")
+        reported.join("; ")
     );
     out
 }

@@ -168,10 +168,12 @@ pub(crate) fn gate_jobs_as_cluster_of_one(tests: &[Test]) -> impl Iterator<Item 
 
 /// One batch of seeds for every simulation, starting at the seed `from`.
 pub(crate) fn seed_jobs(tests: &[Test], from: u64) -> Result<Vec<Job>, String> {
-    let job = |(rig, runs): (&str, u64)| {
-        let is_main = |test: &&Test| test.name == mutants::main_test(rig);
-        let test =
-            tests.iter().find(is_main).ok_or(format!("no test runs the {rig} simulation"))?;
+    let job = |(simulation, runs): (&str, u64)| {
+        let is_main = |test: &&Test| test.name == mutants::main_test(simulation);
+        let test = tests
+            .iter()
+            .find(is_main)
+            .ok_or(format!("no test runs the {simulation} simulation"))?;
         let job = test.job().env("WEIR_FROM", from).env("WEIR_RUNS", runs);
         Ok(job.labelled(&format!("seeds {from}..{}", from + runs)))
     };
@@ -253,8 +255,8 @@ fn list(executable: &str, dir: &Path, flags: &[&str]) -> Result<Vec<String>, Str
     command.args(["--list", "--format", "terse"]).args(flags).current_dir(dir);
     let output = command.output().map_err(|error| format!("{executable}: {error}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{executable} cannot list its tests: {}\n{said}", output.status));
+        let reported = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{executable} cannot list its tests: {}\n{reported}", output.status));
     }
     let name = |line: &str| line.strip_suffix(": test").map(str::to_owned);
     Ok(String::from_utf8_lossy(&output.stdout).lines().filter_map(name).collect())
@@ -266,6 +268,10 @@ mod tests {
 
     #[test]
     fn every_simulation_gets_additional_seeds() {
-        assert!(mutants::SIMULATIONS.iter().all(|rig| SEEDS.iter().any(|(name, _)| name == rig)));
+        assert!(
+            mutants::SIMULATIONS
+                .iter()
+                .all(|simulation| SEEDS.iter().any(|(name, _)| name == simulation))
+        );
     }
 }

@@ -147,6 +147,8 @@ pub(crate) fn run() -> Done {
             fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         let name = path.strip_prefix(top()).unwrap_or(&path).display().to_string();
         complaints.extend(complaints_of(&name, &text));
+        let words = vocabulary::in_comments_and_test_names(&text);
+        complaints.extend(words.iter().map(|word| rejected_word(&name, word)));
         if is_product_source(&name) {
             let syntax = syn::parse_file(&text).map_err(|error| format!("{name}: {error}"))?;
             complaints.extend(

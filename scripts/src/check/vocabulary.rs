@@ -1,4 +1,5 @@
-//! Finds words in pages, help texts and messages that the glossary in CONTRIBUTING.md replaces.
+//! Finds words in pages, messages, comments and test names that the glossary in CONTRIBUTING.md
+//! replaces.
 
 use crate::check::structure::is_test;
 use regex_lite::Regex;
@@ -38,6 +39,24 @@ pub(crate) fn in_source(syntax: &syn::File) -> Vec<String> {
     let mut messages = Messages::default();
     messages.visit_file(syntax);
     messages.found
+}
+
+/// The rejected words in the comments and the test names of a source file.
+pub(crate) fn in_comments_and_test_names(source: &str) -> Vec<String> {
+    let (mut text, mut is_test) = (String::new(), false);
+    for line in source.lines().map(str::trim) {
+        is_test |= line == "#[test]";
+        if let Some(comment) = line.strip_prefix("//") {
+            // A phrase or a code span may continue on the next line.
+            text += comment.trim_start_matches(['/', '!']);
+        } else if let Some(signature) = line.strip_prefix("fn ").filter(|_| is_test) {
+            text += &format!("\n.{}.\n", signature.replace('_', " "));
+            is_test = false;
+        } else {
+            text += "\n.";
+        }
+    }
+    in_text(&text)
 }
 
 #[derive(Default)]
@@ -116,12 +135,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn comments_and_test_names_are_checked_but_code_is_not() {
+        let source =
+            "/// Waits so\n/// long. `rig`\nfn mend() {}\n#[test]\nfn log_is_made_anew() {}";
+        assert_eq!(in_comments_and_test_names(source), ["so long", "anew"]);
+    }
+
+    #[test]
     fn only_text_that_users_read_is_checked() {
         let page = "Nobody rotates `rot` for\ngood.\n## Glossary\nrig\n## Next\nmend";
         assert_eq!(in_page(page), ["Nobody", "for\ngood", "mend"]);
         let source = r#"
             #[derive(clap::Args)] struct Options { /** So long */ wait: u8 }
-            /// whoever
+            #[doc = "whoever"]
             fn f() { warning!("{rights} rotted"); assert!(x, "nobody"); g("anew", "damaged") }
             #[cfg(test)] mod tests { const A: &str = "rig"; }"#;
         assert_eq!(in_source(&syn::parse_file(source).unwrap()), ["So long", "rotted", "anew"]);

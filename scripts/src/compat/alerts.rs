@@ -1,4 +1,5 @@
-//! `cargo xtask alerts`: tests the alert rules and the dashboard in `deploy/` with a real Prometheus.
+//! `cargo xtask alerts`: tests the alert rules and the dashboard in `deploy/` with a real
+//! Prometheus.
 
 use crate::support::steps::{self, Done, works};
 use crate::tools::{debian, python};

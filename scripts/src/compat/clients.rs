@@ -1,6 +1,6 @@
-//! Runs unmodified clients against the binary: records, groups, commits and transactions, also across
-//! a restart and kill -9. Clients are installed in target/compat, and an unavailable one is reported
-//! as skipped.
+//! Runs unmodified clients against the binary: records, groups, commits and transactions, also
+//! across a restart and kill -9. Clients are installed in target/compat, and an unavailable one is
+//! reported as skipped.
 
 use crate::support::steps::{self, Done, top, works};
 use crate::tools::node;
@@ -169,8 +169,8 @@ impl Client {
             println!("    {} {mode}: ok ({script})", self.name);
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(format!("{} {mode} failed ({script}): {}\n{said}", self.name, output.status))
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        Err(format!("{} {mode} failed ({script}): {}\n{message}", self.name, output.status))
     }
 }
 

@@ -1,5 +1,6 @@
-//! Runs two Kafka Connect workers that copy a growing file and a PostgreSQL table (Debezium) exactly
-//! once, while a worker or the broker is killed. The committed records must equal the source.
+//! Runs two Kafka Connect workers that copy a growing file and a PostgreSQL table (Debezium)
+//! exactly once, while a worker or the broker is killed. The committed records must equal the
+//! source.
 
 use crate::compat::java_suites::{Jvm, RestartableBroker, each, empty};
 use crate::support::kafka;
@@ -66,8 +67,8 @@ impl Postgres {
     }
 
     fn is_root() -> bool {
-        let asked = Command::new("id").arg("-u").output();
-        asked.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
+        let requested = Command::new("id").arg("-u").output();
+        requested.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
     }
 
     /// Finds the directory of the PostgreSQL server programs, which Debian does not put on the
@@ -166,9 +167,9 @@ fn rest_call(address: &str, method: &str, path: &str, body: &Value) -> Option<(u
         body.len()
     );
     stream.write_all(request.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
     Some((status, serde_json::from_str(body).unwrap_or(Value::Null)))
 }
@@ -179,7 +180,7 @@ fn retry_rest_call(address: &str, method: &str, path: &str, body: &Value) -> Res
     let mut last = None;
     while Instant::now() < until {
         match rest_call(address, method, path, body) {
-            Some((200..=299, answer)) => return Ok(answer),
+            Some((200..=299, response)) => return Ok(response),
             // The worker is still starting, or the group is rebalancing.
             other => last = other,
         }

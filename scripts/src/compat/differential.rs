@@ -1,6 +1,6 @@
 //! Sends the same requests to Weir and Apache Kafka and compares the responses. The test is
-//! engine/testing/system/process/differential/mod.rs, and compat/differences.toml beside it lists the accepted
-//! differences.
+//! engine/testing/system/process/differential/mod.rs, and compat/differences.toml beside it lists
+//! the accepted differences.
 
 use crate::support::kafka;
 use crate::support::steps::{self, Done};

@@ -1,5 +1,5 @@
-//! Runs a transactional read-process-write job with confluent-kafka while its workers and the broker
-//! are killed, and gives the observed history to the checker.
+//! Runs a transactional read-process-write job with confluent-kafka while its workers and the
+//! broker are killed, and gives the observed history to the checker.
 
 use crate::support::steps::{self, Done, top};
 use crate::tools::python;

@@ -1,4 +1,5 @@
-//! Runs the test suite of franz-go's `kgo` client, which covers groups, transactions and rebalances.
+//! Runs the test suite of franz-go's `kgo` client, which covers groups, transactions and
+//! rebalances.
 
 use crate::compat::clients::Broker;
 use crate::compat::secured_cluster::{PASSWORD, SecuredCluster, USER};
@@ -13,7 +14,8 @@ use testkit::Command;
 const SCRAM_TESTS: &str = "TestSCRAMAuth";
 const GROUPS: [&str; 3] = ["TestGroupETL/", "TestGroupSimple/", "TestTxnEtl/"];
 
-/// Builds `testing/system/compat/witness.go` with franz-go, as `package@version`; returns the program.
+/// Builds `testing/system/compat/witness.go` with franz-go, as `package@version`; returns the
+/// program.
 pub(crate) fn build_witness(package: &str) -> Result<String, String> {
     let home = steps::top().join("target/compat/witness");
     let source = steps::top().join("engine/testing/system/compat/witness.go");
@@ -46,15 +48,15 @@ pub(crate) fn run(
             .stdin(Stdio::null())
             .output()
             .map_err(|error| format!("go: {error}"))?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        Ok::<_, String>((said, String::from_utf8_lossy(&output.stderr).into_owned()))
+        let message = String::from_utf8_lossy(&output.stdout).into_owned();
+        Ok::<_, String>((message, String::from_utf8_lossy(&output.stderr).into_owned()))
     };
     // The suite creates topics with replication factor 3 by default.
     let args = ["--weir.clamp.replication.factor=true", "--group.initial.rebalance.delay.ms=0"];
     let broker = Broker::start_release(data, &args)?;
     let pattern = if only.is_empty() { "." } else { only };
     let test = ["test", "-count=1", "-timeout=900s", "-json", "-run", pattern, package];
-    let (mut said, mut errors) = go(&test, &[("KGO_SEEDS", &broker.address)])?;
+    let (mut message, mut errors) = go(&test, &[("KGO_SEEDS", &broker.address)])?;
     if SCRAM_TESTS.contains(only) || only.starts_with(SCRAM_TESTS) {
         let cluster = SecuredCluster::start(home)?;
         let (address, credentials) =
@@ -66,14 +68,14 @@ pub(crate) fn run(
         ];
         let (events, stderr) =
             go(&["test", "-count=1", "-json", "-run", SCRAM_TESTS, package], &env)?;
-        said += &events;
+        message += &events;
         errors += &stderr;
         cluster.stop()?;
     }
-    let _ = std::fs::write(home.join("test.log"), said.clone() + &errors);
+    let _ = std::fs::write(home.join("test.log"), message.clone() + &errors);
     broker.stop()?;
     let mut results = BTreeMap::new();
-    for line in said.lines() {
+    for line in message.lines() {
         let Ok(event) = serde_json::from_str::<serde_json::Value>(line) else { continue };
         let Some(name) = event["Test"].as_str() else { continue };
         // Count only the subtests of group tests. Hundreds of other subtests never contact the

@@ -61,11 +61,11 @@ pub(crate) fn run() -> Done {
             let arguments: Vec<&str> = arguments.chain(["--bootstrap-server", address]).collect();
             let main = format!("org.apache.kafka.tools.{class}");
             let mut tool = Jvm::start(home, class, &classes, &main, &arguments)?;
-            let (ended_well, said) = (tool.wait_for_success(), tool.output());
+            let (ended_well, message) = (tool.wait_for_success(), tool.output());
             if !ended_well
-                || !said.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
+                || !message.split_whitespace().collect::<Vec<_>>().join(" ").contains(wanted)
             {
-                return Err(format!("{class} {words} does not say {wanted:?}:\n{said}"));
+                return Err(format!("{class} {words} does not say {wanted:?}:\n{message}"));
             }
             println!("    pass {class} {words}");
         }

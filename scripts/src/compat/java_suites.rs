@@ -261,10 +261,10 @@ pub(crate) fn streams_smoke(
             broker.kill(5, Duration::from_secs(14))?;
         }
         let ended_well = driver.wait_for_success();
-        let said = driver.output();
+        let message = driver.output();
         let clients = first.stop() + &second.stop();
         broker.stop()?;
-        let has = |line: &str| said.lines().any(|said| said == line);
+        let has = |line: &str| message.lines().any(|message| message == line);
         // The driver exits successfully even if its results are wrong, so check its output too.
         Ok(ended_well
             && has("SUCCESS")
@@ -309,15 +309,15 @@ pub(crate) fn log_compaction(
             broker.kill(4, Duration::from_secs(4))?;
         }
         let ended_well = tester.wait_for_success();
-        let said = tester.output();
+        let message = tester.output();
         broker.stop()?;
         // The tester would also pass on a broker that compacts nothing, so check the size
         // reduction.
-        let reduction = said.split_once("% reduction)").and_then(|(before, _)| {
+        let reduction = message.split_once("% reduction)").and_then(|(before, _)| {
             before.rsplit_once('(').and_then(|(_, percent)| percent.parse::<f64>().ok())
         });
         Ok(ended_well
-            && said.contains("Data verification is completed")
+            && message.contains("Data verification is completed")
             && reduction.is_some_and(|percent| percent >= 50.0))
     })
 }

@@ -1,5 +1,5 @@
-//! Runs Kafka's command-line tools against Apache Kafka and Weir, and compares their output and exit
-//! codes.
+//! Runs Kafka's command-line tools against Apache Kafka and Weir, and compares their output and
+//! exit codes.
 
 use crate::compat::clients::Broker;
 use crate::support::kafka;
@@ -167,10 +167,10 @@ fn run_cases(
             .map_err(failed)?;
         let _ = child.stdin.take().expect("piped").write_all(case.input.as_bytes());
         let output = child.wait_with_output().map_err(failed)?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned()
+        let message = String::from_utf8_lossy(&output.stdout).into_owned()
             + "\n"
             + &String::from_utf8_lossy(&output.stderr);
-        let mut lines = normalized_lines(&said, &patterns);
+        let mut lines = normalized_lines(&message, &patterns);
         lines.insert(format!("exit code {}", output.status.code().unwrap_or(-1)));
         found.insert(case.name.clone(), lines);
     }

@@ -62,7 +62,8 @@ pub(crate) fn start_cluster(
         "MTLS" => {
             steps::output("sh", &["-c", CONVERT_CREDENTIALS, "sh", &directory])?;
             runner.envs(CREDENTIAL_FILES.map(|(name, file)| (name, cluster.directory.join(file))));
-            // With `required`, the test expects Java's TLS alert 42 for a missing certificate; Weir sends 116.
+            // With `required`, the test expects Java's TLS alert 42 for a missing certificate; Weir
+            // sends 116.
             runner.env("SSL_password", PASSWORD).env("SSL_client_auth", "requested");
             format!(
                 "security.protocol=SSL\nssl.ca.location={directory}/ca.pem\n\

@@ -73,7 +73,8 @@ pub(crate) fn run_quorum() -> Done {
     run_script("quorum.py", &[&program()?, &empty_home()?.display().to_string(), &libs])
 }
 
-/// Moves a tiered partition between the two. Kafka's test fixtures supply its remote storage plug-in.
+/// Moves a tiered partition between the two. Kafka's test fixtures supply its remote storage
+/// plug-in.
 pub(crate) fn run_tiered() -> Done {
     println!("==> a tiered partition between Apache Kafka {} and Weir", kafka::NEWEST);
     let classes = tiered_classes()?;

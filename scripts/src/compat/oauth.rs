@@ -1,4 +1,5 @@
-//! OAUTHBEARER with real clients and a token server on loopback (`engine/testing/system/compat/oauth.py`).
+//! OAUTHBEARER with real clients and a token server on loopback
+//! (`engine/testing/system/compat/oauth.py`).
 
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top, works};

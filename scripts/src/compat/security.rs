@@ -115,14 +115,14 @@ impl Drop for Running {
 
 fn on_weir(home: &Path) -> Done {
     println!("    Weir with TLS, SASL and ACLs");
-    let said = |error: std::io::Error| error.to_string();
+    let describe = |error: std::io::Error| error.to_string();
     let at = Listeners::free()?;
     let file = home.join("server.properties");
-    std::fs::write(&file, at.put_in(home, &format!("{SERVER}{OF_WEIR}"))).map_err(said)?;
-    let log = std::fs::File::create(home.join("weir.log")).map_err(said)?;
+    std::fs::write(&file, at.put_in(home, &format!("{SERVER}{OF_WEIR}"))).map_err(describe)?;
+    let log = std::fs::File::create(home.join("weir.log")).map_err(describe)?;
     let mut serve = Command::new(program("weir"));
     serve.arg("serve").arg("--config").arg(&file).stdout(Stdio::null()).stderr(log);
-    let _running = Running(serve.spawn().map_err(said)?);
+    let _running = Running(serve.spawn().map_err(describe)?);
     let set_alice = || {
         let name = home.join("set-alice");
         let plain = over_tls(home, &login("PLAIN", "plain.PlainLoginModule", ALICE));
@@ -133,7 +133,7 @@ fn on_weir(home: &Path) -> Done {
         set.arg(home.join("word")).arg("--command-config").arg(&name).output()
     };
     for _ in 0..50 {
-        if set_alice().map_err(said)?.status.success() {
+        if set_alice().map_err(describe)?.status.success() {
             return clients(home, &at, false);
         }
         std::thread::sleep(Duration::from_millis(200));
@@ -188,15 +188,15 @@ fn clients(home: &Path, at: &Listeners, takes_tokens: bool) -> Done {
     let wrong =
         login("SCRAM-SHA-256", "scram.ScramLoginModule", "username=\"alice\" password=\"no\"");
     let bob = login("PLAIN", "plain.PlainLoginModule", "username=\"bob\" password=\"b-secret\"");
-    for (name, address, properties, said) in [
+    for (name, address, properties, message) in [
         ("wrong-password", sasl, over_tls(wrong), "SASL_AUTHENTICATION_FAILED"),
         ("no-rights", open, format!("security.protocol=SASL_PLAINTEXT\n{bob}"), "User:bob may not"),
         ("no-certificate", tls, format!("security.protocol=SSL\n{trust}"), "TLS"),
         ("no-tls", tls, String::new(), "the listener uses TLS"),
     ] {
         let (code, text) = loadgen(home, name, address, &properties, PLAIN_LOAD)?;
-        if code != Some(5) || !text.contains(said) {
-            return Err(format!("{name}: {code:?}, and {said:?} is expected in: {text}"));
+        if code != Some(5) || !text.contains(message) {
+            return Err(format!("{name}: {code:?}, and {message:?} is expected in: {text}"));
         }
         println!("    refused as it should be: {name}");
     }

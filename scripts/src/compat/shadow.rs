@@ -1,5 +1,5 @@
-//! `compat shadow`: Weir mirrors an Apache Kafka cluster, is killed, and is then promoted to replace
-//! it.
+//! `compat shadow`: Weir mirrors an Apache Kafka cluster, is killed, and is then promoted to
+//! replace it.
 
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top};

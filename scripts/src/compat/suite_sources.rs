@@ -108,10 +108,10 @@ fn fetch_crate(home: &Path, package: &str, version: &str) -> Result<PathBuf, Str
          [dependencies]\n{package} = {{ version = \"={version}\", default-features = false }}\n[workspace]\n"
     );
     let _ = std::fs::remove_file(project.join("Cargo.lock"));
-    let made = std::fs::create_dir_all(&project)
+    let created = std::fs::create_dir_all(&project)
         .and_then(|()| std::fs::write(project.join("Cargo.toml"), manifest))
         .and_then(|()| std::fs::write(project.join("lib.rs"), ""));
-    made.map_err(|error| format!("{}: {error}", project.display()))?;
+    created.map_err(|error| format!("{}: {error}", project.display()))?;
     crates::fetch(&project)?;
     let output = Command::installer("cargo")
         .args(["metadata", "--offline", "--format-version", "1"])

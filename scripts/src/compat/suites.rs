@@ -1,6 +1,6 @@
 //! Downloads the test suites of Kafka clients and runs them against an empty broker.
-//! engine/testing/system/compat/suites.toml lists the tests that must pass, and why the others are left
-//! out.
+//! engine/testing/system/compat/suites.toml lists the tests that must pass, and why the others are
+//! left out.
 
 use crate::compat::clients::Broker;
 use crate::compat::connect;
@@ -74,7 +74,8 @@ struct Expected {
     left_out: BTreeMap<String, String>,
     /// Extra test runner arguments, by test name.
     with: BTreeMap<String, String>,
-    /// The tests or test files that run on the secured cluster, each with the listener that it uses.
+    /// The tests or test files that run on the secured cluster, each with the listener that it
+    /// uses.
     secured: BTreeMap<String, String>,
 }
 
@@ -96,11 +97,11 @@ impl Expected {
     }
 
     /// Whether the output of librdkafka's test runner shows that a test passed.
-    fn has_passed(&self, name: &str, are_all_fine: bool, said: &str) -> bool {
+    fn has_passed(&self, name: &str, are_all_fine: bool, message: &str) -> bool {
         let (name, subtest) = librdkafka_client::filters(name);
         // A test also passes if the selected subtest skips itself or does not exist.
         let has_run = |filter: String| {
-            said.lines().any(|line| line.contains(&filter) && line.contains(": PASS"))
+            message.lines().any(|line| line.contains(&filter) && line.contains(": PASS"))
         };
         if !subtest.is_none_or(has_run) {
             return false;
@@ -108,9 +109,9 @@ impl Expected {
         // Tests with the same number run together, including an excluded one, whose failure may
         // suppress the summary table.
         if self.left_out.contains_key(NOT_FOR_CONSUMERS[0].0) {
-            return said.contains(&format!("Test {name} PASSED"));
+            return message.contains(&format!("Test {name} PASSED"));
         }
-        let row = said.lines().rev().find(|l| l.contains(&format!("| {name} ")));
+        let row = message.lines().rev().find(|l| l.contains(&format!("| {name} ")));
         are_all_fine && row.is_some_and(|row| row.contains("PASSED"))
     }
 
@@ -304,11 +305,11 @@ fn librdkafka(
             .output()
             .map_err(|error| format!("test-runner: {error}"))?;
         let bytes = [output.stdout, output.stderr].concat();
-        let said = without_colours(&String::from_utf8_lossy(&bytes));
-        let passed = expected.has_passed(name, output.status.success(), &said);
+        let message = without_colours(&String::from_utf8_lossy(&bytes));
+        let passed = expected.has_passed(name, output.status.success(), &message);
         let verdict = if passed { "pass" } else { "FAIL" };
         println!("    {verdict} {:>4} s {name}", start.elapsed().as_secs());
-        let _ = std::fs::write(home.join(format!("{name}.log")), &said);
+        let _ = std::fs::write(home.join(format!("{name}.log")), &message);
         cluster.map_or(Ok(()), SecuredCluster::stop)?;
         results.insert(name.clone(), passed);
     }
@@ -321,9 +322,9 @@ fn librdkafka(
 fn write_topics_script(bin: &Path, weir: &Path) -> Done {
     let script =
         format!("#!/bin/sh\n{}\n", TOPICS_SCRIPT.replace("@weir@", &weir.display().to_string()));
-    let made = std::fs::create_dir_all(bin)
+    let created = std::fs::create_dir_all(bin)
         .and_then(|()| std::fs::write(bin.join("kafka-topics.sh"), script));
-    made.map_err(|error| format!("{}: {error}", bin.display()))?;
+    created.map_err(|error| format!("{}: {error}", bin.display()))?;
     steps::make_executable(&bin.join("kafka-topics.sh"))
 }
 
@@ -482,10 +483,10 @@ fn crate_tests(
         command.arg(only);
     }
     let output = command.output().map_err(|error| format!("cargo: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned()
+    let message = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
-    let _ = std::fs::write(home.join("test.log"), &said);
-    for line in said.lines() {
+    let _ = std::fs::write(home.join("test.log"), &message);
+    for line in message.lines() {
         let Some((name, verdict)) =
             line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... "))
         else {

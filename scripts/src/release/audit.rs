@@ -19,7 +19,8 @@ const ALLOWED_LICENCES: [&str; 12] = [
     "Unlicense",
     "Zlib",
 ];
-/// This advisory concerns the published crate `model`, which only shares its name with engine/model.
+/// This advisory concerns the published crate `model`, which only shares its name with
+/// engine/model.
 const UNRELATED_ADVISORY: &str = "RUSTSEC-2020-0140";
 
 pub(crate) fn run() -> Done {

@@ -1,4 +1,5 @@
-//! `cargo xtask deb-test`: installs and runs the Debian package in a disposable copy of this machine.
+//! `cargo xtask deb-test`: installs and runs the Debian package in a disposable copy of this
+//! machine.
 
 use crate::release::deb;
 use crate::release::dist::{self, text};

@@ -6,7 +6,8 @@ use crate::support::steps::{self, Done, top};
 use std::path::{Path, PathBuf};
 
 pub(crate) const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
-/// Each shell, and where it looks for the completions of a program below a prefix such as /usr/local.
+/// Each shell, and where it looks for the completions of a program below a prefix such as
+/// /usr/local.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "share/bash-completion/completions/{}"),
     ("zsh", "share/zsh/site-functions/_{}"),

@@ -1,7 +1,7 @@
 //! Writes the container image as an OCI archive without a container engine, and tests it.
 //!
-//! `deploy/image/assemble.sh` supplies the only layer, and the last stage of the Dockerfile supplies
-//! the configuration, so the archive and `docker build` describe the same image.
+//! `deploy/image/assemble.sh` supplies the only layer, and the last stage of the Dockerfile
+//! supplies the configuration, so the archive and `docker build` describe the same image.
 
 use crate::release::licences;
 use crate::support::isolation;

@@ -1,4 +1,5 @@
-//! Installs the programs in every documented way and runs the main job with them outside the checkout.
+//! Installs the programs in every documented way and runs the main job with them outside the
+//! checkout.
 
 use crate::bench::measure::number;
 use crate::release::deb_test;

@@ -15,8 +15,8 @@ pub(crate) fn of_programs(programs: &[&str], platform: &str) -> Result<String, S
     let tree = steps::output("cargo", &tree)?;
     let linked: BTreeSet<Vec<&str>> =
         tree.lines().map(|l| l.split(' ').take(2).collect()).collect();
-    let asked = ["metadata", "--locked", "--format-version=1", "--filter-platform", platform];
-    let metadata: Value = serde_json::from_str(&steps::output("cargo", &asked)?)
+    let requested = ["metadata", "--locked", "--format-version=1", "--filter-platform", platform];
+    let metadata: Value = serde_json::from_str(&steps::output("cargo", &requested)?)
         .map_err(|error| format!("cargo metadata: {error}"))?;
     let mut list = "Weir and loadgen contain these third-party components.\n\n".to_owned();
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -22,7 +22,8 @@ const SET_UP: &str = "(PATH=$PATH:/usr/sbin:/sbin; ip link set lo up && \
     ip address add 127.0.0.2/8 dev lo && { ip address add 2001:db8::1/128 dev lo nodad || true; } 2>/dev/null) \
     && exec \"$@\"";
 
-/// Whether the tools are installed and tests may run. The variable alone is no proof of a namespace.
+/// Whether the tools are installed and tests may run. The variable alone is no proof of a
+/// namespace.
 pub(crate) fn is_entered() -> bool {
     let read = |name| std::fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
     let is_confined = std::env::var(NETWORK).is_ok_and(|state| state == LOOPBACK);

@@ -73,7 +73,8 @@ fn download(home: &Path, wanted: &[Artifact<'_>], libs: &Path) -> Done {
     install::download(home, "mvn", &["-q", "-B", "-f", &file, "dependency:copy-dependencies", &to])
 }
 
-/// `bin/kafka-run-class.sh` and `bin/kafka-acls.sh` in a directory laid out as Kafka's releases, with its jars beside it.
+/// `bin/kafka-run-class.sh` and `bin/kafka-acls.sh` in a directory laid out as Kafka's releases,
+/// with its jars beside it.
 pub(crate) fn lay_out(home: &Path) -> Result<(), String> {
     let libs = libs()?;
     let bin = home.join("bin");

@@ -102,8 +102,10 @@ pub(crate) fn copy_checkout(directory: &str) -> Result<PathBuf, String> {
         if std::fs::read(&target).is_ok_and(|before| before == bytes) {
             continue;
         }
-        let made = std::fs::create_dir_all(target.parent().unwrap_or(&to));
-        made.and_then(|()| std::fs::write(&target, bytes)).map_err(|e| format!("{name}: {e}"))?;
+        let created = std::fs::create_dir_all(target.parent().unwrap_or(&to));
+        created
+            .and_then(|()| std::fs::write(&target, bytes))
+            .map_err(|e| format!("{name}: {e}"))?;
     }
     remove_others(&to, &to)?;
     Ok(to)
@@ -112,14 +114,14 @@ pub(crate) fn copy_checkout(directory: &str) -> Result<PathBuf, String> {
 /// Removes files that are no longer in the checkout. Otherwise, a moved file would exist twice in
 /// the copy.
 fn remove_others(copy: &Path, directory: &Path) -> Result<(), String> {
-    let told = |error: std::io::Error| format!("{}: {error}", directory.display());
-    for entry in std::fs::read_dir(directory).map_err(told)? {
-        let path = entry.map_err(told)?.path();
+    let reported = |error: std::io::Error| format!("{}: {error}", directory.display());
+    for entry in std::fs::read_dir(directory).map_err(reported)? {
+        let path = entry.map_err(reported)?.path();
         let is_kept = path.strip_prefix(copy).is_ok_and(|name| top().join(name).is_file());
         if path.is_dir() {
             remove_others(copy, &path)?;
         } else if !is_kept {
-            std::fs::remove_file(&path).map_err(told)?;
+            std::fs::remove_file(&path).map_err(reported)?;
         }
     }
     Ok(())

@@ -53,8 +53,8 @@ pub(crate) fn output(program: &str, args: &[&str]) -> Result<String, String> {
     let output = command.args(args).current_dir(top()).stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{program} {} failed: {}", args.join(" "), said.trim()));
+        let reported = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{program} {} failed: {}", args.join(" "), reported.trim()));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

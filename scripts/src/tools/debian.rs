@@ -1,4 +1,5 @@
-//! System packages that tests need. CI installs them; elsewhere the tests that need one are skipped.
+//! System packages that tests need. CI installs them; elsewhere the tests that need one are
+//! skipped.
 
 use crate::support::steps::{Done, top, works};
 use crate::tools::install;

@@ -1,4 +1,5 @@
-//! The virtual environments of Python programs. Each lists its dependencies too, with exact versions.
+//! The virtual environments of Python programs. Each lists its dependencies too, with exact
+//! versions.
 
 use crate::support::steps::top;
 use crate::tools::install;

@@ -20,13 +20,13 @@ async fn quorum_and_nodes(
     cluster: &mut Cluster,
 ) -> Result<(DescribedQuorumPartition, Vec<QuorumNode>), String> {
     let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = cluster.request_forwarded(&request).await?;
-    if told.error_code != 0 {
-        return Err(format_error("the controllers", told.error_code, None));
+    let response: DescribeQuorumResponse = cluster.request_forwarded(&request).await?;
+    if response.error_code != 0 {
+        return Err(format_error("the controllers", response.error_code, None));
     }
-    let quorum = told.metadata().cloned().ok_or("the controllers returned no result")?;
+    let quorum = response.metadata().cloned().ok_or("the controllers returned no result")?;
     match quorum.error_code {
-        0 => Ok((quorum, told.nodes)),
+        0 => Ok((quorum, response.nodes)),
         error => Err(format_error("the controllers", error, quorum.error_message.as_deref())),
     }
 }
@@ -79,31 +79,31 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     // Check that the address is a controller, because a broker would forward the DescribeQuorum
     // request below.
     let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
-    let told: DescribeClusterResponse = cluster.request_at(address, &asked).await?;
-    if told.error_code != 0 {
+    let response: DescribeClusterResponse = cluster.request_at(address, &asked).await?;
+    if response.error_code != 0 {
         return Err(format!(
             "{address} is not a controller; use the address of a controller listener \
              (controller.listener.names)"
         ));
     }
     let (own, _) = registered(cluster).await?;
-    if told.cluster_id.is_empty() {
+    if response.cluster_id.is_empty() {
         return Err(format!(
             "the controller at {address} has not found its cluster yet; wait, or list this \
              cluster's controllers in its controller.quorum.bootstrap.servers"
         ));
     }
-    if told.cluster_id != own {
+    if response.cluster_id != own {
         return Err(format!(
             "the controller at {address} belongs to cluster {}, not {own}; start it with an empty \
              directory, and with controllers of this cluster in \
              controller.quorum.bootstrap.servers",
-            told.cluster_id
+            response.cluster_id
         ));
     }
     let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = cluster.request_at(address, &request).await?;
-    let quorum = told.metadata().ok_or_else(|| format!("{address} is not a controller"))?;
+    let response: DescribeQuorumResponse = cluster.request_at(address, &request).await?;
+    let quorum = response.metadata().ok_or_else(|| format!("{address} is not a controller"))?;
     // A controller that is not the leader reports a log end offset only for itself. Only the active
     // controller can say whether it is a voter.
     let mut all = quorum.observers.iter().chain(&quorum.current_voters);
@@ -121,7 +121,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
         print_line(&format!("controller {id} is already a voter"));
         return Ok(());
     }
-    let node = told.nodes.iter().find(|node| node.node_id == id);
+    let node = response.nodes.iter().find(|node| node.node_id == id);
     let request = AddRaftVoterRequest {
         cluster_id: None,
         timeout_ms: ADD_VOTER_TIMEOUT_MS,
@@ -129,12 +129,13 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
         voter_directory_id: itself.replica_directory_id,
         listeners: node.map(|node| node.listeners.clone()).unwrap_or_default(),
     };
-    let told: AddRaftVoterResponse = cluster.request_controller(&request).await?;
-    let refusal = || format_error("add-controller", told.error_code, told.error_message.as_deref());
+    let response: AddRaftVoterResponse = cluster.request_controller(&request).await?;
+    let refusal =
+        || format_error("add-controller", response.error_code, response.error_message.as_deref());
     // After a failover, the broker retries on the new active controller, which may already have the
     // voter.
-    let may_be_done = told.error_code == ErrorCode::DuplicateVoter.code();
-    if told.error_code != 0 && !may_be_done {
+    let may_be_done = response.error_code == ErrorCode::DuplicateVoter.code();
+    if response.error_code != 0 && !may_be_done {
         return Err(refusal());
     }
     let (quorum, _) = quorum_and_nodes(cluster).await?;
@@ -158,15 +159,15 @@ pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String>
         voter_id: id,
         voter_directory_id: voter.replica_directory_id,
     };
-    let told: RemoveRaftVoterResponse = cluster.request_controller(&request).await?;
+    let response: RemoveRaftVoterResponse = cluster.request_controller(&request).await?;
     // After a failover, the new active controller may have already removed the voter.
-    let is_done = told.error_code == ErrorCode::VoterNotFound.code()
+    let is_done = response.error_code == ErrorCode::VoterNotFound.code()
         && quorum_and_nodes(cluster).await?.0.current_voters.iter().all(|one| one.replica_id != id);
-    if told.error_code != 0 && !is_done {
+    if response.error_code != 0 && !is_done {
         return Err(format_error(
             "remove-controller",
-            told.error_code,
-            told.error_message.as_deref(),
+            response.error_code,
+            response.error_message.as_deref(),
         ));
     }
     print_line(&format!("controller {id} is no longer a voter"));

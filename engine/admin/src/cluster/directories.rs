@@ -44,11 +44,11 @@ async fn describe_log_dirs(
     address: &str,
 ) -> Result<Vec<DescribeLogDirsResult>, String> {
     let request = DescribeLogDirsRequest::default();
-    let told: DescribeLogDirsResponse = cluster.request_at(address, &request).await?;
-    if told.error_code == 0 {
-        Ok(told.results)
+    let reported: DescribeLogDirsResponse = cluster.request_at(address, &request).await?;
+    if reported.error_code == 0 {
+        Ok(reported.results)
     } else {
-        Err(format_error(address, told.error_code, None))
+        Err(format_error(address, reported.error_code, None))
     }
 }
 
@@ -138,9 +138,9 @@ impl Move {
             partitions: of_topic.iter().map(|(_, index)| *index).collect(),
         });
         let dirs = vec![AlterReplicaLogDir { path: path.clone(), topics: topics.collect() }];
-        let told: AlterReplicaLogDirsResponse =
+        let response: AlterReplicaLogDirsResponse =
             cluster.request_at(&address, &AlterReplicaLogDirsRequest { dirs }).await?;
-        let failures = told.results.iter().flat_map(|topic| {
+        let failures = response.results.iter().flat_map(|topic| {
             let failed = topic.partitions.iter().filter(|one| one.error_code != 0);
             failed.map(|one| {
                 format_error(

@@ -1,4 +1,5 @@
-//! The checks of `weir cluster health` that concern the brokers' disks: space, failure and scrubbing.
+//! The checks of `weir cluster health` that concern the brokers' disks: space, failure and
+//! scrubbing.
 
 use super::check::Check;
 use super::probe;
@@ -34,11 +35,11 @@ async fn describe(node: &Node, settings: &Settings) -> Result<DescribeLogDirsRes
 
 pub(super) async fn run(cluster: &Cluster) -> [Check; 3] {
     let responses = RefCell::new(Responses::new());
-    let ask = async |node: &Node| {
+    let send = async |node: &Node| {
         let response = describe(node, cluster.settings()).await;
         responses.borrow_mut().insert(node.id, response);
     };
-    runtime::all(cluster.nodes().iter().map(&ask).collect()).await;
+    runtime::all(cluster.nodes().iter().map(&send).collect()).await;
     checks(&responses.take())
 }
 

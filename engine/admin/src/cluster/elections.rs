@@ -35,12 +35,12 @@ pub(super) async fn elect(
         topic_partitions: Some(wanted.into_iter().map(of).collect()),
         timeout_ms: TIMEOUT_MS,
     };
-    let told: ElectLeadersResponse = cluster.request_controller(&request).await?;
-    if told.error_code != 0 {
-        return Err(format_error("elect-leaders", told.error_code, None));
+    let response: ElectLeadersResponse = cluster.request_controller(&request).await?;
+    if response.error_code != 0 {
+        return Err(format_error("elect-leaders", response.error_code, None));
     }
     let (mut elected, mut failures) = (0, Vec::new());
-    for topic in told.replica_election_results {
+    for topic in response.replica_election_results {
         for one in topic.partition_result {
             match ErrorCode::from_code(one.error_code) {
                 ErrorCode::None => elected += 1,

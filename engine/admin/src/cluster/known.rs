@@ -25,12 +25,16 @@ pub(super) async fn registered(
     cluster: &mut Cluster,
 ) -> Result<(String, Vec<DescribeClusterBroker>), String> {
     let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-    let mut told: DescribeClusterResponse = cluster.request(&request).await?;
-    if told.error_code != 0 {
-        return Err(format_error("the cluster", told.error_code, told.error_message.as_deref()));
+    let mut response: DescribeClusterResponse = cluster.request(&request).await?;
+    if response.error_code != 0 {
+        return Err(format_error(
+            "the cluster",
+            response.error_code,
+            response.error_message.as_deref(),
+        ));
     }
-    told.brokers.sort_by_key(|broker| broker.broker_id);
-    Ok((told.cluster_id, told.brokers))
+    response.brokers.sort_by_key(|broker| broker.broker_id);
+    Ok((response.cluster_id, response.brokers))
 }
 
 /// Returns the partitions of these topics, or of all topics if the list is empty.
@@ -70,12 +74,12 @@ pub(super) async fn min_isr_by_topic<'p>(
     partitions: impl Iterator<Item = &'p Partition>,
 ) -> Result<BTreeMap<String, usize>, String> {
     let topics = partitions.map(|(topic, _)| topic.clone()).collect();
-    let told = config::of_topics(cluster, topics, "min.insync.replicas").await?;
+    let reported = config::of_topics(cluster, topics, "min.insync.replicas").await?;
     let parse = |(topic, min): (String, String)| match min.parse() {
         Ok(min) => Ok((topic, min)),
         Err(_) => Err(format!("{topic}: the broker reports min.insync.replicas={min:?}")),
     };
-    told.into_iter().map(parse).collect()
+    reported.into_iter().map(parse).collect()
 }
 
 /// Returns the ISR size that `acks=all` requires, which is capped at the replica count.

@@ -139,10 +139,10 @@ async fn dispatch(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(
         Verb::AddController { address } => controllers::add(cluster, &address).await,
         Verb::RemoveController { node } => controllers::remove(cluster, node).await,
         Verb::Partitions { topics, only } => partitions(cluster, topics, only, format).await,
-        Verb::Balance(asked) => balance::run(cluster, asked).await,
+        Verb::Balance(requested) => balance::run(cluster, requested).await,
         Verb::Reassign(verb) => reassign::run(cluster, verb, format).await,
         Verb::Directories => directories::list(cluster, format).await,
-        Verb::Move(asked) => asked.run(cluster).await,
+        Verb::Move(requested) => requested.run(cluster).await,
         Verb::RestartCheck { node, wait } => restart::check(cluster, node, wait, format).await,
         Verb::Unregister { broker } => unregister(cluster, broker).await,
         Verb::ElectLeaders { topics, unclean, .. } => {
@@ -291,10 +291,10 @@ async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String>
         ));
     }
     let request = UnregisterBrokerRequest { broker_id };
-    let told: UnregisterBrokerResponse = cluster.request_controller(&request).await?;
-    if told.error_code != 0 {
+    let response: UnregisterBrokerResponse = cluster.request_controller(&request).await?;
+    if response.error_code != 0 {
         let what = format!("broker {broker_id}");
-        return Err(format_error(&what, told.error_code, told.error_message.as_deref()));
+        return Err(format_error(&what, response.error_code, response.error_message.as_deref()));
     }
     print_line(&format!("broker {broker_id} is unregistered"));
     Ok(())

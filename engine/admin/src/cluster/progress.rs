@@ -20,7 +20,8 @@ impl Progress {
         self.reported_at.is_none_or(|at| now >= at + INTERVAL)
     }
 
-    /// The end of a progress line. The rate is net of new writes, which a copy must also catch up on.
+    /// The end of a progress line. The rate is net of new writes, which a copy must also catch up
+    /// on.
     pub(super) fn describe(&mut self, now: Nanos, left_bytes: Option<i64>) -> String {
         self.reported_at = Some(now);
         let Some(left) = left_bytes else { return String::new() };

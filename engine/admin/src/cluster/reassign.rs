@@ -275,12 +275,17 @@ async fn alter_some(
     let topics = topics.into_iter().map(topic).collect();
     let request =
         AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
-    let told: AlterPartitionReassignmentsResponse = cluster.request_controller(&request).await?;
-    if told.error_code != 0 {
-        return Err(format_error("reassign", told.error_code, told.error_message.as_deref()));
+    let response: AlterPartitionReassignmentsResponse =
+        cluster.request_controller(&request).await?;
+    if response.error_code != 0 {
+        return Err(format_error(
+            "reassign",
+            response.error_code,
+            response.error_message.as_deref(),
+        ));
     }
     let mut done = 0;
-    for topic in told.responses {
+    for topic in response.responses {
         for one in topic.partitions {
             let name = format!("{}-{}", topic.name, one.partition_index);
             match ErrorCode::from_code(one.error_code) {
@@ -405,12 +410,16 @@ pub(super) async fn ongoing(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<Partition, [Vec<i32>; 3]>, String> {
     let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
-    let told: ListPartitionReassignmentsResponse = cluster.request_controller(&request).await?;
-    if told.error_code != 0 {
-        return Err(format_error("reassign", told.error_code, told.error_message.as_deref()));
+    let response: ListPartitionReassignmentsResponse = cluster.request_controller(&request).await?;
+    if response.error_code != 0 {
+        return Err(format_error(
+            "reassign",
+            response.error_code,
+            response.error_message.as_deref(),
+        ));
     }
     let mut found = BTreeMap::new();
-    for topic in told.topics {
+    for topic in response.topics {
         for one in topic.partitions {
             let id = (topic.name.clone(), one.partition_index);
             found.insert(id, [one.replicas, one.adding_replicas, one.removing_replicas]);

@@ -108,7 +108,8 @@ pub(super) enum Field {
     Headers,
 }
 
-/// It yields a [`Format`], because `weir topic` shares the value of `--format` with its subcommands.
+/// It yields a [`Format`], because `weir topic` shares the value of `--format` with its
+/// subcommands.
 fn record_format() -> impl TypedValueParser<Value = Format> {
     PossibleValuesParser::new(["text", "json"])
         .map(|name| if name == "json" { Format::Json } else { Format::Table })

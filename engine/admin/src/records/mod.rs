@@ -1,6 +1,7 @@
 //! `weir produce` and `weir consume`.
 //!
-//! In: flags, standard input, records. Out: records, standard output. Never: a silently lost record.
+//! In: flags, standard input, records. Out: records, standard output. Never: a silently lost
+//! record.
 
 mod consume;
 mod display;

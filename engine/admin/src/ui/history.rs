@@ -32,7 +32,8 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Appends one sample. A series without a point gets a gap, and is dropped once it has only gaps.
+    /// Appends one sample. A series without a point gets a gap, and is dropped once it has only
+    /// gaps.
     pub(super) fn push(&mut self, time_ms: i64, mut points: BTreeMap<Series, Point>) {
         self.times_ms.push_back(time_ms);
         for (name, series) in &mut self.series {

@@ -44,7 +44,8 @@ pub(super) fn is_supported(algorithm: &str) -> bool {
 /// Why there is no key set.
 #[derive(Debug, PartialEq, Eq)]
 pub enum KeySetError {
-    /// The source is unreachable, or its content is not a key set. That says nothing about its keys.
+    /// The source is unreachable, or its content is not a key set. That says nothing about its
+    /// keys.
     Unavailable(String),
     /// The provider publishes a key set without a usable key, which withdraws all earlier keys.
     NoUsableKey(String),

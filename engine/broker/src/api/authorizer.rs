@@ -75,9 +75,10 @@ impl Authorizer {
         let principal = request
             .principal
             .as_ref()
-            .filter(|asker| asker.guard.is_some() || audit_log::is_enabled());
+            .filter(|requester| requester.guard.is_some() || audit_log::is_enabled());
         Self {
-            looked_up: principal.map(|asker| (Arc::clone(asker), Arc::clone(&image().secured))),
+            looked_up: principal
+                .map(|requester| (Arc::clone(requester), Arc::clone(&image().secured))),
             api_key: request.payload.first_chunk().map_or(-1, |code| i16::from_be_bytes(*code)),
             last_denied: AtomicU64::new(0),
         }
@@ -85,14 +86,15 @@ impl Authorizer {
 
     /// Whether an authorizer is configured, so that an operation can be denied.
     pub(crate) fn is_enforcing(&self) -> bool {
-        self.looked_up.as_ref().is_some_and(|(asker, _)| asker.guard.is_some())
+        self.looked_up.as_ref().is_some_and(|(requester, _)| requester.guard.is_some())
     }
 
     fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
-        let Some((asker, known)) = &self.looked_up else { return true };
-        let guard = asker.guard.as_ref();
-        guard
-            .is_none_or(|guard| guard.allows(&known.acls, &asker.identity, operation, (kind, name)))
+        let Some((requester, known)) = &self.looked_up else { return true };
+        let guard = requester.guard.as_ref();
+        guard.is_none_or(|guard| {
+            guard.allows(&known.acls, &requester.identity, operation, (kind, name))
+        })
     }
 
     /// Like `may`, and reports the decision.
@@ -106,18 +108,18 @@ impl Authorizer {
 
     #[inline(never)]
     fn report(&self, is_allowed: bool, operation: Operation, kind: Kind, name: &str) {
-        let Some((asker, _)) = &self.looked_up else { return };
+        let Some((requester, _)) = &self.looked_up else { return };
         let Some(key) = ApiKey::from_code(self.api_key) else { return };
         if !is_allowed {
             let hash =
                 rustc_hash::FxBuildHasher.hash_one((operation.number(), kind.number(), name)) | 1;
             match self.last_denied.swap(hash, Ordering::Relaxed) {
-                0 => asker.counts.on_denied(key),
+                0 => requester.counts.on_denied(key),
                 last if last == hash => return,
                 _ => {}
             }
         }
-        audit::authorization(is_allowed, &asker.identity, key, operation, (kind, name));
+        audit::authorization(is_allowed, &requester.identity, key, operation, (kind, name));
     }
 
     /// Whether a listing may include this topic.
@@ -176,9 +178,9 @@ impl Authorizer {
     /// Authorizes an idempotent producer, which needs Write on any topic or IdempotentWrite on the
     /// cluster.
     pub(crate) fn idempotent_write(&self) -> Result<(), ErrorCode> {
-        let Some((asker, known)) = &self.looked_up else { return Ok(()) };
-        let Some(guard) = &asker.guard else { return Ok(()) };
-        let may = guard.allows_any(&known.acls, &asker.identity, Operation::Write, Kind::Topic);
+        let Some((requester, known)) = &self.looked_up else { return Ok(()) };
+        let Some(guard) = &requester.guard else { return Ok(()) };
+        let may = guard.allows_any(&known.acls, &requester.identity, Operation::Write, Kind::Topic);
         allowed(may, ErrorCode::ClusterAuthorizationFailed)
             .or_else(|_| self.cluster(Operation::IdempotentWrite))
     }

@@ -47,8 +47,9 @@ pub(crate) fn on_cluster(
             topics.respond(to, &ElectLeadersResponse::refusing(&read(request)?, error_code))
         }
         ApiKey::AlterPartitionReassignments => {
-            let answer = AlterPartitionReassignmentsResponse::refusing(&read(request)?, error_code);
-            topics.respond(to, &answer)
+            let response =
+                AlterPartitionReassignmentsResponse::refusing(&read(request)?, error_code);
+            topics.respond(to, &response)
         }
         ApiKey::ListPartitionReassignments => top!(ListPartitionReassignmentsResponse),
         ApiKey::UpdateFeatures => top!(UpdateFeaturesResponse),
@@ -81,8 +82,8 @@ pub(crate) fn on_cluster(
             let named = gone.chain(asked.upsertions.into_iter().map(|one| one.name));
             let refused = |user| AlteredScramUser { user, error_code, error_message: None };
             let results = named.map(refused).collect();
-            let answer = AlterUserScramCredentialsResponse { results, ..Default::default() };
-            topics.respond(to, &answer)
+            let response = AlterUserScramCredentialsResponse { results, ..Default::default() };
+            topics.respond(to, &response)
         }
         ApiKey::WriteTxnMarkers => {
             let asked = read::<WriteTxnMarkersRequest>(request)?;

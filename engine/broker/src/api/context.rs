@@ -437,13 +437,13 @@ impl Groups<'_> {
                     share_coordinator::initialize_all(&shard, new.await?, false).await?;
                 }
                 let beat = |here: StepContext<'_>, groups: &mut GroupCoordinator, now| {
-                    let answer = groups.share_heartbeat(now, &request, &client, &here.topics());
-                    let owed = turn.as_ref().map(|_| {
+                    let response = groups.share_heartbeat(now, &request, &client, &here.topics());
+                    let pending = turn.as_ref().map(|_| {
                         groups.initializing_share_states(&request.group_id, &here.topics())
                     });
-                    (answer, owed.unwrap_or_default())
+                    (response, pending.unwrap_or_default())
                 };
-                let (answer, uninitialized) = log.run(&shard, beat).await?;
+                let (response, uninitialized) = log.run(&shard, beat).await?;
                 // The next heartbeat retries a failed initialization.
                 if !uninitialized.is_empty()
                     && share_coordinator::initialize_all(&shard, uninitialized.clone(), true)
@@ -455,7 +455,7 @@ impl Groups<'_> {
                     };
                     log.run(&shard, note).await?;
                 }
-                Ok(answer)
+                Ok(response)
             },
         )
         .await
@@ -542,8 +542,8 @@ impl Shares<'_> {
     }
 
     /// Acknowledges and acquires records for a member, on the shards that own its partitions.
-    pub(crate) async fn serve(self, ask: MemberRequest) -> Vec<SharePartitionResult> {
-        acquisition::serve_on_owners(self.0, ask).await
+    pub(crate) async fn serve(self, request: MemberRequest) -> Vec<SharePartitionResult> {
+        acquisition::serve_on_owners(self.0, request).await
     }
 
     /// The key's partition of `__share_group_state`.

@@ -1,4 +1,5 @@
-//! Serves the controller's APIs on a standalone broker. A broker in a cluster forwards them instead.
+//! Serves the controller's APIs on a standalone broker. A broker in a cluster forwards them
+//! instead.
 
 use crate::api::context::Topics;
 use crate::network::request::Request;
@@ -43,7 +44,8 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<Outcome, WireError> {
-    // CreateTopics returns every setting of each topic, and the other APIs at most an error message.
+    // CreateTopics returns every setting of each topic, and the other APIs at most an error
+    // message.
     let factor = if key == ApiKey::CreateTopics { 100 } else { 16 };
     size.add((request.payload.len() * factor).min(RESPONSE_ESTIMATE_MAX)).await?;
     dispatch(key, Incoming { topics, request }).await.ok_or(WireError::UnknownApi(key as i16))?

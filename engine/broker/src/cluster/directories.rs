@@ -119,8 +119,9 @@ async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) -> bool {
     has_changed
 }
 
-/// Whether a replica on a full disk is reported as lost, which keeps it from being elected. A leader hands over if the
-/// other replicas can accept `acks=all` without it, and it stays ineligible unless the partition has no leader.
+/// Whether a replica on a full disk is reported as lost, which keeps it from being elected. A
+/// leader hands over if the other replicas can accept `acks=all` without it, and it stays
+/// ineligible unless the partition has no leader.
 fn avoids_leading(topic: &TopicImage, placed: &PartitionImage, me: BrokerId) -> bool {
     if placed.directory_on(me) == Some(LOST) {
         return placed.leader != NO_LEADER;

@@ -132,10 +132,11 @@ fn envelope_of(request_data: Vec<u8>, principal: &str, ip: Option<IpAddr>) -> En
 
 /// Forwards a request unchanged in an envelope, and returns the controller's response unchanged.
 pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Outcome {
-    let principal = request.principal.as_ref().map_or(ANONYMOUS, |asker| &asker.identity.principal);
+    let principal =
+        request.principal.as_ref().map_or(ANONYMOUS, |requester| &requester.identity.principal);
     let ip = request.peer.map(|peer| peer.ip());
     let envelope = envelope_of(request.payload.to_vec(), principal, ip);
-    let ask = async |connection: &mut Connection| {
+    let send = async |connection: &mut Connection| {
         let version = connection.version(ApiKey::Envelope, 0)?;
         let answer: EnvelopeResponse =
             connection.request_in_version(&envelope, version, FORWARD_TIMEOUT).await?;
@@ -150,7 +151,7 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
             error => Ok(Err(error)),
         }
     };
-    match with_retries(shard, ask).await {
+    match with_retries(shard, send).await {
         Ok(Err(error)) => Outcome::Close(format!(
             "the controller rejected the {} request that this broker forwarded: {}",
             key.api().name,
@@ -249,34 +250,34 @@ pub(crate) async fn send_create_topics(
     // This broker has authorized the client, so the controller needs to know it only for quotas.
     let client = client.filter(|_| !shard.image().secured.quotas.is_empty());
     let request = CreateTopicsRequest { topics, timeout_ms: 10_000, validate_only: false };
-    let ask = async |connection: &mut Connection| -> Result<CreateTopicsResponse, ClientError> {
+    let send = async |connection: &mut Connection| -> Result<CreateTopicsResponse, ClientError> {
         let version = connection.version(ApiKey::CreateTopics, 7)?;
-        let answer: CreateTopicsResponse = match client {
+        let response: CreateTopicsResponse = match client {
             Some(client) => create_as(client, connection, &request, version).await?,
             None => connection.request_in_version(&request, version, FORWARD_TIMEOUT).await?,
         };
         // An inactive controller returns NOT_CONTROLLER for each topic.
         let is_active =
             |topic: &CreatableTopicResult| topic.error_code != ErrorCode::NotController.code();
-        if !answer.topics.iter().all(is_active) {
+        if !response.topics.iter().all(is_active) {
             return Err(ErrorKind::Broker(ErrorCode::NotController)
                 .with("the controller is no longer active"));
         }
         await_committed_metadata(shard, connection).await;
-        Ok(answer)
+        Ok(response)
     };
-    let answer = match with_retries(shard, ask).await {
-        Ok(answer) => answer,
+    let response = match with_retries(shard, send).await {
+        Ok(response) => response,
         Err(why) => {
             return vec![Err((ErrorCode::RequestTimedOut, why.into())); request.topics.len()];
         }
     };
     let result = |new: &CreatableTopic| {
-        let told = answer.topics.iter().find(|told| new.name == told.name);
-        let told = told.ok_or_else(|| (ErrorCode::UnknownServerError, String::new()))?;
-        match ErrorCode::from_code(told.error_code) {
+        let reported = response.topics.iter().find(|reported| new.name == reported.name);
+        let reported = reported.ok_or_else(|| (ErrorCode::UnknownServerError, String::new()))?;
+        match ErrorCode::from_code(reported.error_code) {
             ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
-            error => Err((error, told.error_message.clone().unwrap_or_default())),
+            error => Err((error, reported.error_message.clone().unwrap_or_default())),
         }
     };
     request.topics.iter().map(result).collect()

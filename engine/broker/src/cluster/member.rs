@@ -75,11 +75,11 @@ mod tests {
     #[test]
     fn broker_after_session_timeout_trusts_metadata_only_after_catching_up() {
         let member = Member::default();
-        let heard = |now| member.on_heartbeat(Nanos(now), Duration::from_nanos(9));
-        assert!(heard(100) && heard(108));
+        let received = |now| member.on_heartbeat(Nanos(now), Duration::from_nanos(9));
+        assert!(received(100) && received(108));
         member.metadata_as_of.set(Nanos(109));
-        assert!(!heard(120) && !heard(122));
+        assert!(!received(120) && !received(122));
         member.metadata_as_of.set(Nanos(121));
-        assert!(heard(124));
+        assert!(received(124));
     }
 }

@@ -1,7 +1,8 @@
-//! Compares this broker's configuration with the dynamic cluster-wide values that take precedence over it.
+//! Compares this broker's configuration with the dynamic cluster-wide values that take precedence
+//! over it.
 //!
-//! A cluster stores `min.insync.replicas` as a dynamic value from its first record on (KIP-966), so a changed flag
-//! would otherwise have no effect.
+//! A cluster stores `min.insync.replicas` as a dynamic value from its first record on (KIP-966), so
+//! a changed flag would otherwise have no effect.
 
 use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
@@ -23,7 +24,8 @@ const MIN_ISR: &str = "min.insync.replicas";
 const ATTEMPTS: usize = 5;
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Applies a raised `min.insync.replicas`, and warns about each configured value that is not in force.
+/// Applies a raised `min.insync.replicas`, and warns about each configured value that is not in
+/// force.
 pub(crate) async fn reconcile(shard: &Shard) {
     let mut in_force = shard.image().on_all_brokers.clone();
     // In a cluster of Kafka's controllers, only the operator changes the cluster's configuration.
@@ -37,8 +39,9 @@ pub(crate) async fn reconcile(shard: &Shard) {
     }
 }
 
-/// Raises the cluster's value if it equals what this node was last started with, and the node's value is now higher.
-/// A lower value is never applied, because one node with a wrong flag must not make the cluster less safe.
+/// Raises the cluster's value if it equals what this node was last started with, and the node's
+/// value is now higher. A lower value is never applied, because one node with a wrong flag must not
+/// make the cluster less safe.
 async fn apply_raised_min_isr(shard: &Shard, in_force: Option<&String>) -> Option<i32> {
     let number = |text: &String| text.parse::<i32>().ok();
     let configured = shard.node.config.set.get(MIN_ISR).and_then(number).unwrap_or(1);
@@ -97,7 +100,8 @@ async fn set_min_isr(shard: &Shard, value: i32) -> Result<(), ClientError> {
 }
 
 /// Warns about each configured value that this broker's own dynamic configuration overrides. On a
-/// standalone broker it also covers the default of all brokers, which `reconcile` does in a cluster.
+/// standalone broker it also covers the default of all brokers, which `reconcile` does in a
+/// cluster.
 pub(crate) fn report_own(shard: &Shard) {
     for (name, dynamic) in &shard.image().dynamic {
         if (dynamic.is_own || !shard.node.is_in_cluster())

@@ -149,13 +149,13 @@ async fn send_on<Q: Message, A: Message>(
     version_max: i16,
 ) -> Result<A, ClientError> {
     let version = connection.version(Q::KEY, version_max)?;
-    let answer = connection.request_in_version(request, version, REQUEST_TIMEOUT).await?;
+    let response = connection.request_in_version(request, version, REQUEST_TIMEOUT).await?;
     let mut peers = shard.membership.peers.borrow_mut();
     let spare = peers.entry(broker).or_default();
     if spare.len() < SPARE_MAX {
         spare.push((address, connection));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Gets a partition's high watermark from its leader.
@@ -194,10 +194,10 @@ async fn list_offset(
         ListOffsetsPartition { partition_index: id.partition.0, timestamp, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: topic.name.to_string(), partitions: vec![latest] }];
     let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-    let answer: Result<ListOffsetsResponse, _> =
+    let response: Result<ListOffsetsResponse, _> =
         send(shard, broker, &request, LIST_OFFSETS_VERSION).await;
-    let answer = answer.map_err(|_| ErrorCode::LeaderNotAvailable)?;
-    let told = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
+    let response = response.map_err(|_| ErrorCode::LeaderNotAvailable)?;
+    let told = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let told = told.ok_or(ErrorCode::UnknownServerError)?;
     match ErrorCode::from_code(told.error_code) {
         ErrorCode::None => Ok(told.offset),
@@ -225,9 +225,9 @@ pub(crate) async fn produce(
     let part = [(id.partition.0, batch)].into_iter();
     let (acks, timeout_ms) = (-1, REQUEST_TIMEOUT.as_millis() as i32);
     produce::put_request(&mut frame, version, acks, timeout_ms, TopicRef::Name(&topic.name), part);
-    let answer = exchange(&mut connection, frame).await?;
+    let response = exchange(&mut connection, frame).await?;
     let malformed = |_| ErrorCode::UnknownServerError;
-    let (_, body) = read_response_header(&answer, ApiKey::Produce, version).map_err(malformed)?;
+    let (_, body) = read_response_header(&response, ApiKey::Produce, version).map_err(malformed)?;
     let mut code = ErrorCode::UnknownServerError;
     produce::read_response(body, version, |_, _, error, _| code = error).map_err(malformed)?;
     if code == ErrorCode::None { Ok(()) } else { Err(code) }
@@ -246,12 +246,13 @@ pub(crate) async fn fetch(
     let mut connection = connect(shard, broker).await.map_err(|_| ErrorCode::BrokerNotAvailable)?;
     let (version, mut frame) = (fetch::BY_ID, Vec::new());
     connection.begin(&mut frame, ApiKey::Fetch, version);
-    let ask = FetchPosition { partition: id.partition.0, offset: from.0 };
-    let part = FetchPartition::of_consumer(TopicRef::Id(id.topic_id), ask, FETCH_LIMITS.max_bytes);
+    let request = FetchPosition { partition: id.partition.0, offset: from.0 };
+    let part =
+        FetchPartition::of_consumer(TopicRef::Id(id.topic_id), request, FETCH_LIMITS.max_bytes);
     fetch::put_partitions_request(&mut frame, version, FETCH_LIMITS, None, [part].into_iter());
-    let answer = exchange(&mut connection, frame).await?;
+    let response = exchange(&mut connection, frame).await?;
     let malformed = |_| ErrorCode::UnknownServerError;
-    let (_, body) = read_response_header(&answer, ApiKey::Fetch, version).map_err(malformed)?;
+    let (_, body) = read_response_header(&response, ApiKey::Fetch, version).map_err(malformed)?;
     let mut result = (ErrorCode::UnknownServerError, Vec::new());
     fetch::read_response(body, version, |part| result = (part.error, part.records.to_vec()))
         .map_err(malformed)?;
@@ -266,6 +267,6 @@ async fn exchange(
     finish_frame(&mut frame, 0, 0);
     let sent = connection.socket.send(&mut vec![SharedBytes::copy_of(&frame)]).await;
     sent.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
-    let answer = within(REQUEST_TIMEOUT * 2, connection.receive()).await;
-    answer.ok_or(ErrorCode::RequestTimedOut)?.map_err(|_| ErrorCode::NotLeaderOrFollower)
+    let response = within(REQUEST_TIMEOUT * 2, connection.receive()).await;
+    response.ok_or(ErrorCode::RequestTimedOut)?.map_err(|_| ErrorCode::NotLeaderOrFollower)
 }

@@ -75,10 +75,10 @@ impl Machine for GroupCoordinator {
         (Records { plain: records, transactional }, answers)
     }
 
-    fn apply_effects(log: &Rc<GroupLog>, _: &Rc<Shard>, answers: Self::Effects, at: CommitPoint) {
-        for (ticket, answer) in answers {
+    fn apply_effects(log: &Rc<GroupLog>, _: &Rc<Shard>, responses: Self::Effects, at: CommitPoint) {
+        for (ticket, response) in responses {
             // The response is dropped if its request was cancelled.
-            log.transient.deliver(AnswerId(ticket.0), Ok((answer, at)));
+            log.transient.deliver(AnswerId(ticket.0), Ok((response, at)));
         }
     }
 
@@ -185,9 +185,9 @@ impl GroupLog {
         let place = self.transient.open();
         let ticket = Ticket(place.id().0);
         self.step(shard, |here, coordinator, now| step(here, coordinator, now, ticket))?;
-        let (answer, written) = place.await?;
+        let (response, written) = place.await?;
         self.until_committed_or_timeout(shard, written).await?;
-        Ok(answer)
+        Ok(response)
     }
 }
 

@@ -1,8 +1,9 @@
-//! The migration to data format 6: groups, transactional ids and share-partitions move to the partitions that Kafka
-//! assigns to them.
+//! The migration to data format 6: groups, transactional ids and share-partitions move to the
+//! partitions that Kafka assigns to them.
 //!
-//! It runs during startup, before any coordinator loads its partition, on a node that leads all partitions itself.
-//! `coordinator::relocation` decides what to write. A start that is killed or fails repeats the migration.
+//! It runs during startup, before any coordinator loads its partition, on a node that leads all
+//! partitions itself. `coordinator::relocation` decides what to write. A start that is killed or
+//! fails repeats the migration.
 
 use crate::error::BrokerError;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
@@ -24,7 +25,8 @@ use storage::StorageError;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
 
-/// Transactional ids move first, because moving a pending offset updates the record of its transaction.
+/// Transactional ids move first, because moving a pending offset updates the record of its
+/// transaction.
 const TOPICS: [(&str, StateTopic); 3] = [
     (TRANSACTIONS_TOPIC, StateTopic::Transactions),
     (OFFSETS_TOPIC, StateTopic::Offsets),
@@ -34,11 +36,11 @@ const TOPICS: [(&str, StateTopic); 3] = [
 /// Batches to append, by partition index.
 type Appends = BTreeMap<i32, Vec<PlannedBatch>>;
 
-/// Migrates the directories if their format requires it. `forms_cluster` says that this node starts a new cluster
-/// with its existing topics.
+/// Migrates the directories if their format requires it. `forms_cluster` says that this node starts
+/// a new cluster with its existing topics.
 ///
-/// A standalone broker starts even if the migration fails, so that an operator can free disk space; the names that
-/// may not have moved have no coordinator until the next start.
+/// A standalone broker starts even if the migration fails, so that an operator can free disk space;
+/// the names that may not have moved have no coordinator until the next start.
 ///
 /// # Errors
 /// The node was to form a cluster and the migration failed, or a shadow cannot record its format.
@@ -49,15 +51,17 @@ pub(crate) async fn migrate(
     forms_cluster: bool,
 ) -> Result<(), BrokerError> {
     if shard.node.is_shadow() {
-        // The source may still use the legacy placement, so the copy is migrated when it is promoted.
+        // The source may still use the legacy placement, so the copy is migrated when it is
+        // promoted.
         return set_keys_placed(shard, dirs, false).await;
     }
     if dirs.iter().all(|dir| dir.superblock().versions.keys_are_placed) {
         return Ok(());
     }
     if shard.node.is_in_cluster() && !forms_cluster {
-        // In a cluster the leaders restore such keys (`stranded_offsets`), whatever the format says.
-        // Format 6 lets the previous release open the directory, and the next start tries again.
+        // In a cluster the leaders restore such keys (`stranded_offsets`), whatever the format
+        // says. Format 6 lets the previous release open the directory, and the next start tries
+        // again.
         if let Err(why) = set_keys_placed(shard, dirs, true).await {
             warning!("Failed to record data format 6.", error = why);
         }
@@ -112,7 +116,8 @@ struct Migration<'a> {
     unmigrated: BTreeSet<TopicPartition>,
     /// The first error.
     failure: Option<String>,
-    /// A failed append makes a coordinator load its partition, so nothing more is appended after one.
+    /// A failed append makes a coordinator load its partition, so nothing more is appended after
+    /// one.
     can_write: bool,
 }
 
@@ -173,7 +178,8 @@ impl<'a> Migration<'a> {
         }
     }
 
-    /// Adds the target partition of each pending offset to its transaction. Returns whether that succeeded.
+    /// Adds the target partition of each pending offset to its transaction. Returns whether that
+    /// succeeded.
     async fn enlist(
         &mut self,
         misplaced: &mut BTreeMap<i32, Vec<(i32, String, NameRecords)>>,
@@ -305,7 +311,8 @@ async fn append_durably(
         if hosted.role() == Role::Leader {
             hosted.append_own(shard, batch).ok()?;
         } else {
-            // The node forms a cluster and leads nothing yet. The cluster's first leader epoch is higher than this one.
+            // The node forms a cluster and leads nothing yet. The cluster's first leader epoch is
+            // higher than this one.
             let epoch =
                 hosted.log.latest_epoch().map_or(shard.node.epoch, |at| at.max(shard.node.epoch));
             hosted.append_as_follower(shard, batch, epoch).ok()?;

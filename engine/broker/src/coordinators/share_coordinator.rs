@@ -37,8 +37,8 @@ pub(crate) async fn read(
         let partitions = vec![ReadStatePartition { partition: key.partition, leader_epoch }];
         let topics = vec![ReadStateTopic { topic_id: key.topic, partitions }];
         let request = ReadShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: ReadShareGroupStateResponse = send(shard, broker, &request, 0).await?;
-        let found = answer.results.into_iter().flat_map(|topic| topic.partitions).next();
+        let response: ReadShareGroupStateResponse = send(shard, broker, &request, 0).await?;
+        let found = response.results.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.ok_or(ErrorCode::UnknownServerError)?;
         if found.error_code == ErrorCode::InvalidRequest.code() {
             // The coordinator returns this error for an uninitialized share partition.
@@ -77,8 +77,8 @@ pub(crate) async fn summary(
         let partitions = vec![ReadStatePartition { partition: key.partition, leader_epoch: -1 }];
         let topics = vec![ReadStateTopic { topic_id: key.topic, partitions }];
         let request = ReadShareGroupStateSummaryRequest { group_id: key.group.clone(), topics };
-        let answer: ReadShareGroupStateSummaryResponse = send(shard, broker, &request, 1).await?;
-        let found = answer.results.into_iter().flat_map(|topic| topic.partitions).next();
+        let response: ReadShareGroupStateSummaryResponse = send(shard, broker, &request, 1).await?;
+        let found = response.results.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.ok_or(ErrorCode::UnknownServerError)?;
         check(found.error_code)?;
         Ok(Some(ShareState {
@@ -125,8 +125,8 @@ pub(crate) async fn write(
         }];
         let topics = vec![WriteStateTopic { topic_id: key.topic, partitions }];
         let request = WriteShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: WriteShareGroupStateResponse = send(shard, broker, &request, 1).await?;
-        check_first(answer.results)
+        let response: WriteShareGroupStateResponse = send(shard, broker, &request, 1).await?;
+        check_first(response.results)
     };
     with_retries(shard, key, local, there).await
 }
@@ -152,8 +152,8 @@ pub(crate) async fn initialize(
         let partitions = vec![InitializeStatePartition { partition, state_epoch, start_offset }];
         let topics = vec![InitializeStateTopic { topic_id: key.topic, partitions }];
         let request = InitializeShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: InitializeShareGroupStateResponse = send(shard, broker, &request, 0).await?;
-        check_first(answer.results)
+        let response: InitializeShareGroupStateResponse = send(shard, broker, &request, 0).await?;
+        check_first(response.results)
     };
     with_retries(shard, key, local, there).await
 }
@@ -196,8 +196,8 @@ pub(crate) async fn delete(shard: &Rc<Shard>, key: &SharePartitionKey) -> Result
         let partitions = vec![DeleteStatePartition { partition: key.partition }];
         let topics = vec![DeleteStateTopic { topic_id: key.topic, partitions }];
         let request = DeleteShareGroupStateRequest { group_id: key.group.clone(), topics };
-        let answer: DeleteShareGroupStateResponse = send(shard, broker, &request, 0).await?;
-        check_first(answer.results)
+        let response: DeleteShareGroupStateResponse = send(shard, broker, &request, 0).await?;
+        check_first(response.results)
     };
     with_retries(
         shard,
@@ -267,8 +267,8 @@ async fn send<Q: Message, A: Message>(
     request: &Q,
     version_max: i16,
 ) -> Result<A, ErrorCode> {
-    let answer = peers::send(shard, broker, request, version_max).await;
-    answer.map_err(|_| ErrorCode::CoordinatorNotAvailable)
+    let result = peers::send(shard, broker, request, version_max).await;
+    result.map_err(|_| ErrorCode::CoordinatorNotAvailable)
 }
 
 fn check(error_code: i16) -> Result<(), ErrorCode> {

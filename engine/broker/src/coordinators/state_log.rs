@@ -156,8 +156,9 @@ pub(crate) fn now() -> Now {
     Now { ms: clock::now().0 / 1_000_000, unix_ms: clock::unix_ms() }
 }
 
-/// The segment size of internal topics. Loading a partition reads at most a few segments that are not yet compacted.
-/// It must not be 16777216: a broker of data format 5 in the same cluster takes that size as a sign of the legacy placement.
+/// The segment size of internal topics. Loading a partition reads at most a few segments that are
+/// not yet compacted. It must not be 16777216: a broker of data format 5 in the same cluster takes
+/// that size as a sign of the legacy placement.
 const SEGMENT_BYTES: &str = "16781312";
 
 /// The partition of the machine's internal topic for a key. Creates the topic if necessary.
@@ -187,8 +188,8 @@ pub(crate) async fn partition_for<M: Machine>(
         };
         // Another task may create the topic concurrently, so an error matters only if the topic is
         // still missing.
-        let made = topics::create(shard, vec![topic]).await;
-        if let Some(Err((error, why))) = made.into_iter().next()
+        let created = topics::create(shard, vec![topic]).await;
+        if let Some(Err((error, why))) = created.into_iter().next()
             && shard.image().topic(M::TOPIC).is_none()
         {
             warning_of!(
@@ -247,11 +248,11 @@ where
             }
             let may_be_replaced = owner.node.is_session_expired() && log.hosted.has_followers();
             let before = log.commit_point();
-            let answer = body(Rc::clone(&owner), Rc::clone(&log)).await;
-            if may_be_replaced && !answer.as_ref().is_err_and(|error| error.is_retriable()) {
+            let result = body(Rc::clone(&owner), Rc::clone(&log)).await;
+            if may_be_replaced && !result.as_ref().is_err_and(|error| error.is_retriable()) {
                 log.confirm_leadership(&owner, before).await?;
             }
-            answer
+            result
         })
         .await
 }

@@ -1,8 +1,8 @@
 //! Recovers the offsets that a cluster holds in their legacy partitions.
 //!
-//! A node that formed a cluster before data format 6 left some groups in partitions where no client looks for them.
-//! The leader of such a partition commits their offsets to the right coordinator, unless the group has committed its
-//! own since, and then deletes the stranded copy.
+//! A node that formed a cluster before data format 6 left some groups in partitions where no client
+//! looks for them. The leader of such a partition commits their offsets to the right coordinator,
+//! unless the group has committed its own since, and then deletes the stranded copy.
 
 use crate::cluster::peers;
 use crate::coordinators::state_log::{StateLog, partition_for, step_at};
@@ -121,7 +121,8 @@ fn first_error(mut codes: impl Iterator<Item = i16>) -> Result<(), BrokerError> 
     codes.find(|code| *code != 0).map_or(Ok(()), |code| Err(ErrorCode::from_code(code).into()))
 }
 
-/// A request that commits the stranded offsets of the partitions for which the group has no current offset.
+/// A request that commits the stranded offsets of the partitions for which the group has no current
+/// offset.
 fn commit_of_missing(group: &str, stranded: &Offsets, current: &Offsets) -> OffsetCommitRequest {
     let missing = |topic: &OffsetFetchTopicResponse| {
         let known = current.iter().find(|known| known.name == topic.name);

@@ -247,10 +247,10 @@ async fn send_markers(
         decided_ms: ending.decided_ms,
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
-    let answer: Result<WriteTxnMarkersResponse, _> =
+    let response: Result<WriteTxnMarkersResponse, _> =
         peers::send(shard, leader, &request, MARKERS_VERSION).await;
-    let Ok(answer) = answer else { return partitions };
-    let results = answer.markers.iter().flat_map(|marker| &marker.topics);
+    let Ok(response) = response else { return partitions };
+    let results = response.markers.iter().flat_map(|marker| &marker.topics);
     let done: BTreeSet<(&str, i32)> = results
         .flat_map(|topic| topic.partitions.iter().map(|one| (topic.name.as_str(), one)))
         .filter(|(_, one)| is_marker_done(ErrorCode::from_code(one.error_code)))
@@ -477,13 +477,13 @@ async fn verify_remotely(
         };
         let request =
             AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-        let answer: Result<AddPartitionsToTxnResponse, _> =
+        let response: Result<AddPartitionsToTxnResponse, _> =
             peers::send(shard, broker, &request, VERIFICATION_VERSION).await;
-        let answer = answer.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
-        if answer.error_code != 0 {
-            return Err(ErrorCode::from_code(answer.error_code));
+        let response = response.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+        if response.error_code != 0 {
+            return Err(ErrorCode::from_code(response.error_code));
         }
-        for topic in answer.transactions.iter().flat_map(|transaction| &transaction.topics) {
+        for topic in response.transactions.iter().flat_map(|transaction| &transaction.topics) {
             for one in &topic.partitions {
                 let key = (producer, topic.name.clone(), one.partition_index);
                 results.insert(key, ErrorCode::from_code(one.error_code));

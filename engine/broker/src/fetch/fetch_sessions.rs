@@ -82,10 +82,10 @@ impl SessionPartition {
     }
 
     fn to_request(&self) -> FetchPartition<'_> {
-        let ask = FetchPosition { partition: self.partition, offset: self.fetch_offset };
+        let request = FetchPosition { partition: self.partition, offset: self.fetch_offset };
         FetchPartition {
             current_leader_epoch: self.current_leader_epoch,
-            ..FetchPartition::of_consumer(self.topic.as_ref(), ask, self.partition_max_bytes)
+            ..FetchPartition::of_consumer(self.topic.as_ref(), request, self.partition_max_bytes)
         }
     }
 }
@@ -151,7 +151,7 @@ impl Session {
 /// Whether all topic names have a legal length. A session stores the name once per partition, so
 /// longer names could exhaust memory.
 fn names_are_short(fetch: &FetchRequest<'_>) -> bool {
-    fetch.partitions().all(|asked| match asked.topic {
+    fetch.partitions().all(|requested| match requested.topic {
         TopicRef::Name(name) => name.len() <= TOPIC_NAME_BYTES_MAX,
         TopicRef::Id(_) => true,
     })
@@ -270,7 +270,7 @@ impl FetchSessions {
                 let before = session.partitions.len();
                 fetch.forgotten(|topic, partition| session.forget(topic, partition));
                 let mut new = Vec::new();
-                fetch.partitions().for_each(|asked| session.set(asked, &mut new));
+                fetch.partitions().for_each(|requested| session.set(requested, &mut new));
                 session.apply_changes(new);
                 let now = session.partitions.len();
                 if now > before && (now > PARTITIONS_MAX || held(&sessions) > SHARD_PARTITIONS_MAX)
@@ -329,8 +329,8 @@ impl FetchSessions {
             included: Vec::new(),
             _slot: slot,
         };
-        for (asked, result) in fetch.partitions().zip(results) {
-            let mut partition = SessionPartition::new(asked);
+        for (requested, result) in fetch.partitions().zip(results) {
+            let mut partition = SessionPartition::new(requested);
             if result.error == ErrorCode::None {
                 partition.reported = Some((result.high_watermark, result.log_start_offset));
             }
@@ -401,7 +401,7 @@ mod tests {
 
     fn create(sessions: &FetchSessions, partitions: usize) -> i32 {
         let (topic, mut sent) = (TopicRef::Id(TopicId([7; 16])), Vec::new());
-        let ask = |partition| {
+        let send = |partition| {
             FetchPartition::of_consumer(topic, FetchPosition { partition, offset: 0 }, 9)
         };
         let limits = FetchLimits {
@@ -411,7 +411,7 @@ mod tests {
             partition_max_bytes: 9,
             read_committed: false,
         };
-        put_partitions_request(&mut sent, 17, limits, None, (0..partitions as i32).map(ask));
+        put_partitions_request(&mut sent, 17, limits, None, (0..partitions as i32).map(send));
         let fetch = FetchRequest::read(Reader::new(&sent), 17).unwrap();
         sessions.create(&fetch, 17, std::iter::repeat(with(0)))
     }

@@ -236,9 +236,9 @@ impl ReplicaSessions {
         }
         let first = session.read.partition_point(|id| Some(*id) <= session.last);
         session.read.rotate_left(first);
-        let asked: Vec<_> =
+        let requested: Vec<_> =
             session.read.iter().map(|id| session.partitions[id].requested).collect();
-        put_full_request(out, version, &fetch, asked.iter().copied());
+        put_full_request(out, version, &fetch, requested.iter().copied());
     }
 
     /// Marks an idle partition as busy. Returns the waiting request, if any, which must be expanded
@@ -253,7 +253,8 @@ impl ReplicaSessions {
         session.waiting.take()
     }
 
-    /// Returns the waiting requests that must be answered, so that their followers can add partitions.
+    /// Returns the waiting requests that must be answered, so that their followers can add
+    /// partitions.
     pub(crate) fn on_new_leaderships(&self, now: Nanos) -> Vec<Token> {
         self.new_leaderships_at.set(Some(now));
         let mut sessions = self.sessions.borrow_mut();
@@ -361,7 +362,7 @@ mod tests {
             self.session = (id, session_epoch + 1);
             self.sessions.put_request(&mut out, 17, id, fetch, &self.image, self.now);
             let read = FetchRequest::read(Reader::new(&out), 17).unwrap();
-            Ok(read.partitions().map(|asked| asked.partition).collect())
+            Ok(read.partitions().map(|requested| requested.partition).collect())
         }
 
         /// Responds with these high watermarks, and returns which of them the response includes.
@@ -370,12 +371,12 @@ mod tests {
                 high_watermark,
                 ..FetchResult::refused(ErrorCode::None)
             });
-            let mut heard = Vec::new();
+            let mut received = Vec::new();
             assert!(
-                self.sessions
-                    .filter_response(self.session.0, results, |included| heard = included.to_vec())
+                self.sessions.filter_response(self.session.0, results, |included| received =
+                    included.to_vec())
             );
-            heard
+            received
         }
     }
 

@@ -277,7 +277,7 @@ mod tests {
         let listeners = [served("PLAINTEXT", "::1", 9092), served("EXTERNAL", "", 9)];
         let at = endpoints(&listeners, |listener| &listener.at);
         assert_eq!(at, "PLAINTEXT://[::1]:9092,EXTERNAL://:9");
-        let told = endpoints(&listeners, |listener| &listener.advertised[0]);
-        assert_eq!(told, "PLAINTEXT://db.example:9092,EXTERNAL://db.example:9");
+        let message = endpoints(&listeners, |listener| &listener.advertised[0]);
+        assert_eq!(message, "PLAINTEXT://db.example:9092,EXTERNAL://db.example:9");
     }
 }

@@ -11,7 +11,8 @@ use storage::StorageError;
 use storage::directory::catalog_change::{CatalogChange, Placed};
 use storage::directory::topic_changes::{PartitionChanges, TopicStep};
 
-/// What changes for this broker's catalog. In a cluster, it has no groups and lists the local partitions.
+/// What changes for this broker's catalog. In a cluster, it has no groups and lists the local
+/// partitions.
 pub(super) async fn between(
     shard: &Shard,
     before: &MetadataImage,
@@ -67,7 +68,8 @@ pub(super) async fn on_shard(
     shard.call(to, async move |shard| shard.change_topics(step, &partitions, image).await).await
 }
 
-/// Stores a change, and gives every shard the image. The results are those of `CatalogStore::apply`.
+/// Stores a change, and gives every shard the image. The results are those of
+/// `CatalogStore::apply`.
 pub(super) async fn apply(
     shard: &Rc<Shard>,
     (change, partitions): (CatalogChange, PartitionChanges),

@@ -49,8 +49,8 @@ pub(super) fn is_of_topic_or_group(record: &R) -> bool {
 }
 
 /// What the controller's records change of the topics and groups in an image. Returns `None` if one
-/// refers to an unknown topic. Records about leaders change nothing, because a standalone broker leads
-/// every partition.
+/// refers to an unknown topic. Records about leaders change nothing, because a standalone broker
+/// leads every partition.
 pub(super) fn edits(image: &MetadataImage, records: &[R]) -> Option<Edits> {
     fn topic<'e>(
         edits: &'e mut Edits,

@@ -1,4 +1,5 @@
-//! Makes a change of a standalone broker's catalog durable, and then gives every shard the new image.
+//! Makes a change of a standalone broker's catalog durable, and then gives every shard the new
+//! image.
 //!
 //! These functions run on shard 0, and the caller holds the catalog's turn.
 

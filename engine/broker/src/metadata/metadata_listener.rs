@@ -302,8 +302,8 @@ async fn apply_roles(shard: &Rc<Shard>, image: &Arc<MetadataImage>) {
     }
 }
 
-/// Creates the replicas that this broker gains, and removes those that it loses. `placed` is the image
-/// that the catalog matches. Without one, the whole catalog is compared.
+/// Creates the replicas that this broker gains, and removes those that it loses. `placed` is the
+/// image that the catalog matches. Without one, the whole catalog is compared.
 async fn place(
     shard: &Rc<Shard>,
     placed: Option<Arc<MetadataImage>>,

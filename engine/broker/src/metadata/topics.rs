@@ -60,7 +60,8 @@ pub(crate) fn fresh_id() -> TopicId {
     TopicId::from_random(bytes)
 }
 
-/// Stores the records of ACLs and users that `changes` derives from the current ones. Runs on shard 0.
+/// Stores the records of ACLs and users that `changes` derives from the current ones. Runs on shard
+/// 0.
 pub(crate) async fn secure(
     shard: &Rc<Shard>,
     changes: impl FnOnce(&SecurityMetadata) -> Vec<MetadataRecord>,

@@ -56,7 +56,9 @@ impl Request {
     pub(crate) fn identity(&self) -> Identity {
         let anonymous =
             || Identity { principal: ANONYMOUS.to_owned(), host: address_of(self.peer) };
-        self.principal.as_ref().map_or_else(anonymous, |asker| Identity::clone(&asker.identity))
+        self.principal
+            .as_ref()
+            .map_or_else(anonymous, |requester| Identity::clone(&requester.identity))
     }
 
     pub(crate) fn body(&self) -> wire::primitives::Reader<'_> {

@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn one_shard_may_use_all_and_a_large_request_is_not_starved_by_other_shards() {
-        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        let simulation = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let shared = SharedBudget::new(100, 64);
             let [first, second, third] = [0, 1, 2].map(|shard| shared.for_shard(shard));
@@ -162,6 +162,6 @@ mod tests {
             drop((large, small, rest));
             assert_eq!(first.held(), 0);
         };
-        twin.block_on(body).unwrap();
+        simulation.block_on(body).unwrap();
     }
 }

@@ -1,5 +1,5 @@
-//! A limit on a number of sessions or connections that holds for the whole broker, however the kernel spreads
-//! connections over the shards.
+//! A limit on a number of sessions or connections that holds for the whole broker, however the
+//! kernel spreads connections over the shards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

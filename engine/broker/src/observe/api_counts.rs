@@ -95,7 +95,8 @@ impl ApiCounts {
         APIS.iter().for_each(|api| self.put_latencies(api.key, out));
     }
 
-    /// Produce and Fetch always have a histogram, and other APIs have one after their first request.
+    /// Produce and Fetch always have a histogram, and other APIs have one after their first
+    /// request.
     fn put_latencies(&self, key: ApiKey, out: &mut String) {
         let shards = || self.latencies.iter().skip(key as usize).step_by(KEYS);
         let buckets: [u64; BOUNDS_US.len() + 1] =

@@ -1,4 +1,5 @@
-//! The log lines and audit events about clients and metadata that brokers and controllers have in common.
+//! The log lines and audit events about clients and metadata that brokers and controllers have in
+//! common.
 
 use auth::Identity;
 use auth::acl::{Kind, Operation};

@@ -31,8 +31,8 @@ impl ClusterCounts {
         (!self.has_caught_up.load(Relaxed)).then(|| self.replicas_behind.load(Relaxed))
     }
 
-    /// A later lag does not count: under overload, it would take all brokers out of service at once.
-    /// Nor does a partition without a leader, which no replica can fetch.
+    /// A later lag does not count: under overload, it would take all brokers out of service at
+    /// once. Nor does a partition without a leader, which no replica can fetch.
     fn follow_catch_up(&self, image: &MetadataImage, me: BrokerId) {
         let is_fenced = image.brokers.get(&me).is_none_or(|broker| broker.is_fenced);
         if is_fenced || !self.has_caught_up.load(Relaxed) {

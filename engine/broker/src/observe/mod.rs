@@ -1,4 +1,5 @@
-//! Metrics and the audit log. This is the lowest module, so that every other module can report to it.
+//! Metrics and the audit log. This is the lowest module, so that every other module can report to
+//! it.
 
 pub(crate) mod api_counts;
 pub(crate) mod audit;

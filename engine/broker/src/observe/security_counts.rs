@@ -1,4 +1,5 @@
-//! Failed authentications, denied requests, certificate expiry and OAuth keys of a node's listeners.
+//! Failed authentications, denied requests, certificate expiry and OAuth keys of a node's
+//! listeners.
 
 use crate::observe::audit;
 use crate::observe::metrics::put_header;

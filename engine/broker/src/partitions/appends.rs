@@ -37,7 +37,7 @@ impl HostedPartition {
             return Some(ProduceResult::refused(error, why));
         }
         let append_time = if batch.is_log_append_time() { batch.max_timestamp() } else { -1 };
-        let AckRequirement { level, ack_point: answer } = demand;
+        let AckRequirement { level, ack_point: response } = demand;
         let admission = match batch.producer() {
             Some(producer) => self.admit(producer.id, batch, guard),
             None => Ok(Admission::New),
@@ -58,7 +58,7 @@ impl HostedPartition {
             },
             Err(error) => return Some(ProduceResult::refused(error, None)),
         };
-        if answer == AckPoint::AtOnce {
+        if response == AckPoint::AtOnce {
             if level == Level::Durable {
                 // No response waits for the fsync, but consumers see the records only after it.
                 self.want_durable(base.plus(records));
@@ -69,7 +69,7 @@ impl HostedPartition {
         let waiter = AckWaiter { end: base.plus(records), base, token, index, append_time };
         let (reached, waiters) = {
             let leader = self.leader.borrow();
-            if level == Level::Durable || answer == AckPoint::WhenCommitted {
+            if level == Level::Durable || response == AckPoint::WhenCommitted {
                 (leader.high_watermark(), &self.committed_waiters)
             } else {
                 (leader.written(), &self.written_waiters)

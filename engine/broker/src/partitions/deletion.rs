@@ -1,4 +1,5 @@
-//! Deletes a partition's oldest records: for DeleteRecords, for retention, or only from the local disk.
+//! Deletes a partition's oldest records: for DeleteRecords, for retention, or only from the local
+//! disk.
 
 use crate::partitions::hosted_partition::HostedPartition;
 use config::logging::{info, warning};
@@ -72,8 +73,8 @@ impl HostedPartition {
         Ok(())
     }
 
-    /// Deletes the local records below `end`, which the bucket has. The log start offset stays, so that
-    /// neither followers nor consumers notice.
+    /// Deletes the local records below `end`, which the bucket has. The log start offset stays, so
+    /// that neither followers nor consumers notice.
     pub(crate) async fn evict(&self, end: Offset) -> Result<(), StorageError> {
         let _turn = self.tier.lock().await;
         if self.log.is_offline() || self.closing.get() {

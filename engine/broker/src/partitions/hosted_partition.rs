@@ -222,8 +222,8 @@ impl HostedPartition {
     }
 
     /// The largest epoch up to `asked` that has records in either tier, and its end offset.
-    pub(crate) fn end_of_epoch(&self, asked: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        self.log.end_of_epoch_from(asked, self.log_start())
+    pub(crate) fn end_of_epoch(&self, requested: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        self.log.end_of_epoch_from(requested, self.log_start())
     }
 
     /// The first offset that `read_committed` consumers may not read yet.

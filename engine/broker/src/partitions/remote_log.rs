@@ -1,8 +1,8 @@
 //! A replica's two start offsets, and what it knows of its records in the bucket.
 //!
-//! The log start offset is where the partition begins for clients and followers. The local log may begin
-//! later, and the records between the two are in the bucket. From before the first upload on, the file
-//! `remote` beside the log records the log start offset.
+//! The log start offset is where the partition begins for clients and followers. The local log may
+//! begin later, and the records between the two are in the bucket. From before the first upload on,
+//! the file `remote` beside the log records the log start offset.
 
 use config::logging::warning;
 use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch};
@@ -51,9 +51,11 @@ pub(crate) struct LeaderState {
     pub(crate) swapped_at: Option<Nanos>,
     /// The producer state as of an offset, normally the head's end.
     pub(crate) producers: Option<(Producers, Offset)>,
-    /// No record above the head's end was appended before this time, in milliseconds since the Unix epoch.
+    /// No record above the head's end was appended before this time, in milliseconds since the Unix
+    /// epoch.
     pub(crate) pending_since_ms: Option<i64>,
-    /// The cut and the head's end for which `Archive::settled_end` was last computed, and its result.
+    /// The cut and the head's end for which `Archive::settled_end` was last computed, and its
+    /// result.
     pub(crate) settled: Option<((i64, Offset), Offset)>,
     /// The log start offsets that the head does not have yet, each with a time after it was set.
     pub(crate) starts: VecDeque<(i64, Offset)>,
@@ -105,17 +107,19 @@ pub(crate) struct Tier {
     pub(crate) next_head_read: Cell<Nanos>,
     /// The base offset of a lost object that the leader can upload again from its log.
     pub(crate) lost_object: Cell<Option<Offset>>,
-    /// Neither tier has the records just below this offset, so even a compacted topic may delete up to it.
+    /// Neither tier has the records just below this offset, so even a compacted topic may delete up
+    /// to it.
     pub(crate) lost_below: Cell<Offset>,
     /// DeleteRecords waits for the upload of the records below this offset.
     pub(crate) awaited_end: Cell<Offset>,
     pub(crate) pending_commits: Cell<Option<PendingCommits>>,
-    /// The earliest timestamp of the commit markers that were appended since `pending_commits` was set.
+    /// The earliest timestamp of the commit markers that were appended since `pending_commits` was
+    /// set.
     pub(crate) new_commits_ms: Cell<Option<i64>>,
 }
 
-/// The content of the file. `end`, `epochs` and `markers` describe an `install`, so that recovery can
-/// finish it.
+/// The content of the file. `end`, `epochs` and `markers` describe an `install`, so that recovery
+/// can finish it.
 #[derive(Default)]
 struct Stored {
     start: Offset,
@@ -152,8 +156,8 @@ impl Stored {
         with_reserve(home.reserve(), async || log.store_side_file(FILE, &bytes).await).await
     }
 
-    /// Brings the local log to the start that the file implies. Empty batches take the log to `end` and
-    /// give it the leader epochs, and their deletion completes the installation.
+    /// Brings the local log to the start that the file implies. Empty batches take the log to `end`
+    /// and give it the leader epochs, and their deletion completes the installation.
     async fn finish(&self, log: &Log) -> Result<(), StorageError> {
         if log.log_start() < self.end {
             let mut builder = BatchBuilder::default();
@@ -173,8 +177,8 @@ impl Stored {
     }
 }
 
-/// The abort markers for the transactions that are open in `producers`. An `install` that aborts them
-/// appends them at `end`, so its head must list the transactions first.
+/// The abort markers for the transactions that are open in `producers`. An `install` that aborts
+/// them appends them at `end`, so its head must list the transactions first.
 pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Marker, Aborted)> {
     let open = producers.iter().filter_map(|one| Some((one, one.open_since?)));
     let abort = |((one, first), index): ((partition::ProducerDescription, Offset), i64)| {
@@ -255,7 +259,8 @@ impl Tier {
         if has_start {
             recorded.start = Self::read_start(log, name).await?;
         }
-        // The local start alone must not count as a deletion, or the leader would delete the objects below.
+        // The local start alone must not count as a deletion, or the leader would delete the
+        // objects below.
         if recorded.start.is_none() && is_tiered && log.log_start() > Offset::ZERO {
             (recorded.start, recorded.is_start_missing) = (Some(Offset::ZERO), true);
         }
@@ -295,7 +300,8 @@ impl Tier {
         Some(turn)
     }
 
-    /// Records the log start offset durably. The caller holds the lock, and the log is durable up to it.
+    /// Records the log start offset durably. The caller holds the lock, and the log is durable up
+    /// to it.
     pub(super) async fn store_start(&self, log: &Log, start: Offset) -> Result<(), StorageError> {
         Stored { start, ..Stored::default() }.write(log).await?;
         self.recorded.set(Recorded {
@@ -306,7 +312,8 @@ impl Tier {
         Ok(())
     }
 
-    /// Notes that the log no longer depends on the bucket's records for what `weir repair` has removed.
+    /// Notes that the log no longer depends on the bucket's records for what `weir repair` has
+    /// removed.
     pub(crate) async fn forget_truncation(&self, log: &Log) -> Result<(), StorageError> {
         if self.recorded.get().is_truncated {
             log.remove_side_file(TRUNCATED_FILE).await?;

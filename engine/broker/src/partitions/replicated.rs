@@ -51,7 +51,8 @@ impl HostedPartition {
             && (self.producers.in_doubt.get() || self.needs_resync.get())
     }
 
-    /// Whether this uncleanly elected or repaired replica must compare its log with the bucket before it leads.
+    /// Whether this uncleanly elected or repaired replica must compare its log with the bucket
+    /// before it leads.
     pub(crate) fn must_reconcile(&self, topic: &TopicImage, placed: &PartitionImage) -> bool {
         let is_new = self.role.get() == Role::Follower
             && self.tier.compared_in.get() != Some(placed.leader_epoch);

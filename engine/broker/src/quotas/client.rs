@@ -101,7 +101,8 @@ impl ClientQuotas {
     }
 
     /// Decides whether a consumer gets the records that its fetch has read, and records them if so.
-    /// A client without recent usage always gets them, or one large batch would block it permanently.
+    /// A client without recent usage always gets them, or one large batch would block it
+    /// permanently.
     pub(crate) fn admit_fetch(&self, bytes: usize) -> bool {
         let limit = self.limit(QuotaKind::Fetch).filter(|_| bytes > 0);
         let Some(Limit { per_second, meter }) = limit else { return true };
@@ -155,7 +156,8 @@ impl ClientQuotas {
     }
 
     /// Records the request time so far, unless it is exempt. As in Kafka, the resulting throttle
-    /// time is at most one window, so that one stall of the broker does not punish a client for long.
+    /// time is at most one window, so that one stall of the broker does not punish a client for
+    /// long.
     pub(crate) fn end_request(&self, is_exempt: bool) -> u32 {
         let busy_ns = self.busy_ns.swap(0, Relaxed);
         if is_exempt {
@@ -215,8 +217,8 @@ impl Drop for Stopwatch<'_> {
     }
 }
 
-/// Runs one step of a request as the client's request time, including the tasks that the step starts
-/// with `spawn_for(running_client(), ..)`.
+/// Runs one step of a request as the client's request time, including the tasks that the step
+/// starts with `spawn_for(running_client(), ..)`.
 pub(crate) fn run_for<T>(client: &Arc<ClientQuotas>, step: impl FnOnce() -> T) -> T {
     let Some(_stopwatch) = Stopwatch::start(Some(client)) else { return step() };
     let outer = RUNNING.replace(Some(Arc::clone(client)));

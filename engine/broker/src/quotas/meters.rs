@@ -1,6 +1,7 @@
 //! The usage of every entity that has a quota, in one table for all shards.
 //!
-//! A connection looks its meters up once and keeps them. A request then takes only the lock of a meter.
+//! A connection looks its meters up once and keeps them. A request then takes only the lock of a
+//! meter.
 #![allow(clippy::disallowed_types)]
 
 use crate::observe::metrics::{label, put_header, put_metric};

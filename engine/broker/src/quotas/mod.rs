@@ -1,4 +1,5 @@
-//! Measures what clients use, and computes the throttle times that their quotas imply (KIP-13, 124, 612).
+//! Measures what clients use, and computes the throttle times that their quotas imply (KIP-13, 124,
+//! 612).
 //!
 //! In: bytes, request time and connections. Out: throttle times. Never: sockets or waiting.
 

@@ -71,7 +71,8 @@ impl SampledRate {
     }
 
     /// Extends the throttle time of `amount`, so that a client with a backlog does not send a whole
-    /// burst at full speed each time that its oldest window expires. Its average rate stays the same.
+    /// burst at full speed each time that its oldest window expires. Its average rate stays the
+    /// same.
     pub(crate) fn paced_ms(
         &mut self,
         amount: f64,

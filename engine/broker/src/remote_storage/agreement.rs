@@ -7,8 +7,8 @@ use remote_storage::Head;
 use remote_storage::builder::header_crc;
 use remote_storage::failure::Failure;
 
-/// Checks that the head ends within the local log, and with the same batch. A head whose records are
-/// all deleted agrees with any log.
+/// Checks that the head ends within the local log, and with the same batch. A head whose records
+/// are all deleted agrees with any log.
 pub(super) async fn check(
     shard: &Shard,
     hosted: &HostedPartition,
@@ -40,8 +40,8 @@ pub(super) async fn check(
     }
     let last = end.plus(-1);
     let mut is_same = log.epoch_of(last).is_none_or(|epoch| Some(epoch) == head.last_epoch());
-    // Clones of a log directory append different records in the same epochs. Replicas of a compacted
-    // topic may differ in their batches without that.
+    // Clones of a log directory append different records in the same epochs. Replicas of a
+    // compacted topic may differ in their batches without that.
     let image = shard.image();
     let topic = image.by_id.get(&hosted.id.topic_id);
     let may_differ =

@@ -1,4 +1,5 @@
-//! Uploads records at once for a request that is about to delete them. `purged_input` has the reason.
+//! Uploads records at once for a request that is about to delete them. `purged_input` has the
+//! reason.
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::remote_storage::maintenance;

@@ -51,8 +51,8 @@ async fn install(
     Ok(())
 }
 
-/// Lets a follower outside the ISR skip the records that its leader would serve from the bucket. It does
-/// so once in an epoch, so that a leader whose log contradicts the bucket cannot cause a loop.
+/// Lets a follower outside the ISR skip the records that its leader would serve from the bucket. It
+/// does so once in an epoch, so that a leader whose log contradicts the bucket cannot cause a loop.
 pub(super) async fn follow(
     shard: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,
@@ -85,8 +85,9 @@ pub(super) async fn follow(
     }
 }
 
-/// Fences the earlier leaders before an uncleanly elected or repaired one takes writes. If the bucket has
-/// records that this replica lacks, the replica adopts them, so that no offset gets a second record.
+/// Fences the earlier leaders before an uncleanly elected or repaired one takes writes. If the
+/// bucket has records that this replica lacks, the replica adopts them, so that no offset gets a
+/// second record.
 pub(super) async fn reconcile(
     shard: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,

@@ -1,7 +1,7 @@
 //! Schedules compaction in the bucket: one pass at a time on a shard, and one step in each round.
 //!
-//! A pass belongs to the task that maintains its partition, and ends with any failure or change of the
-//! leader. The next pass starts again from the head, which every step leaves correct.
+//! A pass belongs to the task that maintains its partition, and ends with any failure or change of
+//! the leader. The next pass starts again from the head, which every step leaves correct.
 
 use crate::remote_storage::compaction_pass::Pass;
 use crate::remote_storage::leader::Leadership;
@@ -60,12 +60,12 @@ async fn due(
     if limit.is_none() || leader.shard.image().topic(TRANSACTIONS_TOPIC).is_none() {
         return Ok(limit);
     }
-    let asked = (leader.shard.node.remote.cut_ms.load(Relaxed), head.end);
-    let settled_end = match leader.state.settled.filter(|(known, _)| *known == asked) {
+    let requested = (leader.shard.node.remote.cut_ms.load(Relaxed), head.end);
+    let settled_end = match leader.state.settled.filter(|(known, _)| *known == requested) {
         Some((_, end)) => end,
-        None => leader.archive.settled_end(leader.hosted.id, &head, asked.0).await?,
+        None => leader.archive.settled_end(leader.hosted.id, &head, requested.0).await?,
     };
-    leader.state.settled = Some((asked, settled_end));
+    leader.state.settled = Some((requested, settled_end));
     Ok(due_below(leader, rules, settled_end))
 }
 

@@ -1,8 +1,8 @@
 //! One pass of compaction over a partition's objects, in steps of bounded size.
 //!
-//! The pass collects the keys of the dirty objects, and then cleans all objects, oldest first. A step
-//! commits its objects with one swap. A tombstone or marker therefore gets its horizon only when the
-//! older objects no longer have the records that it ends. Only a later pass removes it.
+//! The pass collects the keys of the dirty objects, and then cleans all objects, oldest first. A
+//! step commits its objects with one swap. A tombstone or marker therefore gets its horizon only
+//! when the older objects no longer have the records that it ends. Only a later pass removes it.
 
 use crate::remote_storage::leader::Leadership;
 use crate::shard::cleaning;
@@ -85,7 +85,8 @@ impl CleanedBatches for Output {
     }
 }
 
-/// The objects that the next step reads: those from `from` on that start below `below`, within its limits.
+/// The objects that the next step reads: those from `from` on that start below `below`, within its
+/// limits.
 fn step_sources<'h>(
     leader: &Leadership<'_>,
     head: &'h Head,
@@ -148,7 +149,8 @@ impl Pass {
         }
     }
 
-    /// Performs one step, and returns whether another must follow. After an error the pass is unusable.
+    /// Performs one step, and returns whether another must follow. After an error the pass is
+    /// unusable.
     pub(super) async fn step(
         &mut self,
         leader: &mut Leadership<'_>,
@@ -265,8 +267,8 @@ impl Pass {
         Ok(has_more)
     }
 
-    /// Cleans the first sources into one object, which it uploads and puts into `head` unless it equals
-    /// its only source. Returns the number of these sources.
+    /// Cleans the first sources into one object, which it uploads and puts into `head` unless it
+    /// equals its only source. Returns the number of these sources.
     async fn rewrite(
         &mut self,
         leader: &mut Leadership<'_>,
@@ -341,7 +343,8 @@ impl Pass {
                         out.aborted.insert(last, Aborted { producer, first, last });
                     }
                 }
-                // A batch that stays although it could expire must not start one pass after another.
+                // A batch that stays although it could expire must not start one pass after
+                // another.
                 let is_pending = |at: &i64| {
                     *at > plan.now_ms - plan.grace_ms
                         || batch.last_offset() >= cleaning.expires_below

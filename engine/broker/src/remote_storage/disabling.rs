@@ -1,8 +1,8 @@
 //! Turns tiering off without losing a record that any replica has on its disk.
 //!
-//! Replicas evict at different offsets, and one that started from the bucket has only recent records.
-//! The leader therefore deletes below the lowest local start, and keeps the objects that a replica
-//! still needs. Such a replica copies the leader's log when it is next outside the ISR.
+//! Replicas evict at different offsets, and one that started from the bucket has only recent
+//! records. The leader therefore deletes below the lowest local start, and keeps the objects that a
+//! replica still needs. Such a replica copies the leader's log when it is next outside the ISR.
 
 use crate::cluster::peers;
 use crate::partitions::hosted_partition::HostedPartition;
@@ -31,7 +31,8 @@ async fn local_start(
     })
 }
 
-/// Deletes the records that no replica has locally. Returns whether no replica needs the bucket any more.
+/// Deletes the records that no replica has locally. Returns whether no replica needs the bucket any
+/// more.
 pub(super) async fn delete_remote_records(
     shard: &Rc<Shard>,
     hosted: &HostedPartition,
@@ -52,7 +53,8 @@ pub(super) async fn delete_remote_records(
             "Tiering was disabled, which deleted the remote records.",
             log_start_offset = lowest
         ));
-        // A follower may have evicted more before it learned of the change, so the next round asks again.
+        // A follower may have evicted more before it learned of the change, so the next round asks
+        // again.
         return Ok(false);
     }
     if highest > hosted.log_start() {
@@ -66,7 +68,8 @@ pub(super) async fn delete_remote_records(
     Ok(highest <= hosted.log_start())
 }
 
-/// Discards a replica outside the ISR that depends on the bucket, if the leader has all records locally.
+/// Discards a replica outside the ISR that depends on the bucket, if the leader has all records
+/// locally.
 pub(super) async fn copy_again(
     shard: &Rc<Shard>,
     hosted: &HostedPartition,

@@ -53,8 +53,8 @@ async fn check_objects(
     Ok(())
 }
 
-/// Evicts on a leader or a follower. It always reads the head first, so nothing is evicted while the
-/// store is unavailable. Returns false if segments are due that the bucket does not have yet.
+/// Evicts on a leader or a follower. It always reads the head first, so nothing is evicted while
+/// the store is unavailable. Returns false if segments are due that the bucket does not have yet.
 pub(super) async fn evict(
     shard: &Shard,
     hosted: &HostedPartition,

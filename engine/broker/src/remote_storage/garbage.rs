@@ -1,7 +1,7 @@
 //! Applies retention to the bucket, and deletes the objects that no head names.
 //!
-//! The order is: raise the log start offset, wait for the ISR, swap the head, and delete later. A deposed
-//! leader cannot pass the second step, because its followers no longer fetch from it.
+//! The order is: raise the log start offset, wait for the ISR, swap the head, and delete later. A
+//! deposed leader cannot pass the second step, because its followers no longer fetch from it.
 
 use crate::remote_storage::leader::Leadership;
 use crate::remote_storage::purged_input;
@@ -38,7 +38,8 @@ pub(super) async fn apply_retention(
     Ok(())
 }
 
-/// Removes the records below the log start offset from the head, once all of the ISR have that offset.
+/// Removes the records below the log start offset from the head, once all of the ISR have that
+/// offset.
 pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Result<(), Failure> {
     let (hosted, start) = (leader.hosted, purged_input::head_start(leader, topic.retention).await?);
     let is_behind = |head: &Head| !head.entries.is_empty() && head.start < start;
@@ -55,8 +56,9 @@ pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Res
     Ok(())
 }
 
-/// Removes all objects from the head, because tiering was disabled with `remote.log.delete.on.disable`.
-/// The head then starts at its former end, which tells each replica that nothing below is remote.
+/// Removes all objects from the head, because tiering was disabled with
+/// `remote.log.delete.on.disable`. The head then starts at its former end, which tells each replica
+/// that nothing below is remote.
 pub(super) async fn clear(leader: &mut Leadership<'_>) -> Result<(), Failure> {
     if leader.head().entries.is_empty()
         || !leader.hosted.isr_has_deleted_below(leader.hosted.log_start())

@@ -1,7 +1,8 @@
 //! Finds out which object store is this cluster's, for a broker that has not recorded one.
 //!
-//! The broker takes the id from another broker, or from a store that has one of its topics. Only the
-//! lowest broker creates an identity in an empty location, and only if no broker knows of another.
+//! The broker takes the id from another broker, or from a store that has one of its topics. Only
+//! the lowest broker creates an identity in an empty location, and only if no broker knows of
+//! another.
 
 use crate::cluster::peers;
 use crate::shard::shard::Shard;

@@ -72,8 +72,8 @@ impl Leadership<'_> {
         self.state.stored = Some(stored);
     }
 
-    /// Reads the head, and checks it against the log. A leader with other records must not claim it,
-    /// because that would also fence the leader that has the right ones.
+    /// Reads the head, and checks it against the log. A leader with other records must not claim
+    /// it, because that would also fence the leader that has the right ones.
     pub(super) async fn read(&mut self) -> Result<(), Failure> {
         (self.state.stored, self.state.is_claimed) = (None, false);
         let stored = self.archive.head(self.hosted.id).await?;

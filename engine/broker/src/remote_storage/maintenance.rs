@@ -132,7 +132,8 @@ async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent)
                 true => bootstrap::follow(&shard, &hosted, epoch).await,
                 false => disabling::copy_again(&shard, &hosted, epoch).await,
             };
-            // After a failure the follower fetches from its leader, which may still have everything.
+            // After a failure the follower fetches from its leader, which may still have
+            // everything.
             hosted.tier.compared_in.set(Some(epoch));
             let was_held = was_held || hosted.log.log_end() == Offset::ZERO;
             if was_held {
@@ -207,7 +208,8 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
     }
 }
 
-/// Notes whether the objects of a partition may be another process's, so that this one never deletes them.
+/// Notes whether the objects of a partition may be another process's, so that this one never
+/// deletes them.
 fn note_dispute(shard: &Shard, hosted: &HostedPartition, result: &Result<bool, Failure>) {
     let (remote, is_standalone) = (&shard.node.remote, !shard.node.is_in_cluster());
     match result {

@@ -1,7 +1,9 @@
-//! Tiered storage of a shard's partitions: uploads, eviction, retention in the bucket, and cold reads.
+//! Tiered storage of a shard's partitions: uploads, eviction, retention in the bucket, and cold
+//! reads.
 //!
-//! `maintenance` runs one task at a time for each partition. No network wait holds up a fetch or a produce.
-//! `state_snapshots` uploads the metadata and the group offsets, and `restore` rebuilds a cluster from the bucket.
+//! `maintenance` runs one task at a time for each partition. No network wait holds up a fetch or a
+//! produce. `state_snapshots` uploads the metadata and the group offsets, and `restore` rebuilds a
+//! cluster from the bucket.
 
 mod agreement;
 pub(crate) mod awaited_upload;

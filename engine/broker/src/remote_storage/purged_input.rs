@@ -1,4 +1,5 @@
-//! Keeps the records that DeleteRecords removes in the bucket until the cut has passed their deletion.
+//! Keeps the records that DeleteRecords removes in the bucket until the cut has passed their
+//! deletion.
 //!
 //! An exactly-once application, such as Kafka Streams, purges its input once it has committed it. A
 //! restore takes its offsets back to the cut, so it needs that input again. DeleteRecords therefore

@@ -1,8 +1,8 @@
 //! Serves records from the bucket.
 //!
-//! A fetch reads only the cache. On a miss it gets nothing for that partition, and a download starts that
-//! belongs to the shard and wakes the partition's fetches. Cold partitions therefore load in parallel, hot
-//! ones never wait, and a download outlives its fetch.
+//! A fetch reads only the cache. On a miss it gets nothing for that partition, and a download
+//! starts that belongs to the shard and wakes the partition's fetches. Cold partitions therefore
+//! load in parallel, hot ones never wait, and a download outlives its fetch.
 
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
@@ -21,7 +21,8 @@ use std::time::Duration;
 const RETRY: Duration = Duration::from_secs(1);
 const TRIM_INTERVAL: Duration = Duration::from_millis(50);
 const THROTTLE_WAIT: Duration = Duration::from_millis(20);
-/// The number of offsets that a shard's fetches may wait for. Further fetches wait until their timeout.
+/// The number of offsets that a shard's fetches may wait for. Further fetches wait until their
+/// timeout.
 const REQUESTED_MAX: usize = 10_000;
 /// A sequential reader's window grows to 2, 8 and then this number of chunks.
 const WINDOW_MAX: usize = 48;
@@ -32,12 +33,13 @@ const SMALL_BYTES: u64 = 256 * 1024;
 /// One request reads ahead at most this many chunks.
 const CHUNKS_PER_REQUEST: usize = 4;
 
-/// Appends whole batches from the one that holds `offset`, below `below` and up to `bytes_max`, but at
-/// least one. Returns the aborted transactions among them. Appends nothing if they are not cached.
+/// Appends whole batches from the one that holds `offset`, below `below` and up to `bytes_max`, but
+/// at least one. Returns the aborted transactions among them. Appends nothing if they are not
+/// cached.
 ///
 /// # Errors
-/// `KafkaStorageError` after a failed download. An offset is never out of range here, because consumers
-/// would then skip records.
+/// `KafkaStorageError` after a failed download. An offset is never out of range here, because
+/// consumers would then skip records.
 pub(crate) fn read_cached(
     shard: &Shard,
     id: TopicPartition,
@@ -130,7 +132,8 @@ fn is_named(head: &Head, entry: &Entry) -> bool {
     head.entry_at(entry.base()).is_some_and(|named| named.name == entry.name)
 }
 
-/// Notes a head that was read or written, and drops the cached chunks of the objects that it replaces.
+/// Notes a head that was read or written, and drops the cached chunks of the objects that it
+/// replaces.
 pub(super) fn see(shard: &Shard, hosted: &HostedPartition, head: &Rc<Head>) {
     if let Some(before) = hosted.tier.head().filter(|before| before.sequence < head.sequence) {
         let replaced = before.entries.iter().filter(|entry| !is_named(head, entry));
@@ -229,7 +232,8 @@ fn is_small(shard: &Shard, entry: &Entry) -> bool {
     entry.object_bytes() <= SMALL_BYTES.min(shard.node.config.remote.object_bytes as u64 / 4)
 }
 
-/// Caches the footer of a small object, unless that has been done, and its chunks as far as memory is free.
+/// Caches the footer of a small object, unless that has been done, and its chunks as far as memory
+/// is free.
 async fn load_small(
     shard: &Rc<Shard>,
     id: TopicPartition,
@@ -305,8 +309,8 @@ fn complete(
     loaded
 }
 
-/// Starts to download the `window` chunks from an offset on, also of later objects, as far as memory is
-/// free. A failure is left to the reader that needs the chunk.
+/// Starts to download the `window` chunks from an offset on, also of later objects, as far as
+/// memory is free. A failure is left to the reader that needs the chunk.
 async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: usize) {
     let known = |hosted: Rc<HostedPartition>| Some((hosted.tier.head()?, hosted.log.log_start()));
     let Some((head, local_start)) = shard.replica(id).and_then(known) else { return };

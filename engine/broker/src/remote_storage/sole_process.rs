@@ -42,7 +42,8 @@ impl Process {
 
 struct Watch {
     own: Process,
-    /// Whether the object has had this process's token, so that another one means a running process.
+    /// Whether the object has had this process's token, so that another one means a running
+    /// process.
     has_written: bool,
     /// When the token proves that this process is alone, if it is still there.
     sole_at: Option<Nanos>,

@@ -1,8 +1,8 @@
 //! Removes the objects of deleted topics, after a time in which the topics can be restored.
 //!
 //! Only a deletion that a broker has seen counts. A topic that is merely missing from the metadata
-//! keeps its objects, because after a recovery of the quorum the metadata may be what is wrong. For the
-//! same reason, and because of clones, a broker that still has the topic cancels its removal.
+//! keeps its objects, because after a recovery of the quorum the metadata may be what is wrong. For
+//! the same reason, and because of clones, a broker that still has the topic cancels its removal.
 
 use crate::remote_storage::identity::directories;
 use crate::shard::shard::Shard;
@@ -22,7 +22,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::directory::notes;
 
-/// The note in the log directories that lists the deleted topics that the bucket does not know of yet.
+/// The note in the log directories that lists the deleted topics that the bucket does not know of
+/// yet.
 const NOTE: &str = "remote-deletions";
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -48,7 +49,8 @@ async fn load(shard: &Shard) {
     }
 }
 
-/// Changes the list of deleted topics durably. A failure must not prevent a deletion on a full disk.
+/// Changes the list of deleted topics durably. A failure must not prevent a deletion on a full
+/// disk.
 async fn change(shard: &Shard, change: impl FnOnce(&mut Deleted)) {
     let turn = shard.remote.noting_deletions.take(());
     turn.wait().await;

@@ -1,7 +1,7 @@
 //! Cuts objects from the leader's log and uploads them.
 //!
-//! Objects are cut by offset, because replicas roll their segments at different offsets. They hold only
-//! records that are durable here and whose transactions are decided.
+//! Objects are cut by offset, because replicas roll their segments at different offsets. They hold
+//! only records that are durable here and whose transactions are decided.
 
 use crate::partitions::log_walk::walk_while;
 use crate::partitions::remote_log::Stall;
@@ -144,15 +144,16 @@ pub(super) async fn upload_due(
     if lost.is_some() {
         (plan.whole, plan.limit) = (from, plan.limit.max(from));
     } else if is_compacted && leader.head().entries.is_empty() {
-        // Each replica has compacted its own log so far. The next leader must not continue this one's
-        // old values with a log that has lost their tombstones.
+        // Each replica has compacted its own log so far. The next leader must not continue this
+        // one's old values with a log that has lost their tombstones.
         if hosted.is_catching_up() {
             return Ok(false);
         }
         plan.whole = plan.limit;
     }
     plan.forced = plan.forced.max(plan.whole);
-    // The high watermark includes records with acks=1, whose offsets a power failure would free again.
+    // The high watermark includes records with acks=1, whose offsets a power failure would free
+    // again.
     hosted.sync_soon(plan.limit);
     hosted.until_durable(plan.limit, hosted.failures()).await.map_err(|_| Failure::Ended)?;
     leader.claim().await?;

@@ -22,12 +22,12 @@ pub(crate) fn count(shard: &Shard, fetch: &FetchRequest<'_>, share: &ShardPart) 
     if fetch.replica_id < 0 || !throttle.is_on() {
         return;
     }
-    let (image, asked) = (shard.image(), fetch.partitions().collect::<Vec<_>>());
+    let (image, requested) = (shard.image(), fetch.partitions().collect::<Vec<_>>());
     let all = share.entries.iter().chain(share.others.iter().flat_map(|other| &other.entries));
     let counts = all.filter(|entry| {
-        let asked = &asked[entry.index as usize];
-        let id = image.resolve(asked.topic, asked.partition).map(|(_, id)| id);
-        asked.fetch_offset < entry.result.high_watermark
+        let requested = &requested[entry.index as usize];
+        let id = image.resolve(requested.topic, requested.partition).map(|(_, id)| id);
+        requested.fetch_offset < entry.result.high_watermark
             && id.is_ok_and(|id| {
                 throttle::is_listed(&image, id, shard.node.id(), ThrottleSide::Leader)
             })

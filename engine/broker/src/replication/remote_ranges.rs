@@ -100,8 +100,8 @@ impl Lane {
         returned.extend(ends.extract_if(.., |id, end| !stays(*id, *end)).map(|(id, _)| id));
     }
 
-    /// Requests the leader's local log start offset of each partition that lacks it. A partition for
-    /// which the leader returns none stays in the consumer lane up to the high watermark.
+    /// Requests the leader's local log start offset of each partition that lacks it. A partition
+    /// for which the leader returns none stays in the consumer lane up to the high watermark.
     ///
     /// # Errors
     /// The connection failed.

@@ -166,8 +166,8 @@ pub(crate) async fn recreate(
             first.call(owner, keep).await;
             return Err(why);
         }
-        let made = first.call(owner, move |shard| async move { shard.make_replica(id).await });
-        made.await.map_err(BrokerError::from)
+        let created = first.call(owner, move |shard| async move { shard.make_replica(id).await });
+        created.await.map_err(BrokerError::from)
     };
     shard.call(0, body).await
 }

@@ -88,17 +88,17 @@ pub(crate) struct Session {
     pub(crate) partitions: BTreeMap<TopicPartition, Rc<SessionPartition>>,
     /// The partitions whose state may differ from what the leader's session holds.
     pub(crate) touched: BTreeSet<TopicPartition>,
-    /// As of the last request: the leaders, the number of changes of the shard's partitions, and the
-    /// number of failed directories.
+    /// As of the last request: the leaders, the number of changes of the shard's partitions, and
+    /// the number of failed directories.
     source: Rc<Source>,
     hosted_changes: u64,
     failed_dirs: usize,
 }
 
 impl Session {
-    /// The partitions whose leadership or replica has changed since the last request. Returns `None`
-    /// if the session starts again. A leader takes each request to repeat what it remembers, so the
-    /// next one must correct every replica that was truncated, dropped or lost.
+    /// The partitions whose leadership or replica has changed since the last request. Returns
+    /// `None` if the session starts again. A leader takes each request to repeat what it remembers,
+    /// so the next one must correct every replica that was truncated, dropped or lost.
     pub(crate) fn advance(
         &mut self,
         shard: &Shard,

@@ -93,10 +93,10 @@ pub(crate) async fn await_source<T>(
     on_timeout: impl FnOnce(),
 ) -> T {
     if shard.node.is_shadow() {
-        if let Some(answer) =
+        if let Some(response) =
             timer::before(Some(clock::now() + LAG_UNKNOWN_AFTER), request.as_mut()).await
         {
-            return answer;
+            return response;
         }
         on_timeout();
     }

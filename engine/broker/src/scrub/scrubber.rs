@@ -170,7 +170,8 @@ impl Scrubber {
         Some(None)
     }
 
-    /// It takes no route, because the store may be slow. After a handover, the next check repeats it.
+    /// It takes no route, because the store may be slow. After a handover, the next check repeats
+    /// it.
     async fn repair(&self, id: TopicPartition, corruption: Corruption) {
         let attempt = move |owner| async move { repair::attempt(&owner, id, &corruption).await };
         self.shard.call(self.shard.owner_of(id), attempt).await;

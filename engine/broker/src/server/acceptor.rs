@@ -167,8 +167,8 @@ impl Acceptor {
         }
     }
 
-    /// Applies `connection_creation_rate` (KIP-612). As in Kafka, a connection over the quota is closed
-    /// after its throttle time, which slows a client that reconnects immediately.
+    /// Applies `connection_creation_rate` (KIP-612). As in Kafka, a connection over the quota is
+    /// closed after its throttle time, which slows a client that reconnects immediately.
     fn within_quota(
         self: &Rc<Self>,
         shard: &Shard,

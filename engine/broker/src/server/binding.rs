@@ -58,7 +58,8 @@ async fn bind_alone(
     bound.map_err(|error| cannot_listen(address, setting, &error))
 }
 
-/// Whether this node ran before and did not stop cleanly. A controller does not record how it stopped.
+/// Whether this node ran before and did not stop cleanly. A controller does not record how it
+/// stopped.
 async fn may_have_crashed(config: &Config) -> bool {
     if let Some(here) = config.controller.as_ref().filter(|_| !config.is_broker()) {
         return quorum::has_log_in(&here.dir);

@@ -1,8 +1,9 @@
 //! Runs on shard 0: moves partitions between shards, without an error or a reordering for clients.
 //!
 //! A batch of partitions is fsynced while requests continue. Then all shards pause the requests for
-//! those partitions. As soon as some have none in progress, their old owners release them, and the new
-//! owners take them over. A partition whose requests make no progress stays, for a later attempt.
+//! those partitions. As soon as some have none in progress, their old owners release them, and the
+//! new owners take them over. A partition whose requests make no progress stays, for a later
+//! attempt.
 
 use crate::shard::handover::Handover;
 use crate::shard::placement::{Placement, shard_of};
@@ -31,8 +32,8 @@ const BUSY_TIMEOUTS_MAX: u32 = 20;
 
 type Named = Vec<(TopicPartition, TopicName)>;
 
-/// Divides the pending handovers into batches. The most recently written partitions come first, because
-/// they cause the load. It also forgets the partitions that have left this broker.
+/// Divides the pending handovers into batches. The most recently written partitions come first,
+/// because they cause the load. It also forgets the partitions that have left this broker.
 pub(crate) async fn batches(first: &Rc<Shard>) -> Vec<Vec<TopicPartition>> {
     let (image, placement) = (first.image(), Arc::clone(&first.routes.placement()));
     let is_here = |id: &TopicPartition| {
@@ -65,8 +66,8 @@ pub(crate) async fn batches(first: &Rc<Shard>) -> Vec<Vec<TopicPartition>> {
     batches
 }
 
-/// Changes the number of active shards. It pauses nothing, because the existing partitions keep their
-/// owners until `hand_over`.
+/// Changes the number of active shards. It pauses nothing, because the existing partitions keep
+/// their owners until `hand_over`.
 pub(crate) async fn set_active(first: &Rc<Shard>, active: usize) {
     let _exclusive = exclude_metadata_changes(first).await;
     let (mut placement, mut slice) =
@@ -81,8 +82,8 @@ pub(crate) async fn set_active(first: &Rc<Shard>, active: usize) {
     install(first, placement, Vec::new()).await;
 }
 
-/// Hands over those partitions of a batch that become ready, and returns their number. It stops waiting
-/// for requests after `timeout` without progress, or once `is_cancelled`.
+/// Hands over those partitions of a batch that become ready, and returns their number. It stops
+/// waiting for requests after `timeout` without progress, or once `is_cancelled`.
 pub(crate) async fn hand_over(
     first: &Rc<Shard>,
     batch: Vec<TopicPartition>,

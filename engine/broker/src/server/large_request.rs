@@ -7,7 +7,7 @@ use crate::shard::shard::Shard;
 use runtime::clock::{self, Nanos};
 use std::time::Duration;
 
-/// A large request of which nothing comes for so long keeps no memory from others.
+/// A large request that makes no progress for this time loses its connection and its memory.
 pub(super) const LARGE_STALLS_MAX: Duration = Duration::from_secs(30);
 
 /// The minimum bytes per second at which a large request must arrive while others wait for its

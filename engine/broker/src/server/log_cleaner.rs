@@ -42,7 +42,8 @@ async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionR
         let image = shard.image();
         let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
         let Some(rules) = topic.compaction else { continue };
-        // The leader compacts these in the bucket. Locally, a tombstone could go before its key does.
+        // The leader compacts these in the bucket. Locally, a tombstone could go before its key
+        // does.
         let is_tiered = shard.is_tiered(hosted.id) || hosted.log_start() < hosted.log.log_start();
         if is_tiered
             || hosted.is_closing()

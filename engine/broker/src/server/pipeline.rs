@@ -27,7 +27,7 @@ use wire::ApiKey;
 
 const IN_FLIGHT_MAX: usize = 32;
 
-/// While answers of so many bytes are not sent, nothing more of a connection begins.
+/// A connection starts no request while this number of response bytes is unsent.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 
 /// The approximate maximum number of buffers in one send.

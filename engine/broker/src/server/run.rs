@@ -339,7 +339,8 @@ async fn run_first_shard(
     failure.map_or(Ok(ended), Err)
 }
 
-/// Retries the journals that have not begun, and then scales the shards, until the broker is to stop.
+/// Retries the journals that have not begun, and then scales the shards, until the broker is to
+/// stop.
 async fn run_until<T>(
     over: impl Future<Output = T>,
     shard: &Rc<Shard>,

@@ -83,7 +83,8 @@ impl Sampler {
 }
 
 impl Scaling {
-    /// Starts to follow the load, unless all shards are always active. The journals must have begun.
+    /// Starts to follow the load, unless all shards are always active. The journals must have
+    /// begun.
     pub(crate) fn start(self: &Rc<Self>, shard: &Rc<Shard>, source: Utilization) {
         if shard.node.active_shards_min() < shard.mailbox.shards() {
             spawn(Rc::clone(self).run(Rc::clone(shard), source));

@@ -6,16 +6,16 @@ const SATURATED: f64 = 0.85;
 const MERGED_MAX: f64 = 0.6;
 /// The number of samples, net of those below it, that must show a saturated shard.
 const SAMPLES_TO_GROW: u32 = 4;
-/// The number of consecutive samples that must allow a merge. If the load returns within the maximum
-/// after a merge, it grows to twice the length of that lull.
+/// The number of consecutive samples that must allow a merge. If the load returns within the
+/// maximum after a merge, it grows to twice the length of that lull.
 const SAMPLES_TO_SHRINK: u32 = 40;
 const SAMPLES_TO_SHRINK_MAX: u32 = 2400;
 
 /// A thread that gets less than this share of a core is not helped by more threads.
 const AVAILABLE_MIN: f64 = 0.25;
 
-/// The share of the available time in which a shard has run, from the shares of a sample in which it
-/// has run and has waited for a CPU. Waiting is neither work nor idleness.
+/// The share of the available time in which a shard has run, from the shares of a sample in which
+/// it has run and has waited for a CPU. Waiting is neither work nor idleness.
 pub(crate) fn utilization(running: f64, waiting: f64) -> f64 {
     running / (1.0 - waiting).max(AVAILABLE_MIN)
 }
@@ -80,7 +80,8 @@ fn merged_peak(utilization: &[f64], fewer: usize) -> f64 {
 mod tests {
     use super::*;
 
-    /// Each change of the active shards, with its sample, under a load in cores that spreads evenly.
+    /// Each change of the active shards, with its sample, under a load in cores that spreads
+    /// evenly.
     fn changes(min: usize, max: usize, load: impl Iterator<Item = f64>) -> Vec<(usize, usize)> {
         let (mut policy, mut active) = (ScalingPolicy::new(min, max), min);
         let decide = |(sample, cores): (usize, f64)| {

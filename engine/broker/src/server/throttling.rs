@@ -122,7 +122,8 @@ impl Throttling {
             && authorizer().may_on_cluster(Operation::ClusterAction)
     }
 
-    /// Ends the accounting of a request, and puts the longest of its throttle times into the response.
+    /// Ends the accounting of a request, and puts the longest of its throttle times into the
+    /// response.
     pub(super) fn end(&self, charge: &Charge, outcome: &mut Outcome) {
         let Charge { client, key, version, .. } = charge;
         let is_silent = matches!(outcome, Outcome::NoResponse);
@@ -173,9 +174,9 @@ impl Throttling {
         self.muted_until.get().filter(|until| clock::now() < *until)
     }
 
-    /// Waits for the end of the throttle time, or for a change of the client's quotas. Returns false
-    /// if the connection is to end. As in Kafka, a muted connection is idle: a throttle time can last
-    /// for days, and the client may have left long before.
+    /// Waits for the end of the throttle time, or for a change of the client's quotas. Returns
+    /// false if the connection is to end. As in Kafka, a muted connection is idle: a throttle time
+    /// can last for days, and the client may have left long before.
     pub(super) async fn until_unmuted(
         &self,
         socket: &Socket,

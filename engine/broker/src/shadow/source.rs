@@ -30,16 +30,16 @@ pub(super) async fn fetch_metadata(cluster: &mut Cluster) -> Result<(Source, boo
                 SourcePartition { topic: name.clone(), leader: 0, leader_epoch: None };
                 topic.partitions.len()
             ];
-        for told in topic.partitions {
-            let index = usize::try_from(told.partition_index).ok();
+        for reported in topic.partitions {
+            let index = usize::try_from(reported.partition_index).ok();
             let Some(place) = index.and_then(|index| partitions.get_mut(index)) else {
                 return Err(ErrorKind::Unavailable.with(format!(
                     "the source does not report all partitions 0 to {} of {name}",
-                    told.partition_index
+                    reported.partition_index
                 )));
             };
-            let leader_epoch = told.leader_epoch.filter(|epoch| epoch.0 >= 0);
-            (place.leader, place.leader_epoch) = (told.leader_id, leader_epoch);
+            let leader_epoch = reported.leader_epoch.filter(|epoch| epoch.0 >= 0);
+            (place.leader, place.leader_epoch) = (reported.leader_id, leader_epoch);
         }
         topics.insert(topic.topic_id, SourceTopic { name, partitions: partitions.len() as i32 });
         let id =

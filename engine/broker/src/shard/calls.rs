@@ -39,10 +39,10 @@ impl Shard {
                 let there = Rc::clone(there);
                 let task = async move {
                     let output = body(Rc::clone(&there)).await;
-                    let answer = Message::Call(Box::new(move |back: &Rc<Self>| {
+                    let response = Message::Call(Box::new(move |back: &Rc<Self>| {
                         back.calls.deliver(id, Box::new(output));
                     }));
-                    there.mailbox.send(from, answer);
+                    there.mailbox.send(from, response);
                 };
                 spawn_for(client, Box::pin(task));
             })),

@@ -19,9 +19,9 @@ pub(crate) fn rests(shard: &Shard) -> impl Fn() -> Duration {
     }
 }
 
-/// The time that tombstones and markers stay after their horizon. A replica that returns after their
-/// removal keeps the key, or the transaction open. The wait is limited because a shadow is never in
-/// the ISR.
+/// The time that tombstones and markers stay after their horizon. A replica that returns after
+/// their removal keeps the key, or the transaction open. The wait is limited because a shadow is
+/// never in the ISR.
 pub(crate) fn grace_ms(shard: &Shard, hosted: &HostedPartition) -> i64 {
     const WEEK_MS: i64 = 7 * 24 * 3600 * 1000;
     let image = shard.image();

@@ -9,7 +9,8 @@ use metadata::log_level::LOG_LEVEL;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The dynamic value of a setting. Kafka's controllers also store invalid values, which do not count.
+/// The dynamic value of a setting. Kafka's controllers also store invalid values, which do not
+/// count.
 fn valid_value(image: &MetadataImage, name: &str) -> Option<String> {
     read_setting(RESOURCE_BROKER, name, &image.dynamic.get(name)?.value).ok()
 }
@@ -48,7 +49,8 @@ impl Shard {
         }
         let connections_max = number(CONNECTIONS_MAX).map(|limit| limit as usize);
         self.node.open_files.limit_connections(connections_max.unwrap_or(config.connections_max));
-        // An unrelated change of the metadata must not undo a level that was set on the root logger.
+        // An unrelated change of the metadata must not undo a level that was set on the root
+        // logger.
         let level = valid_value(image, LOG_LEVEL);
         if level != valid_value(&self.image(), LOG_LEVEL) {
             let level = level.and_then(|text| parse_log_level(&text).ok());

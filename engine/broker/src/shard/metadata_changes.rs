@@ -102,8 +102,8 @@ impl Shard {
         }
     }
 
-    /// Serves the new partitions, takes the image, and removes the partitions that are gone. It returns
-    /// the first failure, and does everything else all the same.
+    /// Serves the new partitions, takes the image, and removes the partitions that are gone. It
+    /// returns the first failure, and does everything else all the same.
     async fn adopt(
         self: &Rc<Self>,
         image: Arc<MetadataImage>,

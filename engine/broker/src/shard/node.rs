@@ -127,7 +127,8 @@ impl Node {
         self.config.member.as_ref().is_some_and(|member| clock::now() >= heard_at + member.session)
     }
 
-    /// The time up to which the shards have applied all metadata, in milliseconds since the Unix epoch.
+    /// The time up to which the shards have applied all metadata, in milliseconds since the Unix
+    /// epoch.
     pub(crate) fn metadata_as_of_ms(&self) -> Option<i64> {
         if !self.is_in_cluster() {
             return Some(clock::unix_ms());

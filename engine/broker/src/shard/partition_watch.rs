@@ -10,8 +10,8 @@ use std::sync::Arc;
 pub(crate) struct PartitionWatch(Option<(Arc<MetadataImage>, u64)>);
 
 impl PartitionWatch {
-    /// The partitions that have changed in the metadata or on the shard since the last call. Returns
-    /// `None` if any may have.
+    /// The partitions that have changed in the metadata or on the shard since the last call.
+    /// Returns `None` if any may have.
     pub(crate) fn advance(
         &mut self,
         shard: &Shard,

@@ -49,7 +49,8 @@ impl Placement {
 }
 
 /// The metadata and the owners as one request sees them. It travels with the request, so that all
-/// shards agree on which of them answers for each partition, even for one that is not on this broker.
+/// shards agree on which of them answers for each partition, even for one that is not on this
+/// broker.
 #[derive(Clone)]
 pub(crate) struct RoutedImage {
     image: Arc<MetadataImage>,

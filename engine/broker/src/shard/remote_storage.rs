@@ -1,4 +1,5 @@
-//! The state of tiered storage that belongs to a broker and to each shard, apart from its partitions.
+//! The state of tiered storage that belongs to a broker and to each shard, apart from its
+//! partitions.
 // Only maintenance tasks take the lock, briefly and never across an await.
 #![allow(clippy::disallowed_types)]
 
@@ -52,8 +53,8 @@ pub(crate) struct RemoteNode {
     disputed: Mutex<BTreeSet<TopicPartition>>,
     /// The stored cut when it was last read, or `i64::MIN`.
     pub(crate) cut_ms: AtomicI64,
-    /// Since when this broker has failed to upload a snapshot, in milliseconds since the Unix epoch, or
-    /// zero. The first is for the metadata, and the second for the offsets.
+    /// Since when this broker has failed to upload a snapshot, in milliseconds since the Unix
+    /// epoch, or zero. The first is for the metadata, and the second for the offsets.
     pub(crate) snapshots_fail_since_ms: [AtomicI64; 2],
     pub(crate) cache_memory: Arc<CacheMemory>,
     pub(crate) copy_throttle: Throttle,
@@ -78,7 +79,8 @@ pub(crate) struct Remote {
     opening: Rc<Turns<()>>,
     pub(crate) cache: Rc<ChunkCache>,
     pub(crate) trims_cache: Cell<bool>,
-    /// The offsets that fetches wait for. After a failure, the value is the time of the next attempt.
+    /// The offsets that fetches wait for. After a failure, the value is the time of the next
+    /// attempt.
     pub(crate) requested: RefCell<BTreeMap<(TopicPartition, Offset), Option<Nanos>>>,
     /// Readers of one head (no name) or one footer wait for the first one's download.
     pub(crate) reading: Rc<Turns<(TopicPartition, Option<ObjectName>)>>,

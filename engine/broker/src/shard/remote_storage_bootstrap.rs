@@ -14,7 +14,8 @@ impl Shard {
             && self.image().by_id.get(&id.topic_id).is_some_and(|topic| topic.tiering.is_enabled)
     }
 
-    /// Whether this broker does the work that one broker does for all: it is the lowest unfenced one.
+    /// Whether this broker does the work that one broker does for all: it is the lowest unfenced
+    /// one.
     pub(crate) fn is_first_broker(&self) -> bool {
         let image = self.image();
         let first = image.brokers.iter().find(|(_, broker)| !broker.is_fenced).map(|(id, _)| *id);
@@ -37,8 +38,8 @@ impl Shard {
         hosted.log_start() < hosted.log.log_start() && !self.is_tiered(hosted.id)
     }
 
-    /// Whether a follower must not fetch yet. An empty one looks at the bucket before it fetches the
-    /// whole history, and one that lacks local records may have to start again.
+    /// Whether a follower must not fetch yet. An empty one looks at the bucket before it fetches
+    /// the whole history, and one that lacks local records may have to start again.
     pub(crate) fn awaits_bootstrap(&self, hosted: &HostedPartition, epoch: LeaderEpoch) -> bool {
         hosted.tier.has_store
             && hosted.tier.compared_in.get() != Some(epoch)

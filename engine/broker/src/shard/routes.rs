@@ -1,9 +1,9 @@
-//! A shard's copy of the placement, and the gate that lets a partition change its owner while no request
-//! depends on that.
+//! A shard's copy of the placement, and the gate that lets a partition change its owner while no
+//! request depends on that.
 //!
 //! Work that goes to a partition's owner holds a [`Route`] until the owner has responded. To hand
-//! partitions over, shard 0 pauses them on every shard, and waits until no route names them. Requests
-//! are parsed for that only while a handover runs.
+//! partitions over, shard 0 pauses them on every shard, and waits until no route names them.
+//! Requests are parsed for that only while a handover runs.
 
 use crate::network::request::Request;
 use crate::shard::placement::Placement;
@@ -81,12 +81,16 @@ impl Paused {
             Scope::All => self.partitions.keys().copied().for_each(one),
             Scope::Produce(body, version) => {
                 if let Ok(request) = ProduceRequest::read(Reader::new(body), *version) {
-                    request.partitions().for_each(|asked| named(asked.topic, asked.partition));
+                    request
+                        .partitions()
+                        .for_each(|requested| named(requested.topic, requested.partition));
                 }
             }
             Scope::Fetch(body, version) => {
                 if let Ok(request) = FetchRequest::read(Reader::new(body), *version) {
-                    request.partitions().for_each(|asked| named(asked.topic, asked.partition));
+                    request
+                        .partitions()
+                        .for_each(|requested| named(requested.topic, requested.partition));
                 }
             }
             Scope::FetchResponse(body, version) => {
@@ -209,7 +213,8 @@ impl Routes {
         }
     }
 
-    /// Waits until no route of this kind names a partition that is paused for it, or until the deadline.
+    /// Waits until no route of this kind names a partition that is paused for it, or until the
+    /// deadline.
     pub(crate) async fn drain(&self, traffic: Traffic, deadline: Nanos) -> Drained {
         let mut awaited = Vec::new();
         for (slot, route) in self.slots.borrow().iter().enumerate() {
@@ -232,7 +237,8 @@ impl Routes {
         Drained { busy: awaited.into_iter().map(|(.., id)| id).collect(), older: older.count() }
     }
 
-    /// Takes a new placement, in which only the `moved` partitions of this broker have other owners.
+    /// Takes a new placement, in which only the `moved` partitions of this broker have other
+    /// owners.
     pub(crate) fn replace(&self, placement: Arc<Placement>, moved: &[TopicPartition]) {
         let paused = self.paused.borrow();
         for InProgress { scope, .. } in self.slots.borrow().iter().flatten() {

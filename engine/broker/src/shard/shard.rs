@@ -321,8 +321,8 @@ impl Shard {
         self.hosted.borrow().values().cloned().collect()
     }
 
-    /// The ids of all partitions of this shard. Unlike the partitions, they can be held across a yield
-    /// without preventing a handover.
+    /// The ids of all partitions of this shard. Unlike the partitions, they can be held across a
+    /// yield without preventing a handover.
     pub(crate) fn hosted_ids(&self) -> Vec<TopicPartition> {
         self.hosted.borrow().keys().copied().collect()
     }

@@ -160,7 +160,7 @@ mod tests {
         let sessions = ShareSessions::new(Slots::new(2));
         let member = |id: &str| Member { group: "g".to_owned(), id: id.to_owned() };
         let peer = |port| Some(SocketAddr::from(([127, 0, 0, 1], port)));
-        let ask = |id: &str, epoch, added: &[i32], forgotten: &[i32]| {
+        let send = |id: &str, epoch, added: &[i32], forgotten: &[i32]| {
             let all = |indexes: &[i32]| indexes.iter().copied().map(partition).collect::<Vec<_>>();
             let (added, forgotten) = (all(added), all(forgotten));
             let change = Change { epoch, peer: peer(1), added: &added, forgotten: &forgotten };
@@ -168,18 +168,18 @@ mod tests {
             found.sort_unstable();
             Ok::<_, ErrorCode>(found.iter().map(|one| one.partition.0).collect::<Vec<_>>())
         };
-        assert_eq!(ask("a", 1, &[0], &[]), Err(ErrorCode::ShareSessionNotFound));
-        assert_eq!(ask("a", 0, &[0, 1], &[]), Ok(vec![0, 1]));
-        assert_eq!(ask("a", 1, &[2, 1, 0], &[0]), Ok(vec![1, 2]));
+        assert_eq!(send("a", 1, &[0], &[]), Err(ErrorCode::ShareSessionNotFound));
+        assert_eq!(send("a", 0, &[0, 1], &[]), Ok(vec![0, 1]));
+        assert_eq!(send("a", 1, &[2, 1, 0], &[0]), Ok(vec![1, 2]));
         // The member repeats a request whose response was lost, and must open a new session.
-        assert_eq!(ask("a", 1, &[], &[]), Err(ErrorCode::InvalidShareSessionEpoch));
-        assert_eq!(ask("a", 0, &[3], &[]), Ok(vec![3]));
-        assert_eq!(ask("b", 0, &[3], &[]), Ok(vec![3]));
-        assert_eq!(ask("c", 0, &[3], &[]), Err(ErrorCode::ShareSessionLimitReached));
-        assert_eq!(ask("b", -1, &[], &[]), Ok(vec![3]));
-        assert_eq!(ask("b", -1, &[], &[]), Err(ErrorCode::ShareSessionNotFound));
+        assert_eq!(send("a", 1, &[], &[]), Err(ErrorCode::InvalidShareSessionEpoch));
+        assert_eq!(send("a", 0, &[3], &[]), Ok(vec![3]));
+        assert_eq!(send("b", 0, &[3], &[]), Ok(vec![3]));
+        assert_eq!(send("c", 0, &[3], &[]), Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(send("b", -1, &[], &[]), Ok(vec![3]));
+        assert_eq!(send("b", -1, &[], &[]), Err(ErrorCode::ShareSessionNotFound));
         assert!(sessions.on_closed(peer(2).unwrap()).is_empty());
         assert_eq!(sessions.on_closed(peer(1).unwrap()), vec![(member("a"), vec![partition(3)])]);
-        assert_eq!(ask("a", 1, &[], &[]), Err(ErrorCode::ShareSessionNotFound));
+        assert_eq!(send("a", 1, &[], &[]), Err(ErrorCode::ShareSessionNotFound));
     }
 }

@@ -186,8 +186,8 @@ impl SharedPartitions {
         self.all.borrow().get(&id).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// Takes the state of all groups on a partition, and the fetches that wait for it. Returns `None`,
-    /// and changes nothing, while any state is being loaded or is not persisted.
+    /// Takes the state of all groups on a partition, and the fetches that wait for it. Returns
+    /// `None`, and changes nothing, while any state is being loaded or is not persisted.
     pub(crate) fn hand_over(&self, id: TopicPartition) -> Option<(Vec<ShareHandover>, Vec<Token>)> {
         let all = self.of_partition(id);
         if all.iter().any(|one| {

@@ -1,7 +1,7 @@
 //! What a broker knows of the identity of its cluster's object store.
 //!
-//! A file in each log directory records the id. Until the broker has one, and wherever the store shows
-//! another, it writes, evicts and deletes nothing.
+//! A file in each log directory records the id. Until the broker has one, and wherever the store
+//! shows another, it writes, evicts and deletes nothing.
 // Only maintenance tasks take the lock, briefly and never across an await.
 #![allow(clippy::disallowed_types)]
 

@@ -122,21 +122,25 @@ struct Work<'a> {
 
 /// Acknowledges, releases and acquires records in the partitions that this shard owns. Returns once
 /// the acknowledgements are persisted.
-pub(crate) async fn serve(owner: Rc<Shard>, mut ask: MemberRequest) -> Vec<SharePartitionResult> {
-    let member = MemberId::from(ask.member.as_str());
-    let rules = rules_of(&owner, &ask.group);
+pub(crate) async fn serve(
+    owner: Rc<Shard>,
+    mut request: MemberRequest,
+) -> Vec<SharePartitionResult> {
+    let member = MemberId::from(request.member.as_str());
+    let rules = rules_of(&owner, &request.group);
     let (mut all, mut pending_writes) = (Vec::new(), Vec::new());
-    let compares_until = ask.revalidates.then(|| clock::now() + REVALIDATION_TIMEOUT);
-    for (id, acknowledged) in std::mem::take(&mut ask.partitions) {
-        let is_known = || owner.share_partitions.find(id, &ask.group).is_some();
+    let compares_until = request.revalidates.then(|| clock::now() + REVALIDATION_TIMEOUT);
+    for (id, acknowledged) in std::mem::take(&mut request.partitions) {
+        let is_known = || owner.share_partitions.find(id, &request.group).is_some();
         let mut given = SharePartitionResult::nothing(id, ErrorCode::None);
-        if ask.take.is_none() && acknowledged.is_empty() && !is_known() {
+        if request.take.is_none() && acknowledged.is_empty() && !is_known() {
             continue;
         }
         if compares_until.is_some_and(|at| clock::now() < at) {
-            timer::before(compares_until, Box::pin(forget_if_reset(&owner, id, &ask.group))).await;
+            timer::before(compares_until, Box::pin(forget_if_reset(&owner, id, &request.group)))
+                .await;
         }
-        let work = match Work::open(&owner, id, &ask.group, rules).await {
+        let work = match Work::open(&owner, id, &request.group, rules).await {
             Ok(work) => work,
             Err(error) => {
                 // The Java consumer cannot recover from a coordinator error here, so it gets an
@@ -153,11 +157,11 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: MemberRequest) -> Vec<Share
             pending_writes
                 .extend(change.map(|change| (all.len(), Rc::clone(&work.shared), change)));
         }
-        if ask.ends {
+        if request.ends {
             work.release(&member);
         }
         if let Some(take) =
-            ask.take.as_mut().filter(|_| ask.acknowledge_only.binary_search(&id).is_err())
+            request.take.as_mut().filter(|_| request.acknowledge_only.binary_search(&id).is_err())
         {
             match work.acquire(&member, take).await {
                 Ok(taken) => (given.records, given.acquired) = taken,
@@ -469,8 +473,8 @@ async fn check_subscription(
         }
         Some(broker) => {
             let request = ShareGroupDescribeRequest { group_ids: vec![name], ..Default::default() };
-            let answer = peers::send::<_, ShareGroupDescribeResponse>(owner, broker, &request, 1);
-            answer.await.ok().and_then(|mut answer| answer.groups.pop())
+            let response = peers::send::<_, ShareGroupDescribeResponse>(owner, broker, &request, 1);
+            response.await.ok().and_then(|mut response| response.groups.pop())
         }
     };
     let (described, image) = (described.ok_or(ErrorCode::CoordinatorNotAvailable)?, owner.image());
@@ -517,7 +521,7 @@ fn kept_of(state: &ShareState) -> PersistentState {
 /// Releases the records that the members on a closed connection have acquired.
 pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
     for (member, partitions) in shard.share_sessions.on_closed(peer) {
-        let ask = MemberRequest {
+        let request = MemberRequest {
             group: member.group,
             member: member.id,
             partitions: partitions.into_iter().map(|id| (id, Vec::new())).collect(),
@@ -527,7 +531,7 @@ pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
             ends: true,
         };
         let shard = Rc::clone(shard);
-        spawn(async move { drop(serve_on_owners(&shard, ask).await) });
+        spawn(async move { drop(serve_on_owners(&shard, request).await) });
     }
 }
 
@@ -535,19 +539,19 @@ pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
 /// previous ones have left.
 pub(crate) async fn serve_on_owners(
     shard: &Rc<Shard>,
-    mut ask: MemberRequest,
+    mut request: MemberRequest,
 ) -> Vec<SharePartitionResult> {
-    let scope = Scope::Partitions(ask.partitions.iter().map(|(id, _)| *id).collect());
+    let scope = Scope::Partitions(request.partitions.iter().map(|(id, _)| *id).collect());
     let _route = shard.routes.enter(Traffic::Call, scope).await;
     let mut given = Vec::new();
-    let mut rest = std::mem::take(&mut ask.partitions);
+    let mut rest = std::mem::take(&mut request.partitions);
     while let Some((first, _)) = rest.first() {
         let owner = shard.owner_of(*first);
         let (own, others) = rest.into_iter().partition(|(id, _)| shard.owner_of(*id) == owner);
         rest = others;
-        let theirs = MemberRequest { partitions: own, ..ask.clone() };
+        let theirs = MemberRequest { partitions: own, ..request.clone() };
         let found = shard.call(owner, move |owner| serve(owner, theirs)).await;
-        if let Some(take) = &mut ask.take {
+        if let Some(take) = &mut request.take {
             found.iter().for_each(|one| take.subtract(one));
         }
         given.extend(found);

@@ -74,8 +74,8 @@ impl GroupCoordinator {
         if request.generation_id != group.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let differs = |asked: &Option<String>, ours: &Option<String>| {
-            asked.is_some() && ours.is_some() && asked != ours
+        let differs = |requested: &Option<String>, ours: &Option<String>| {
+            requested.is_some() && ours.is_some() && requested != ours
         };
         if differs(&request.protocol_type, &group.protocol_type)
             || differs(&request.protocol_name, &group.protocol)

@@ -247,8 +247,8 @@ impl GroupCoordinator {
         let classic =
             member.metadata.classic.as_ref().expect("the member uses the classic protocol");
         let first = classic.protocols.first().map(|(name, _)| name.as_str());
-        let differs = |asked: &Option<String>, ours: Option<&str>| {
-            asked.as_deref().is_some_and(|asked| Some(asked) != ours)
+        let differs = |requested: &Option<String>, ours: Option<&str>| {
+            requested.as_deref().is_some_and(|requested| Some(requested) != ours)
         };
         if differs(&request.protocol_type, Some(CONSUMER)) || differs(&request.protocol_name, first)
         {

@@ -323,8 +323,8 @@ impl ConsumerGroup {
     pub(crate) fn assignor(&self, default: Assignor) -> Assignor {
         let mut votes = [0; Assignor::ALL.len()];
         for member in self.members.values() {
-            let asked = member.metadata.assignor.as_deref().and_then(Assignor::named);
-            let place = Assignor::ALL.iter().position(|one| Some(*one) == asked);
+            let requested = member.metadata.assignor.as_deref().and_then(Assignor::named);
+            let place = Assignor::ALL.iter().position(|one| Some(*one) == requested);
             place.into_iter().for_each(|place| votes[place] += 1);
         }
         let most = votes.iter().copied().max().filter(|most| *most > 0);

@@ -81,15 +81,15 @@ fn check(
 /// the field: librdkafka 2.12 omits it when subscriptions change quickly, and would treat an error
 /// as fatal.
 fn owned_in(request: &ConsumerGroupHeartbeatRequest) -> Option<Partitions> {
-    let said = request.topic_partitions.as_deref().map(read);
-    said.or_else(|| (request.member_epoch == JOIN_EPOCH).then(Partitions::new))
+    let reported = request.topic_partitions.as_deref().map(read);
+    reported.or_else(|| (request.member_epoch == JOIN_EPOCH).then(Partitions::new))
 }
 
 impl MemberMetadata {
     /// The metadata updated from the request, or `None` if nothing changed.
     fn changed_by(&self, request: &ConsumerGroupHeartbeatRequest, client: &Client) -> Option<Self> {
-        fn is_new<T: PartialEq>(asked: &Option<T>, known: &Option<T>) -> bool {
-            asked.is_some() && asked != known
+        fn is_new<T: PartialEq>(requested: &Option<T>, known: &Option<T>) -> bool {
+            requested.is_some() && requested != known
         }
         let topics = request.subscribed_topic_names.as_ref();
         let topics_differ = topics.is_some_and(|names| {
@@ -321,8 +321,8 @@ impl GroupCoordinator {
             match group.filter(|_| is_known) {
                 None => self.schedule_check(&request.group_id),
                 Some(group) => {
-                    let told = response.as_ref().ok().and_then(|told| told.member_id.as_ref());
-                    let member = group.members.get(told.unwrap_or(&request.member_id));
+                    let reported = response.as_ref().ok().and_then(|told| told.member_id.as_ref());
+                    let member = group.members.get(reported.unwrap_or(&request.member_id));
                     if let Some(at) = member.map(Member::deadline) {
                         self.schedule_check_by(&request.group_id, at);
                     }

@@ -45,9 +45,9 @@ pub(crate) fn read(topics: &[TopicIdPartitions]) -> Partitions {
 
 /// Converts a member's partitions to the list in a response.
 pub(crate) fn to_wire(held: &Held) -> Vec<TopicIdPartitions> {
-    let told = |(topic_id, held): (&TopicId, &BTreeMap<i32, i32>)| TopicIdPartitions {
+    let reported = |(topic_id, held): (&TopicId, &BTreeMap<i32, i32>)| TopicIdPartitions {
         topic_id: *topic_id,
         partitions: held.keys().copied().collect(),
     };
-    held.iter().map(told).collect()
+    held.iter().map(reported).collect()
 }

@@ -209,8 +209,8 @@ impl<'a> Counting<'a> {
     /// Chooses the partition count of each repartition topic. Unless the topology specifies it, it
     /// is the largest count among the topics that its writers read.
     fn count_repartitioned(&mut self) -> Result<(), Problem> {
-        let said = self.repartitioned().filter(|topic| topic.partitions > 0);
-        self.decided.extend(said.map(|topic| (topic.name.as_str(), topic.partitions)));
+        let describe = self.repartitioned().filter(|topic| topic.partitions > 0);
+        self.decided.extend(describe.map(|topic| (topic.name.as_str(), topic.partitions)));
         let open = self.repartitioned().map(|topic| topic.name.as_str());
         let open = open.filter(|topic| !self.decided.contains_key(topic));
         match flow::count(self.topology, open, &|topic| self.count(topic)) {
@@ -317,19 +317,19 @@ mod tests {
         let given = [("in", 3), ("more", 5)];
         // The count comes from the largest source, from the co-partitioned topic, or from the
         // topology.
-        for (reads, said, there, expected) in [
+        for (reads, reported, there, expected) in [
             (&[][..], 0, &[][..], 5),
             (&["x"][..], 0, &[("x", 2)][..], 2),
             (&[][..], 4, &[][..], 4),
             (&["x"][..], 2, &[("x", 2)][..], 2),
         ] {
-            let topology = two(reads, said);
+            let topology = two(reads, reported);
             let found = planned(&topology, &[&given[..], there].concat());
             assert_eq!(to_create(&found), [("a-log", 5), ("r", expected)]);
             assert!(found.jobs.is_empty());
             assert_eq!(found.problem.as_ref().unwrap().0, Status::MissingInternalTopics as i8);
-            let made = [&given[..], there, &[("a-log", 5), ("r", expected)]].concat();
-            let ready = planned(&topology, &made);
+            let created = [&given[..], there, &[("a-log", 5), ("r", expected)]].concat();
+            let ready = planned(&topology, &created);
             assert_eq!(ready.problem, None);
             let job = |tasks, is_stateful| SubtopologyTasks { tasks, is_stateful };
             assert_eq!(ready.jobs["a"], job(5, true));
@@ -349,8 +349,8 @@ mod tests {
         assert_eq!((code, why.as_str()), (1, "Source topics more, x are missing."));
         let (code, why) = wrong(&two(&["x"], 3), given);
         assert_eq!((code, why.as_str()), (2, "Topics not co-partitioned: x: 2, r: 3"));
-        let made = [&given[..], &[("r", 2), ("a-log", 4)]].concat();
-        let (code, why) = wrong(&two(&["x"], 0), &made);
+        let created = [&given[..], &[("r", 2), ("a-log", 4)]].concat();
+        let (code, why) = wrong(&two(&["x"], 0), &created);
         assert_eq!((code, why.as_str()), (2, "topic a-log has 4 partitions; 5 expected"));
         // No subtopology writes `r`, so its partition count cannot be derived.
         let mut topology = two(&[], 0);

@@ -55,9 +55,9 @@ impl Harness {
     fn take(&mut self) {
         let effects = self.coordinator.take_effects();
         self.log.extend(effects.records);
-        for (ticket, answer) in effects.responses {
+        for (ticket, response) in effects.responses {
             assert!(
-                self.responses.insert(ticket.0, answer).is_none(),
+                self.responses.insert(ticket.0, response).is_none(),
                 "each request gets one response"
             );
         }

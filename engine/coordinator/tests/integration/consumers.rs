@@ -94,7 +94,7 @@ impl Harness {
         let effects = self.coordinator.take_effects();
         self.log.extend(effects.records);
         self.responses
-            .extend(effects.responses.into_iter().map(|(ticket, answer)| (ticket.0, answer)));
+            .extend(effects.responses.into_iter().map(|(ticket, response)| (ticket.0, response)));
     }
 
     /// Replaces the coordinator with one that loads the log.
@@ -128,8 +128,8 @@ impl Harness {
     }
 
     fn join(&mut self, id: &str, instance: Option<&str>) -> Member {
-        let asked = join_request(id, instance);
-        let response = self.send(&asked);
+        let request = join_request(id, instance);
+        let response = self.send(&request);
         assert_eq!(response.error_code, 0, "{response:?}");
         let mut member = Member {
             id: id.to_owned(),
@@ -410,9 +410,9 @@ fn member_that_rejoins_with_its_id_gets_its_partitions_back() {
     assert_eq!((again.epoch, &again.assigned), (first.epoch, &first.owned));
     let silent =
         ConsumerGroupHeartbeatRequest { topic_partitions: None, ..join_request("a", None) };
-    let told = harness.send(&silent);
+    let response = harness.send(&silent);
     assert_eq!(
-        (told.error_code, told.assignment.is_some()),
+        (response.error_code, response.assignment.is_some()),
         (0, true),
         "a joining member owns nothing"
     );
@@ -808,10 +808,15 @@ fn pattern_assigns_each_member_only_authorized_topics() {
         let mut has = [0; 2];
         for at in [0, 1].repeat(6) {
             let sees = |name: &str| name != "secret" || may[at];
-            let (now, topics, asked) =
+            let (now, topics, request) =
                 (harness.now(), AuthorizedTopics(&harness.topics, &sees), &mut members[at]);
-            let response =
-                harness.coordinator.consumer_heartbeat(now, 1, asked, &Client::default(), &topics);
+            let response = harness.coordinator.consumer_heartbeat(
+                now,
+                1,
+                request,
+                &Client::default(),
+                &topics,
+            );
             let owned = response.assignment.unwrap().topic_partitions;
             has[at] = owned
                 .iter()
@@ -819,7 +824,7 @@ fn pattern_assigns_each_member_only_authorized_topics() {
                 .map(|one| one.partitions.len())
                 .sum();
             assert!(may[at] || has[at] == 0);
-            (asked.member_epoch, asked.topic_partitions) = (response.member_epoch, Some(owned));
+            (request.member_epoch, request.topic_partitions) = (response.member_epoch, Some(owned));
             harness.take();
         }
         (members[0].member_epoch, has)

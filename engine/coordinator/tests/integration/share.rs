@@ -201,8 +201,10 @@ fn group_rejects_requests_of_another_group_type() {
     };
     let client = Client::default();
     harness.coordinator.join(harness.now(), 9, &join, &client, &harness.topics, Ticket(1));
-    let said = format!("{:?}", harness.coordinator.take_effects().responses);
-    assert!(said.contains(&format!("error_code: {}", ErrorCode::InconsistentGroupProtocol.code())));
+    let message = format!("{:?}", harness.coordinator.take_effects().responses);
+    assert!(
+        message.contains(&format!("error_code: {}", ErrorCode::InconsistentGroupProtocol.code()))
+    );
     let beat = ConsumerGroupHeartbeatRequest {
         group_id: "g".to_owned(),
         member_id: "m".to_owned(),

@@ -109,7 +109,7 @@ impl Harness {
     /// Sends a heartbeat request as given, and creates the internal topics that it needs.
     fn send(&mut self, request: &StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
         let (now, client) = (self.now(), Client::default());
-        let (answer, missing) =
+        let (response, missing) =
             self.coordinator.streams_heartbeat(now, request, &client, &self.topics);
         self.take();
         let is_new = !missing.is_empty();
@@ -121,7 +121,7 @@ impl Harness {
             self.coordinator.on_topics(&self.topics);
             self.take();
         }
-        answer
+        response
     }
 
     /// The member's next request. It always reports the owned tasks, and includes all other fields
@@ -562,10 +562,10 @@ fn endpoints_are_sent_only_for_a_stale_endpoint_epoch() {
     a.epoch = harness.send(&joins).member_epoch;
     harness.heartbeat(&mut a, true);
     let response = harness.heartbeat(&mut a, true);
-    let told = response.partitions_by_user_endpoint.unwrap();
-    assert_eq!((told.len(), told[0].user_endpoint.port), (1, 7));
+    let reported = response.partitions_by_user_endpoint.unwrap();
+    assert_eq!((reported.len(), reported[0].user_endpoint.port), (1, 7));
     let topics: Vec<_> =
-        told[0].active_partitions.iter().map(|t| (&*t.topic, t.partitions.len())).collect();
+        reported[0].active_partitions.iter().map(|t| (&*t.topic, t.partitions.len())).collect();
     assert_eq!(topics, [("words", 4), ("by-word", 4)]);
     let epoch = response.endpoint_information_epoch;
     let knows =

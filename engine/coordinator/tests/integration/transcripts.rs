@@ -204,9 +204,9 @@ impl Groups {
                 while let Some(at) = self.coordinator.next_deadline().filter(|at| *at <= until) {
                     self.ms = self.ms.max(at);
                     self.coordinator.on_time(self.now(), &topics());
-                    let told = self.format_effects();
-                    if !told.is_empty() {
-                        let _ = write!(out, "at {} ms:\n{told}", self.ms);
+                    let message = self.format_effects();
+                    if !message.is_empty() {
+                        let _ = write!(out, "at {} ms:\n{message}", self.ms);
                     }
                 }
                 self.ms = until;
@@ -232,9 +232,9 @@ impl Groups {
         for record in effects.records {
             let _ = writeln!(out, "record: {}", self.format_record(&record));
         }
-        for (ticket, answer) in effects.responses {
+        for (ticket, response) in effects.responses {
             let who = self.requests[&ticket].clone();
-            let text = match answer {
+            let text = match response {
                 DelayedResponse::Join(join) if join.error_code == 0 => {
                     let (member, leader) =
                         (self.name_of(&join.member_id), self.name_of(&join.leader));

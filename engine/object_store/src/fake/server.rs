@@ -102,7 +102,8 @@ impl FakeStore {
     }
 }
 
-/// Returns the head and the body of a response. As in S3, documents are chunked and objects are not.
+/// Returns the head and the body of a response. As in S3, documents are chunked and objects are
+/// not.
 fn encode(reply: &Reply) -> (SharedBytes, SharedBytes) {
     let mut head = format!("HTTP/1.1 {} Fake\r\n", reply.status);
     for (name, value) in &reply.headers {

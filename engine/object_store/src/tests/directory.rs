@@ -59,7 +59,8 @@ fn abandoned_temporary_files_are_removed_and_never_listed() {
     });
 }
 
-/// Each thread has its own `Store`, so only the file locks exclude the others, as between processes.
+/// Each thread has its own `Store`, so only the file locks exclude the others, as between
+/// processes.
 #[test]
 fn concurrent_swaps_lose_no_increment() {
     let (_directory, url) = temporary();

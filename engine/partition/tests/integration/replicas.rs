@@ -41,18 +41,18 @@ impl FollowerFixture {
         (self.at.end, self.at.latest_epoch) = (end, self.epochs.last().map(|(epoch, _)| *epoch));
     }
 
-    fn mend(&mut self, mend: Correction, command: &Command) -> String {
+    fn mend(&mut self, correction: Correction, command: &Command) -> String {
         let fails = command.has_word("fails");
-        self.follower.on_corrected(ID, mend, fails, self.now_ms);
-        match mend {
+        self.follower.on_corrected(ID, correction, fails, self.now_ms);
+        match correction {
             Correction::Cut(to) if !fails => self.end_at(to),
-            Correction::BeginAnew => {
+            Correction::Recreate => {
                 self.at.start = Offset::ZERO;
                 self.end_at(Offset::ZERO);
             }
             Correction::Cut(_) | Correction::Keep(_) | Correction::Rest => {}
         }
-        format!("{mend:?}")
+        format!("{correction:?}")
     }
 
     fn take(&mut self, command: &Command) -> String {
@@ -75,7 +75,7 @@ impl FollowerFixture {
         self.follower.on_records(ID);
         let take = self.follower.on_batch(self.at, batch, committed);
         match take {
-            BatchAction::After(mend) => return self.mend(mend, command),
+            BatchAction::After(correction) => return self.mend(correction, command),
             BatchAction::Append | BatchAction::Fill(_) => {
                 self.epochs.push((epoch, self.at.end));
                 self.end_at(batch.last_offset().plus(1));
@@ -89,7 +89,7 @@ impl FollowerFixture {
     fn out_of_range(&mut self, command: &Command) -> String {
         let [start, end] = ["start", "end"].map(|name| Some(Offset(command.number(name, 0))));
         match self.follower.on_source_start(self.at, start) {
-            Some(SkipAhead::BeginAnew) => self.mend(Correction::BeginAnew, command),
+            Some(SkipAhead::Recreate) => self.mend(Correction::Recreate, command),
             Some(jump) => {
                 self.follower.skip_to(ID, start.unwrap());
                 format!("{jump:?}")
@@ -100,10 +100,11 @@ impl FollowerFixture {
 
     fn run(&mut self, command: &Command) -> String {
         let (at, epochs) = (self.at, self.epochs.clone());
-        let end_of = |asked| epochs.iter().find(|one| one.0 > asked).map_or(at.end, |one| one.1);
+        let end_of =
+            |requested| epochs.iter().find(|one| one.0 > requested).map_or(at.end, |one| one.1);
         let (epoch, end) =
             (LeaderEpoch(command.number("epoch", -1)), Offset(command.number("end", 0)));
-        let said = match command.verb.as_str() {
+        let message = match command.verb.as_str() {
             "log" => {
                 let first = |word: &String| {
                     let (epoch, first) = word.split_once('@').expect("epoch@offset");
@@ -138,11 +139,11 @@ impl FollowerFixture {
             }
             "compare" => {
                 self.at.leader_epoch = Some(LeaderEpoch(command.number("leader", 0)));
-                let asked = self.follower.epoch_to_validate(self.at);
-                asked.map_or("needless".to_owned(), |epoch| format!("epoch {}", epoch.0))
+                let requested = self.follower.epoch_to_validate(self.at);
+                requested.map_or("needless".to_owned(), |epoch| format!("epoch {}", epoch.0))
             }
             "epoch-ends" => match self.follower.on_epoch_end(at, (Some(epoch), end), end_of) {
-                Some(mend) => self.mend(mend, command),
+                Some(correction) => self.mend(correction, command),
                 None => "agreed".to_owned(),
             },
             "diverging" => self.mend(self.follower.on_diverging(at, (epoch, end), end_of), command),
@@ -150,7 +151,7 @@ impl FollowerFixture {
             "out-of-range" => self.out_of_range(command),
             other => panic!("there is no command {other}"),
         };
-        format!("{said}; log {}..{}", self.at.start, self.at.end)
+        format!("{message}; log {}..{}", self.at.start, self.at.end)
     }
 }
 

@@ -14,7 +14,7 @@ fn directory(of: &str) -> std::path::PathBuf {
 
 fn lead(leader: &mut Leader, command: &Command) -> String {
     let offset = |name| Offset(command.number(name, 0));
-    let said = match command.verb.as_str() {
+    let message = match command.verb.as_str() {
         "append" => {
             let level = if command.has_word("durable") { Level::Durable } else { Level::Written };
             leader.on_appended(command.number("records", 1), level);
@@ -42,7 +42,7 @@ fn lead(leader: &mut Leader, command: &Command) -> String {
         other => panic!("there is no command {other}"),
     };
     let (start, high, end) = (leader.log_start(), leader.high_watermark(), leader.log_end());
-    format!("{said}log {start}..{end}, HighWatermark {high}")
+    format!("{message}log {start}..{end}, HighWatermark {high}")
 }
 
 #[test]

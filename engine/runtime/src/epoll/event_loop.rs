@@ -142,7 +142,8 @@ impl Epoll {
             let slot = slots.get(index);
             match FileCall::of(slot) {
                 // SAFETY: a slot in flight is neither changed nor released before its result is
-                // collected, and it holds its descriptor. `drain` leaks the slots that never finish.
+                // collected, and it holds its descriptor. `drain` leaks the slots that never
+                // finish.
                 Some(call) => unsafe { self.workers.submit(index, device_of(slot), call) },
                 None => {
                     let result = self.sockets.advance(&self.poller, index, slot);

@@ -82,8 +82,8 @@ fn start_client(world: &mut World, client: MachineNumber, bytes: usize) -> Seen 
     let seen: Seen = Rc::default();
     let recorder = Rc::clone(&seen);
     world.start(client, move || async move {
-        let answer = echo_request(bytes).await;
-        recorder.borrow_mut().push(answer);
+        let result = echo_request(bytes).await;
+        recorder.borrow_mut().push(result);
     });
     seen
 }
@@ -140,8 +140,8 @@ fn connection_is_refused_times_out_or_survives_temporary_partition() {
 fn process_kill_closes_connection_but_power_cut_leaves_it_half_open() {
     for seed in 0..20 {
         let (mut world, server, client) = two_machines(seed);
-        let answers = Rc::new(Cell::new(0));
-        let recorder = Rc::clone(&answers);
+        let responses = Rc::new(Cell::new(0));
+        let recorder = Rc::clone(&responses);
         let silent = || async move {
             let listener = Listener::bind(SocketAddr::new(ip(1), PORT), false).unwrap();
             let socket = listener.accept().await.unwrap();
@@ -156,16 +156,16 @@ fn process_kill_closes_connection_but_power_cut_leaves_it_half_open() {
             recorder.set(if ended.is_ok() { 1 } else { 2 });
         });
         world.run_for(Duration::from_secs(1));
-        assert_eq!(answers.get(), 0);
+        assert_eq!(responses.get(), 0);
         if seed % 2 == 0 {
             world.kill(server);
             world.run_for(Duration::from_secs(1));
-            assert_eq!(answers.get(), 1, "its kernel closed the connection");
+            assert_eq!(responses.get(), 1, "its kernel closed the connection");
         } else {
             world.cut_power(server);
             world.start(server, silent);
             world.run_for(Duration::from_secs(60));
-            assert_eq!(answers.get(), 0, "the connection stays half open");
+            assert_eq!(responses.get(), 0, "the connection stays half open");
         }
     }
 }
@@ -182,8 +182,8 @@ fn restarted_machine_resets_old_connection_when_data_arrives() {
         timer::sleep(Duration::from_secs(10)).await;
         assert!(!socket.has_hung_up());
         socket.send(&mut vec![SharedBytes::copy_of(b"hello")]).await.unwrap();
-        let answer = receive(&socket, 5).await;
-        recorder.borrow_mut().push(answer.map(|b| b.len()).map_err(|e| e.raw_os_error().unwrap()));
+        let result = receive(&socket, 5).await;
+        recorder.borrow_mut().push(result.map(|b| b.len()).map_err(|e| e.raw_os_error().unwrap()));
     });
     world.run_for(Duration::from_secs(5));
     world.cut_power(server);

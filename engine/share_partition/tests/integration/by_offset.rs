@@ -176,7 +176,7 @@ fn run(seed: u64) -> usize {
                     last: Offset(last),
                     types: types.clone(),
                 };
-                let said = tested.acknowledge(now, &limits, MEMBERS[member], &[records]);
+                let reported = tested.acknowledge(now, &limits, MEMBERS[member], &[records]);
                 let mine = |far: &OffsetState| matches!(far, OffsetState::Locked(_, by, _) if *by == member);
                 let known = first.max(model.start)..=last;
                 let expected = if last < first || first < 0 {
@@ -190,14 +190,14 @@ fn run(seed: u64) -> usize {
                 } else {
                     Err(AcknowledgeError::NotAcquired)
                 };
-                assert_eq!(said.map(|_| ()), expected, "{at}: {first} to {last}");
+                assert_eq!(reported.map(|_| ()), expected, "{at}: {first} to {last}");
                 if expected.is_ok() {
                     for offset in known {
-                        let said = *types.get((offset - first) as usize).unwrap_or(&types[0]);
+                        let reported = *types.get((offset - first) as usize).unwrap_or(&types[0]);
                         let OffsetState::Locked(deliveries, by, _) = model.states[&offset] else {
                             unreachable!()
                         };
-                        let far = match said {
+                        let far = match reported {
                             AcknowledgeType::Renew => {
                                 OffsetState::Locked(deliveries, by, now + limits.lock_ms)
                             }

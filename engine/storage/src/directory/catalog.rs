@@ -1,4 +1,5 @@
-//! The catalog: a broker's topics, group configuration, ACLs and users, stored twice in every log directory.
+//! The catalog: a broker's topics, group configuration, ACLs and users, stored twice in every log
+//! directory.
 
 use crate::StorageError;
 use crate::directory::catalog_change::{CatalogChange, Placed};
@@ -338,7 +339,8 @@ impl Catalog {
             .map(|(catalog, _)| catalog)
     }
 
-    /// Reads a copy with its appended changes. A torn change is left out, unless a whole one follows.
+    /// Reads a copy with its appended changes. A torn change is left out, unless a whole one
+    /// follows.
     fn decode_with_tail(bytes: &[u8]) -> Option<(Self, Tail)> {
         let mut rest = bytes;
         let mut catalog = Self::decode_base(&mut rest)?;
@@ -432,7 +434,8 @@ impl Catalog {
         assert_eq!(self.topics.len(), positions.len(), "each topic that remains is listed once");
     }
 
-    /// The change that leads to `next`, if it differs only in its topics and their local partitions.
+    /// The change that leads to `next`, if it differs only in its topics and their local
+    /// partitions.
     pub(super) fn change_to(&self, next: &Self) -> Option<CatalogChange> {
         assert_eq!(next.generation, self.generation + 1, "a change is one generation");
         assert!(next.deleted.is_sorted(), "the deleted topics can be searched");

@@ -1,5 +1,5 @@
-//! Appends a change to the catalog's files, so that the bytes written do not depend on the size of the
-//! catalog.
+//! Appends a change to the catalog's files, so that the bytes written do not depend on the size of
+//! the catalog.
 //!
 //! Invariant: every copy is durable and equal before an append, and only one is written at a time.
 //! A crash can therefore tear one copy, while the others are whole.

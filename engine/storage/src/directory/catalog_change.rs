@@ -76,7 +76,8 @@ impl CatalogChange {
         Some(out)
     }
 
-    /// Reads the change at the start of any bytes. Also returns its generation, and the bytes after it.
+    /// Reads the change at the start of any bytes. Also returns its generation, and the bytes after
+    /// it.
     pub(super) fn decode(bytes: &[u8]) -> Option<(Self, u64, &[u8])> {
         let mut behind = bytes.strip_prefix(MAGIC)?;
         let length = number(&mut behind)? as usize;

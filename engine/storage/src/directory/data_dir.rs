@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// The file that Apache Kafka keeps in each of its log directories.
 const KAFKA_MARKER: &str = "meta.properties";
-/// The subdirectory in which a restore builds a data directory. A start refuses a directory that has it and no superblock.
+/// The subdirectory in which a restore builds a data directory. A start refuses a directory that
+/// has it and no superblock.
 pub const RESTORE_STAGING: &str = "restore-incomplete";
 
 /// An open log directory. It stays locked until this value is dropped.
@@ -155,9 +156,11 @@ impl DataDir {
         // Sync at every start, because a crash may have come between creating these directory
         // entries and syncing them.
         let path = self.path.clone();
-        for made in [Some(&*path), path.parent().filter(|p| !p.as_os_str().is_empty())] {
-            let Some(made) = made else { continue };
-            fs::sync_dir(made).await.map_err(|error| StorageError::of(made, "sync", &error))?;
+        for created in [Some(&*path), path.parent().filter(|p| !p.as_os_str().is_empty())] {
+            let Some(created) = created else { continue };
+            fs::sync_dir(created)
+                .await
+                .map_err(|error| StorageError::of(created, "sync", &error))?;
         }
         Ok(())
     }
@@ -202,8 +205,8 @@ impl DataDir {
         Ok((lock, stored, has_bad_copy))
     }
 
-    /// Checks, without a lock or a write, that this node may use a directory. Returns its superblock, or `None` if
-    /// the directory is new.
+    /// Checks, without a lock or a write, that this node may use a directory. Returns its
+    /// superblock, or `None` if the directory is new.
     ///
     /// # Errors
     /// The reason for which a start would refuse the directory, with the remedy.
@@ -268,7 +271,8 @@ impl DataDir {
         Err(StorageError::Unusable(format!("{}: {why}", path.display())))
     }
 
-    /// Whether a combined node created the directory and stopped before it joined a cluster. Its id may then change.
+    /// Whether a combined node created the directory and stopped before it joined a cluster. Its id
+    /// may then change.
     fn never_joined(path: &Path) -> bool {
         assert!(!path.as_os_str().is_empty(), "a data directory has a path");
         let names = fs::list(path).unwrap_or_default();
@@ -467,8 +471,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Counts starts from `incarnation` on, in both copies of the superblock. The leader epochs and producer ids of a
-    /// standalone broker follow from that number.
+    /// Counts starts from `incarnation` on, in both copies of the superblock. The leader epochs and
+    /// producer ids of a standalone broker follow from that number.
     ///
     /// # Errors
     /// A write failed.

@@ -108,7 +108,8 @@ pub async fn find(paths: &[PathBuf], node_id: BrokerId) -> Result<Found, Storage
     find_within(paths, node_id, usize::MAX).await
 }
 
-/// As `find`, holding at most `journal_bytes_max` of journal files in memory beside the one being read.
+/// As `find`, holding at most `journal_bytes_max` of journal files in memory beside the one being
+/// read.
 ///
 /// # Errors
 /// As `find`.

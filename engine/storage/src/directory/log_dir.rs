@@ -267,7 +267,7 @@ impl LogDir {
                     fs::list(&dir).map_err(|error| StorageError::of(&dir, "list", &error))?;
                 if names.is_empty() { Ok(()) } else { Err(StorageError::of(&dir, "mkdir", &error)) }
             }
-            made => made.map_err(|error| StorageError::of(&dir, "mkdir", &error)),
+            created => created.map_err(|error| StorageError::of(&dir, "mkdir", &error)),
         }
     }
 

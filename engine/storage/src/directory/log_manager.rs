@@ -432,19 +432,19 @@ impl LogManager {
         were_here: impl Fn(TopicPartition) -> bool,
     ) -> Result<(), StorageError> {
         let mut made_now = Vec::new();
-        let mut made = self.create_dirs(ids, &mut made_now).await;
-        if made.is_ok() {
+        let mut created = self.create_dirs(ids, &mut made_now).await;
+        if created.is_ok() {
             let again = made_now.iter().copied().filter(|id| were_here(*id));
-            made = self.void_journal_entries(again).await;
+            created = self.void_journal_entries(again).await;
         }
-        if made.is_err() {
+        if created.is_err() {
             self.roll_back(&made_now);
         }
-        made
+        created
     }
 
-    /// Durably voids this shard's journal entries for partitions that are about to be created again,
-    /// on this shard or on another.
+    /// Durably voids this shard's journal entries for partitions that are about to be created
+    /// again, on this shard or on another.
     ///
     /// # Errors
     /// The disk's, or a journal has no room.

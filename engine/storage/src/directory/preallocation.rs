@@ -1,4 +1,5 @@
-//! The budget for space that the segments of one log directory have allocated ahead of their records.
+//! The budget for space that the segments of one log directory have allocated ahead of their
+//! records.
 
 use model::limits::DISK_BLOCK_BYTES;
 use std::sync::Arc;

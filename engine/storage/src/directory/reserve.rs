@@ -1,7 +1,7 @@
 //! The space that a log directory reserves, so that a full disk can be emptied by deleting.
 //!
-//! Produce requests never get it. Recovery may have most of it, to put journaled bytes in place. The
-//! catalog and deletions may have all: they need a few blocks before they can free any.
+//! Produce requests never get it. Recovery may have most of it, to put journaled bytes in place.
+//! The catalog and deletions may have all: they need a few blocks before they can free any.
 
 use crate::StorageError;
 use crate::directory::preallocation::Preallocation;
@@ -39,7 +39,8 @@ impl Reserve {
         &self.preallocation
     }
 
-    /// Records that an append failed for lack of space. Returns whether the disk was not known to be full.
+    /// Records that an append failed for lack of space. Returns whether the disk was not known to
+    /// be full.
     pub fn note_disk_full(&self) -> bool {
         assert!(self.file.path().parent().is_some(), "the reserve is in a directory");
         !self.is_disk_full.swap(true, Ordering::Relaxed)
@@ -51,7 +52,8 @@ impl Reserve {
         self.is_disk_full.load(Ordering::Relaxed)
     }
 
-    /// As `is_disk_full`, but also if no append has failed yet and less than the smallest reserve is free.
+    /// As `is_disk_full`, but also if no append has failed yet and less than the smallest reserve
+    /// is free.
     #[must_use]
     pub fn is_full_now(&self) -> bool {
         self.is_disk_full() || self.sizes().is_ok_and(|(_, free)| free < BYTES_MIN)
@@ -74,7 +76,8 @@ impl Reserve {
         Ok((bytes, free))
     }
 
-    /// Takes the space that the reserve lacks, if twice as much is free. Returns whether it is whole.
+    /// Takes the space that the reserve lacks, if twice as much is free. Returns whether it is
+    /// whole.
     ///
     /// # Errors
     /// The disk's, except that it is full.

@@ -89,7 +89,8 @@ pub struct CatalogStore {
     /// Whether no directory holds anything of the topics in the deleted list, so that the next
     /// change may clear the list.
     is_swept: Cell<bool>,
-    /// They are known if this process has stored the current catalog, so that all copies are durable.
+    /// They are known if this process has stored the current catalog, so that all copies are
+    /// durable.
     sizes: Cell<Option<Sizes>>,
     /// A catalog of at least this size gets its changes appended.
     pub append_from_bytes: u64,
@@ -221,7 +222,7 @@ impl CatalogStore {
     ) -> Result<Result<(), StorageError>, StorageError> {
         assert!(change.new.is_disjoint(&change.gone), "no partition is both added and removed");
         let is_stored = Cell::new(false);
-        let made = async {
+        let created = async {
             if !change.new.is_empty() {
                 // Recovery rejects a directory that has partitions but no catalog, and the catalog
                 // could not be stored at startup.
@@ -234,7 +235,7 @@ impl CatalogStore {
             }
             store(&is_stored).await
         };
-        if let Err(error) = made.await {
+        if let Err(error) = created.await {
             // If any copy of the catalog may have the change, the next start may list the topics,
             // so their directories must stay.
             if !change.new.is_empty() && !is_stored.get() {
@@ -254,8 +255,8 @@ impl CatalogStore {
         Ok(result)
     }
 
-    /// Returns false if the catalog must be rewritten instead. That also repairs a truncated copy, and
-    /// takes a failed directory offline.
+    /// Returns false if the catalog must be rewritten instead. That also repairs a truncated copy,
+    /// and takes a failed directory offline.
     async fn append(
         &self,
         change: &CatalogChange,

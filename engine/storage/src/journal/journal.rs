@@ -336,9 +336,9 @@ impl Journal {
             let synced = file.sync(false).await;
             synced.map_err(|error| StorageError::of(&dir, "fsync", &error))?;
         }
-        for made in [&dir, &self.data_dir] {
-            let synced = fs::sync_dir(made).await;
-            synced.map_err(|error| StorageError::of(made, "sync", &error))?;
+        for created in [&dir, &self.data_dir] {
+            let synced = fs::sync_dir(created).await;
+            synced.map_err(|error| StorageError::of(created, "sync", &error))?;
         }
         let begun = self.begin_file().await;
         if begun.is_err() {
@@ -445,7 +445,8 @@ impl Journal {
                 let current = state.current.as_ref().expect("begun");
                 current.has_room(frame_bytes(state.entries.len(), data))
             };
-            // An entry that a larger journal of an earlier start has left may not fit into a frame of this one.
+            // An entry that a larger journal of an earlier start has left may not fit into a frame
+            // of this one.
             let too_large = frame_bytes(1, data) > self.frame_bytes_max.get();
             if too_large || !has_room {
                 // Report it as transient: the snapshot shrinks once the offline partitions are

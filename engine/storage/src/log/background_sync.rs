@@ -76,8 +76,8 @@ impl Log {
         self.end_flush(synced)
     }
 
-    /// Precedes every other fsync of a segment. The kernel reports a failed write to only one fsync,
-    /// so a second one could succeed although the data is lost.
+    /// Precedes every other fsync of a segment. The kernel reports a failed write to only one
+    /// fsync, so a second one could succeed although the data is lost.
     pub(super) async fn await_background_sync(&self) -> Result<(), StorageError> {
         assert!(self.state.borrow().flushing, "only a flush fsyncs a segment");
         let ended = || Some(self.background_sync.get()).filter(|s| *s != BackgroundSync::Running);

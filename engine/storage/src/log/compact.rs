@@ -116,8 +116,8 @@ pub trait CleanedBatches {
     /// Appends a batch.
     fn push(&mut self, batch: RecordBatch<'_>);
 
-    /// The bytes of the batch that was just removed, with its offset if it is a marker. An output that
-    /// ends here must append them, so that it still covers its last offset.
+    /// The bytes of the batch that was just removed, with its offset if it is a marker. An output
+    /// that ends here must append them, so that it still covers its last offset.
     fn set_tail(&mut self, tail: Option<(Vec<u8>, Option<Offset>)>);
 }
 
@@ -227,7 +227,8 @@ impl From<StorageError> for Stop {
     }
 }
 
-/// What the second pass remembers from batch to batch. Tiered storage filters its objects with it too.
+/// What the second pass remembers from batch to batch. Tiered storage filters its objects with it
+/// too.
 pub struct Cleaning<'p> {
     plan: &'p CompactionPlan<'p>,
     map: &'p KeyMap,
@@ -243,7 +244,8 @@ pub struct Cleaning<'p> {
 }
 
 impl<'p> Cleaning<'p> {
-    /// Starts at the oldest batch of a log, whose keys below `end` are in `map` or were cleaned before.
+    /// Starts at the oldest batch of a log, whose keys below `end` are in `map` or were cleaned
+    /// before.
     #[must_use]
     pub fn new(plan: &'p CompactionPlan<'p>, map: &'p KeyMap, end: Offset) -> Self {
         assert!(end >= Offset::ZERO, "offsets begin at 0");

@@ -50,7 +50,8 @@ impl Log {
         self.last_write_ms(index)
     }
 
-    /// As `end_of_epoch`, for a partition whose records from `start` on exist, also outside this log.
+    /// As `end_of_epoch`, for a partition whose records from `start` on exist, also outside this
+    /// log.
     #[must_use]
     pub fn end_of_epoch_from(
         &self,

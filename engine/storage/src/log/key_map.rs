@@ -81,8 +81,9 @@ impl KeyMap {
         self.buckets[at] = [hash[0], hash[1], newest];
     }
 
-    /// Notes the keys of a batch from an offset on. An unreadable batch has none. Returns false if the
-    /// map is full and may not grow; the keys noted until then are harmless, because their records stay.
+    /// Notes the keys of a batch from an offset on. An unreadable batch has none. Returns false if
+    /// the map is full and may not grow; the keys noted until then are harmless, because their
+    /// records stay.
     pub async fn insert_batch(
         &mut self,
         batch: RecordBatch<'_>,

@@ -152,7 +152,8 @@ pub struct LeftTails {
     last_runs: BTreeMap<TopicId, Run>,
     /// The run of each shared-memory file that was found, including empty and unusable files.
     found_runs: Vec<Run>,
-    /// The broker crashed and its shared memory is gone. The caller sets this from `lacks_last_run`.
+    /// The broker crashed and its shared memory is gone. The caller sets this from
+    /// `lacks_last_run`.
     pub is_lost: bool,
 }
 
@@ -188,12 +189,14 @@ impl LeftTails {
         left
     }
 
-    /// Whether the directory's latest run crashed, and a shared-memory file of one of its shards no longer exists.
+    /// Whether the directory's latest run crashed, and a shared-memory file of one of its shards no
+    /// longer exists.
     #[must_use]
     pub fn lacks_last_run(&self, dir: &DataDir) -> bool {
         let superblock = dir.superblock();
         let Some(run) = self.last_runs.get(&superblock.directory_id) else { return false };
-        // A run that never started its journals never served a request. Each of its shards had one journal and one file.
+        // A run that never started its journals never served a request. Each of its shards had one
+        // journal and one file.
         let journals = &superblock.journals;
         let has_served =
             journals.journals.is_empty() || journals.start + 1 >= superblock.incarnation;
@@ -201,7 +204,8 @@ impl LeftTails {
         !dir.was_clean() && has_served && files < journals.journals.len().max(1)
     }
 
-    /// Records that the current run keeps no records in shared memory, so that the next start does not miss any.
+    /// Records that the current run keeps no records in shared memory, so that the next start does
+    /// not miss any.
     ///
     /// # Errors
     /// As read(2), write(2), rename(2), fsync(2).

@@ -542,7 +542,8 @@ pub(crate) async fn apply(
         if let Err(at) = is_known {
             bases.insert(at, base);
         }
-        // All space is taken at once or not at all, so that a recovery that cannot finish leaves it for deletions.
+        // All space is taken at once or not at all, so that a recovery that cannot finish leaves it
+        // for deletions.
         grow(&file, &path, reach.next_multiple_of(DISK_BLOCK_BYTES as u64)).await?;
         patch(&file, &path, u64::from(first.at.position), &bytes).await?;
         written += bytes.len() as u64;

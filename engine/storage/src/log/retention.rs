@@ -99,7 +99,8 @@ impl Log {
             }
             // The active segment may have grown meanwhile.
             left = left.saturating_sub(segment);
-            // As in Kafka, a segment is deleted if the rest still reaches the limit. Only a limit of 0 takes the active one.
+            // As in Kafka, a segment is deleted if the rest still reaches the limit. Only a limit
+            // of 0 takes the active one.
             let too_many = retention.bytes.is_some_and(|bytes| left >= bytes);
             if !too_many && !self.is_expired(index, retention, now_ms).await? {
                 break;
@@ -111,8 +112,8 @@ impl Log {
         Ok((start > self.log_start()).then_some(start))
     }
 
-    /// Whether a segment is older than `retention.ms`. As in Kafka, its records give its age, so that
-    /// a replica that was copied later expires with the others.
+    /// Whether a segment is older than `retention.ms`. As in Kafka, its records give its age, so
+    /// that a replica that was copied later expires with the others.
     async fn is_expired(
         &self,
         index: usize,

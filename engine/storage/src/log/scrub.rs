@@ -1,7 +1,8 @@
 //! Reads a log back from its files in small steps, to find corruption before a consumer does.
 //!
 //! Retention, compaction and truncation can run between two steps. Each step therefore looks its
-//! segment up again, and starts it from scratch unless it is still the same file with the same bytes.
+//! segment up again, and starts it from scratch unless it is still the same file with the same
+//! bytes.
 
 use crate::StorageError;
 use crate::directory::log_dir::{LARGE_READ_BYTES, WINDOW_BYTES};
@@ -220,8 +221,8 @@ impl Log {
         is_replaced.then_some(path)
     }
 
-    /// Notes a corrupt range as a failed read would, so that `refill` can repair it. Returns false if
-    /// another range is noted already.
+    /// Notes a corrupt range as a failed read would, so that `refill` can repair it. Returns false
+    /// if another range is noted already.
     pub fn mark_for_repair(&self, corruption: &Corruption) -> bool {
         assert!(!corruption.offsets.is_empty(), "a corrupt range has offsets");
         let (home, at) = (self.home(), corruption.position);

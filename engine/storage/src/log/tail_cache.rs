@@ -252,8 +252,8 @@ impl TailCache {
             return Some(slab);
         }
         loop {
-            let made: usize = pools.iter().map(ChunkPool::allocated_bytes).sum();
-            if made + CLASSES[class] <= self.budget_bytes.get() {
+            let created: usize = pools.iter().map(ChunkPool::allocated_bytes).sum();
+            if created + CLASSES[class] <= self.budget_bytes.get() {
                 return Some(pools[class].allocate());
             }
             // Release an idle slab of another class before claiming more memory.

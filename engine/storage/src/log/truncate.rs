@@ -294,8 +294,8 @@ pub(crate) async fn truncate_files(
     if let Some(KeptSegment { path, end, last_block_if_sent }) = kept {
         let file = open_file(path, direct, false)?;
         if let Some(bytes) = last_block_if_sent {
-            // ftruncate(2) zeroes the rest of the page in place, perhaps only a base offset, which no
-            // CRC covers. A direct write takes the page out of the page cache first.
+            // ftruncate(2) zeroes the rest of the page in place, perhaps only a base offset, which
+            // no CRC covers. A direct write takes the page out of the page cache first.
             assert_eq!(bytes.len(), (end - block_floor(end)) as usize, "the block is unchanged");
             let mut block = ChunkWriter::with_capacity(DISK_BLOCK_BYTES);
             block.append(bytes);

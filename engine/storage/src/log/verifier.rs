@@ -1,7 +1,7 @@
 //! Verifies the bytes of one segment as they are read, in pieces of any size. It does no I/O.
 //!
-//! A batch's CRC covers all but its offset, length, leader epoch and magic byte. The verifier checks
-//! those against the preceding batch, the known epochs and the header chain of the index.
+//! A batch's CRC covers all but its offset, length, leader epoch and magic byte. The verifier
+//! checks those against the preceding batch, the known epochs and the header chain of the index.
 
 use crate::log::index::{IndexEntry, SegmentIndex};
 use crate::log::segment::Header;

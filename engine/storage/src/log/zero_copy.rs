@@ -1,8 +1,8 @@
 //! Reads for fetches: through the page cache, verified once, and sent without a copy.
 //!
 //! The unit is a span, which is the batches between two index entries. The index alone gives its
-//! positions and offsets, so a span that was verified is sent without looking at its bytes. A response
-//! ends with a span, and the next fetch therefore begins with one.
+//! positions and offsets, so a span that was verified is sent without looking at its bytes. A
+//! response ends with a span, and the next fetch therefore begins with one.
 
 use crate::StorageError;
 use crate::directory::log_dir::DISK_READ_BYTES;

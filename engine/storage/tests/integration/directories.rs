@@ -67,8 +67,8 @@ fn recovery_keeps_unknown_partitions_and_relists_those_with_records() {
         assert_eq!(found.catalog.topics[0].partitions, 2, "the partition count was raised");
         let places: Vec<_> = found.places.into_iter().collect();
         assert_eq!(places, [(id(1, 0), Place::In(0)), (id(1, 1), Place::In(1))]);
-        let told = found.warnings.join("\n");
-        assert!(told.contains(&TopicId([2; 16]).to_string()), "{told}");
+        let message = found.warnings.join("\n");
+        assert!(message.contains(&TopicId([2; 16]).to_string()), "{message}");
         assert_eq!(found.catalog.deleted.len(), 1, "another copy may still list the deleted topic");
         // A partition with records in two directories has no usable location.
         drop(found.dirs);

@@ -32,7 +32,7 @@ fn marked_file(
     offsets: std::ops::Range<i64>,
     mut mark: Option<Entry>,
 ) -> JournalFile {
-    let mut made = JournalFile { bytes: Vec::new(), last: 0, starts: Vec::new() };
+    let mut created = JournalFile { bytes: Vec::new(), last: 0, starts: Vec::new() };
     for (number, offset) in offsets.enumerate() {
         let data = vec![offset as u8; 300];
         let at = LogPosition {
@@ -52,13 +52,13 @@ fn marked_file(
         let mut head = Vec::new();
         let id = FrameId { journal: 9, sequence, number: number as u32, previous, file_bytes: 0 };
         previous = encode_head(id, &entries, &mut head);
-        made.starts.push(made.bytes.len());
-        made.bytes.extend_from_slice(&head);
-        made.bytes.extend_from_slice(&data);
-        made.bytes.resize(made.bytes.len().next_multiple_of(DISK_BLOCK_BYTES), 0);
+        created.starts.push(created.bytes.len());
+        created.bytes.extend_from_slice(&head);
+        created.bytes.extend_from_slice(&data);
+        created.bytes.resize(created.bytes.len().next_multiple_of(DISK_BLOCK_BYTES), 0);
     }
-    made.last = previous;
-    made
+    created.last = previous;
+    created
 }
 
 fn replayed(files: &[(u64, &[u8])]) -> Replay {
@@ -89,9 +89,9 @@ fn bad_last_frame_is_torn_and_any_other_bad_frame_is_corrupt() {
     let second = file(2, first.last, 3..5, false);
     let read = |first: &[u8], second: &[u8]| durable(&replayed(&[(1, first), (2, second)]));
     assert_eq!(read(&first.bytes, &second.bytes), (5, false));
-    let with = |made: &JournalFile, frame: usize, at: usize| {
-        let mut bytes = made.bytes.clone();
-        bytes[made.starts[frame] + at] ^= 1;
+    let with = |created: &JournalFile, frame: usize, at: usize| {
+        let mut bytes = created.bytes.clone();
+        bytes[created.starts[frame] + at] ^= 1;
         bytes
     };
     // Flip a bit in the head, table and data of each frame. Only the very last frame counts as

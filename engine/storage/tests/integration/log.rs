@@ -191,10 +191,10 @@ fn stale_bytes_past_the_end_of_a_file_do_not_reappear_after_a_power_loss() {
         let mut builder = BatchBuilder::default();
         builder.begin(1_000);
         builder.push(1_000, None, Some(b"small"), &[]);
-        let made = builder.finish(Compression::None).to_vec();
-        let view = RecordBatch::validate_produced(&made, 1 << 20).unwrap();
+        let created = builder.finish(Compression::None).to_vec();
+        let view = RecordBatch::validate_produced(&created, 1 << 20).unwrap();
         let prefix = stored_prefix(view, Offset(offset), LeaderEpoch(1));
-        [&prefix[..], &made[prefix.len()..]].concat()
+        [&prefix[..], &created[prefix.len()..]].concat()
     };
     let disk = Disk::default();
     let log_end = || {
@@ -226,12 +226,12 @@ fn taken(batches: &[(u64, i32, i64)]) -> usize {
     simulate(&disk, async {
         let (mut bytes, mut offset, mut ends) = (Vec::new(), Offset::ZERO, vec![Offset::ZERO]);
         for (seed, epoch, skipped) in batches {
-            let made = batch(&mut Random::new(*seed));
-            let view = RecordBatch::validate_produced(&made, 1 << 20).unwrap();
+            let created = batch(&mut Random::new(*seed));
+            let view = RecordBatch::validate_produced(&created, 1 << 20).unwrap();
             offset = offset.plus(*skipped);
             let prefix = stored_prefix(view, offset, LeaderEpoch(*epoch));
             bytes.extend_from_slice(&prefix);
-            bytes.extend_from_slice(&made[prefix.len()..]);
+            bytes.extend_from_slice(&created[prefix.len()..]);
             offset = offset.plus(i64::from(view.record_count()));
             ends.push(offset);
         }
@@ -254,10 +254,10 @@ fn arbitrary_segment_is_opened_without_panic() {
     for round in 0..rounds {
         let (mut bytes, mut offset) = (Vec::new(), Offset::ZERO);
         for seed in 0..4 {
-            let made = batch(&mut Random::new(seed));
-            let view = RecordBatch::validate_produced(&made, 1 << 20).unwrap();
+            let created = batch(&mut Random::new(seed));
+            let view = RecordBatch::validate_produced(&created, 1 << 20).unwrap();
             bytes.extend_from_slice(&stored_prefix(view, offset, LeaderEpoch(1)));
-            bytes.extend_from_slice(&made[16..]);
+            bytes.extend_from_slice(&created[16..]);
             offset = offset.plus(i64::from(view.record_count()));
         }
         for _ in 0..=random.below(4) {
@@ -339,7 +339,7 @@ fn recovered_leader_epoch_is_known_to_later_starts() {
 fn record_in_shared_memory_survives_a_full_disk_and_a_process_crash() {
     let disk = Disk::default();
     let (data, memory) = (Path::new("/d"), Path::new("/memory"));
-    let made = batch(&mut Random::new(7));
+    let created = batch(&mut Random::new(7));
     let kept = simulate(&disk, async {
         runtime::fs::create_dir_all(&data.join("partitions")).unwrap();
         let home = LogDir::new(
@@ -355,19 +355,19 @@ fn record_in_shared_memory_survives_a_full_disk_and_a_process_crash() {
             Log::open(&home, partition(number), settings, &notes).await.unwrap().0
         };
         let (log, other) = (opened(0).await, opened(1).await);
-        append(&log, &made).await;
+        append(&log, &created).await;
         assert!(!log.keep(), "the segment has no allocated space yet");
         log.flush(false).await.unwrap();
-        append(&log, &made).await;
+        append(&log, &created).await;
         assert!(log.keep());
         let kept = log.log_end();
         assert_eq!(log.flushed().written, kept);
         for _ in 0..200 {
-            append(&other, &made).await;
+            append(&other, &created).await;
         }
         disk.set_capacity(Some(1));
-        for _ in 0..(4 << 20) / made.len() {
-            append(&log, &made).await;
+        for _ in 0..(4 << 20) / created.len() {
+            append(&log, &created).await;
         }
         assert!(log.flush(false).await.is_err(), "there is no space");
         assert_eq!(log.log_end(), kept);
@@ -607,17 +607,17 @@ fn corrupt_durable_data_is_refused_and_a_torn_tail_is_truncated() {
         let (home, found) = start(&TailCache::new(0)).await;
         // Recovery does not read synced bytes, so a later read reports the corruption.
         let log = reopened(&home, &found).await.unwrap();
-        let mut told = 0;
+        let mut reported = 0;
         for offset in 0..end.0 {
             match read(&log, Offset(offset), end).await {
                 Err(StorageError::Corrupt { path, .. }) => {
                     assert_eq!(path, segment);
-                    told += 1;
+                    reported += 1;
                 }
                 other => assert!(!other.unwrap().is_empty()),
             }
         }
-        assert!(told > 0 && told < end.0, "{told}");
+        assert!(reported > 0 && reported < end.0, "{reported}");
     });
 }
 

@@ -1,4 +1,5 @@
-//! Preallocated space follows the writes of a log, stays within the budget, and gives way to records.
+//! Preallocated space follows the writes of a log, stays within the budget, and gives way to
+//! records.
 
 use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::LogSettings;

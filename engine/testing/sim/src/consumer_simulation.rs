@@ -426,9 +426,9 @@ impl Simulator {
                 let response = c.commit(now, 9, &commit, &topics);
                 let told = &response.topics[0].partitions;
                 let mut done = BTreeMap::new();
-                for (asked, told) in commit.topics[0].partitions.iter().zip(told) {
+                for (requested, told) in commit.topics[0].partitions.iter().zip(told) {
                     if told.error_code == 0 {
-                        done.insert(asked.partition_index, asked.committed_offset);
+                        done.insert(requested.partition_index, requested.committed_offset);
                     }
                 }
                 let errors = told.iter().map(|one| ErrorCode::from_code(one.error_code));
@@ -436,12 +436,12 @@ impl Simulator {
                 Some(Response::Commit(done, error))
             }
             Request::Fetch(partitions) => {
-                let asked = OffsetFetchTopic {
+                let requested = OffsetFetchTopic {
                     name: TOPIC.to_owned(),
                     topic_id: ID,
                     partition_indexes: partitions,
                 };
-                let found = c.fetch(GROUP, Some(&[asked]), false);
+                let found = c.fetch(GROUP, Some(&[requested]), false);
                 let found = found[0].partitions.iter();
                 let found = found.map(|p| (p.partition_index, p.committed_offset.unwrap_or(-1)));
                 Some(Response::Fetch(found.collect()))
@@ -502,9 +502,9 @@ impl Simulator {
             Response::ConsumerHeartbeat(beat) if beat.error_code == 0 => {
                 m.epoch = beat.member_epoch;
                 m.sends_full_heartbeat = false;
-                if let Some(told) = beat.assignment {
-                    let told = told.topic_partitions.iter().flat_map(|one| &one.partitions);
-                    m.assigned = told.copied().collect();
+                if let Some(reported) = beat.assignment {
+                    let reported = reported.topic_partitions.iter().flat_map(|one| &one.partitions);
+                    m.assigned = reported.copied().collect();
                     m.revokes_until = now + takes_ms;
                 }
             }
@@ -527,8 +527,8 @@ impl Simulator {
                 m.to_sync = None;
                 match ErrorCode::from_code(synced.error_code) {
                     ErrorCode::None => {
-                        let told = partitions_of(&synced.assignment).expect("well formed");
-                        m.assigned = told.into_values().flatten().collect();
+                        let reported = partitions_of(&synced.assignment).expect("well formed");
+                        m.assigned = reported.into_values().flatten().collect();
                         m.beats_at = now + HEARTBEAT_MS;
                     }
                     error => self.on_error(number, error),

@@ -958,8 +958,8 @@ impl Life {
             let at = random.below(node.logs.borrow().len().max(1) as u64) as usize;
             let Some(log) = node.logs.borrow().values().nth(at).cloned() else { continue };
             let (id, manager) = (log.id(), &node.managers[owner(log.id(), self.shards)]);
-            let patience = Cell::new(random.below(30) as i64);
-            let is_wanted = || patience.replace(patience.get() - 1) > 0;
+            let timeout = Cell::new(random.below(30) as i64);
+            let is_wanted = || timeout.replace(timeout.get() - 1) > 0;
             let rest = Duration::from_micros(random.below(3_000));
             let pace = async |_, _| timer::sleep(rest).await;
             self.with(id, |expected| expected.moves = true);

@@ -12,7 +12,7 @@ use std::thread;
 /// If a seed fails. The message names the seed, and the command that repeats it in the test module
 /// that the first argument names.
 pub fn run_seeds<O: Default + std::fmt::Debug + Send>(
-    rig: &str,
+    simulation: &str,
     runs: u64,
     run: impl Fn(u64) -> O + RefUnwindSafe + Sync,
     add: impl Fn(&mut O, &O) + Sync,
@@ -50,7 +50,7 @@ pub fn run_seeds<O: Default + std::fmt::Debug + Send>(
     let failed = failed.into_inner();
     assert!(
         failed == u64::MAX,
-        "seed {failed} failed; repeat: WEIR_SEED={failed} cargo test --workspace --test integration {rig}::"
+        "seed {failed} failed; repeat: WEIR_SEED={failed} cargo test --workspace --test integration {simulation}::"
     );
     println!("{total:?}");
     (total, only.is_none() && wanted >= runs)

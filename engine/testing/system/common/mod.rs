@@ -44,12 +44,12 @@ impl Client {
     /// Authenticates with SASL/PLAIN and returns the error code of the response.
     pub(crate) fn authenticate(&mut self, user: &str, password: &str) -> ErrorCode {
         let plain = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
-        let answer: SaslHandshakeResponse = self.call(&plain, 1);
-        assert_eq!(answer.error_code, 0, "{:?}", answer.mechanisms);
+        let response: SaslHandshakeResponse = self.call(&plain, 1);
+        assert_eq!(response.error_code, 0, "{:?}", response.mechanisms);
         let auth_bytes = format!("\0{user}\0{password}").into_bytes();
-        let answer: SaslAuthenticateResponse =
+        let response: SaslAuthenticateResponse =
             self.call(&SaslAuthenticateRequest { auth_bytes }, 2);
-        ErrorCode::from_code(answer.error_code)
+        ErrorCode::from_code(response.error_code)
     }
 
     /// Builds a complete request frame with the next correlation ID and the given body.
@@ -198,7 +198,7 @@ pub(crate) fn fetch_all(
 pub(crate) fn visit_all(
     client: &mut Client,
     topic: &str,
-    mut ask: FetchPosition,
+    mut request: FetchPosition,
     mut visit: impl FnMut(RecordBatch<'_>, i64),
 ) -> ErrorCode {
     let limits = FetchLimits {
@@ -210,22 +210,22 @@ pub(crate) fn visit_all(
     };
     loop {
         let frame = client.frame(ApiKey::Fetch, 12, |out| {
-            fetch::put_request(out, 12, limits, topic, model::TopicId::ZERO, &[ask]);
+            fetch::put_request(out, 12, limits, topic, model::TopicId::ZERO, &[request]);
         });
         client.send(&frame);
         let payload = client.receive().expect("the broker responds");
-        let (before, mut error) = (ask.offset, ErrorCode::None);
+        let (before, mut error) = (request.offset, ErrorCode::None);
         fetch::read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
             error = fetched.error;
             let mut rest = fetched.records;
             while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
-                visit(batch, ask.offset);
-                ask.offset = batch.last_offset().0 + 1;
+                visit(batch, request.offset);
+                request.offset = batch.last_offset().0 + 1;
                 rest = tail;
             }
         })
         .unwrap();
-        if ask.offset == before || error != ErrorCode::None {
+        if request.offset == before || error != ErrorCode::None {
             return error;
         }
     }

@@ -58,8 +58,8 @@ fn set_config(client: &mut Client, (kind, whose): (i8, &str), name: &str, value:
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-    let answer: IncrementalAlterConfigsResponse = client.call(&request, 1);
-    answer.responses[0].error_code
+    let response: IncrementalAlterConfigsResponse = client.call(&request, 1);
+    response.responses[0].error_code
 }
 
 impl ShareConsumer {
@@ -71,11 +71,11 @@ impl ShareConsumer {
             subscribed_topic_names: Some(vec![topic.to_owned()]),
             ..Default::default()
         };
-        let answer: ShareGroupHeartbeatResponse = client.call(&request, 1);
-        assert_eq!(answer.error_code, 0, "{answer:?}");
-        let assigned = answer.assignment.expect("the join response has an assignment");
+        let response: ShareGroupHeartbeatResponse = client.call(&request, 1);
+        assert_eq!(response.error_code, 0, "{response:?}");
+        let assigned = response.assignment.expect("the join response has an assignment");
         let topic = assigned.topic_partitions[0].topic_id;
-        let (group, id, epoch) = (group.to_owned(), id.to_owned(), answer.member_epoch);
+        let (group, id, epoch) = (group.to_owned(), id.to_owned(), response.member_epoch);
         Self {
             client,
             group,
@@ -97,10 +97,10 @@ impl ShareConsumer {
             member_epoch: self.epoch,
             ..Default::default()
         };
-        let answer: ShareGroupHeartbeatResponse = self.client.call(&request, 1);
-        assert_eq!(answer.error_code, 0, "{answer:?}");
-        self.epoch = answer.member_epoch;
-        answer.assignment.map_or(0, |all| all.topic_partitions[0].partitions.len())
+        let response: ShareGroupHeartbeatResponse = self.client.call(&request, 1);
+        assert_eq!(response.error_code, 0, "{response:?}");
+        self.epoch = response.member_epoch;
+        response.assignment.map_or(0, |all| all.topic_partitions[0].partitions.len())
     }
 
     pub(crate) fn leave(mut self) {
@@ -129,10 +129,10 @@ impl ShareConsumer {
     /// Sends a ShareFetch request with these acknowledgements. Returns the acquired records and the
     /// acknowledgement error code.
     pub(crate) fn fetch(&mut self, acks: Vec<AcknowledgementBatch>) -> (Vec<AcquiredRecords>, i16) {
-        let answer = self.share_fetch(acks);
-        assert_eq!(answer.error_code, 0, "{answer:?}");
+        let response = self.share_fetch(acks);
+        assert_eq!(response.error_code, 0, "{response:?}");
         self.session_epoch += 1;
-        let partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
+        let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
         let Some(partition) = partitions.into_iter().next() else { return (Vec::new(), 0) };
         assert_eq!(partition.error_code, 0, "{partition:?}");
         assert_eq!(partition.records.is_empty(), partition.acquired_records.is_empty());

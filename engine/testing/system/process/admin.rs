@@ -22,8 +22,8 @@ fn weir(address: &str, args: &str) -> Output {
 /// Runs an admin command that must succeed and returns its stdout.
 fn run_ok(broker: &Broker, args: &str) -> String {
     let output = weir(&broker.address, args);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{args}: {said}");
+    let reported = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{args}: {reported}");
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -189,15 +189,15 @@ fn group_describe_shows_epochs_and_target_assignments_of_consumer_groups() {
 fn unreachable_broker_error_includes_its_address() {
     let output = weir("127.0.0.1:1", "topic list");
     assert_eq!(output.status.code(), Some(1));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("cannot reach broker 127.0.0.1:1"), "{said}");
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(message.contains("cannot reach broker 127.0.0.1:1"), "{message}");
     let script = weir("", "completion bash");
     assert!(script.status.success() && script.stdout.len() > 10_000);
 }
 
 #[test]
 fn help_of_each_command_starts_with_its_purpose() {
-    for (command, says) in [
+    for (command, reports) in [
         (&["--help"][..], "A Kafka-compatible broker"),
         (&["topic", "--help"], "Create, list, describe"),
         (&["group", "--help"], "List, describe and delete groups"),
@@ -206,7 +206,7 @@ fn help_of_each_command_starts_with_its_purpose() {
     ] {
         let output = Command::new(env!("CARGO_BIN_EXE_weir")).args(command).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
-        assert!(text.starts_with(says), "{command:?}: {text}");
+        assert!(text.starts_with(reports), "{command:?}: {text}");
     }
 }
 
@@ -214,9 +214,9 @@ fn help_of_each_command_starts_with_its_purpose() {
 fn cluster_commands_show_standalone_broker_as_healthy_cluster() {
     let broker = Broker::start(&[]);
     run_ok(&broker, "topic create t --partitions 3");
-    let told = json(&broker, "cluster describe");
+    let reported = json(&broker, "cluster describe");
     let value = |what: &str| {
-        let rows = told.as_array().unwrap();
+        let rows = reported.as_array().unwrap();
         rows.iter().find(|row| row["what"] == what).map(|row| row["value"].clone()).unwrap()
     };
     assert_eq!((value("brokers"), value("partitions")), (Value::from(1), Value::from(3)));

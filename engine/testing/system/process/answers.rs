@@ -30,8 +30,8 @@ fn create(client: &mut Client, topics: Vec<CreatableTopic>) -> Vec<(String, i16)
     response.topics.into_iter().map(|topic| (topic.name, topic.error_code)).collect()
 }
 
-fn codes(answers: &[(String, i16)]) -> Vec<i16> {
-    answers.iter().map(|(_, code)| *code).collect()
+fn codes(responses: &[(String, i16)]) -> Vec<i16> {
+    responses.iter().map(|(_, code)| *code).collect()
 }
 
 fn by_id(client: &mut Client, topics: Vec<MetadataRequestTopic>, version: i16) -> MetadataResponse {
@@ -100,14 +100,14 @@ fn create_topics_reports_existing_topic_first_and_validates_like_kafka() {
         ..topic("assigned", partitions, factor)
     };
     for (partitions, factor) in [(1, -1), (-1, 1)] {
-        let answers = create(&mut client, vec![assigned(partitions, factor)]);
-        assert_eq!(codes(&answers), [INVALID_REQUEST], "{partitions} {factor}");
+        let responses = create(&mut client, vec![assigned(partitions, factor)]);
+        assert_eq!(codes(&responses), [INVALID_REQUEST], "{partitions} {factor}");
     }
     assert_eq!(codes(&create(&mut client, vec![assigned(-1, -1)])), [0]);
     // A duplicate name gets one error entry, and that topic is not created.
-    let answers =
+    let responses =
         create(&mut client, vec![topic("twice", 1, -1), topic("o", 1, -1), topic("twice", 2, -1)]);
-    assert_eq!(answers, [("twice".to_owned(), INVALID_REQUEST), ("o".to_owned(), 0)]);
+    assert_eq!(responses, [("twice".to_owned(), INVALID_REQUEST), ("o".to_owned(), 0)]);
     // Together, these topics exceed the limit on partitions created by one request.
     let many = create(&mut client, vec![topic("x", 6_000, -1), topic("y", 6_000, -1)]);
     assert_eq!(codes(&many), [0, POLICY_VIOLATION]);
@@ -238,8 +238,8 @@ fn delete_records_is_rejected_for_compact_only_topic() {
             name: "cleanup.policy".to_owned(),
             value: Some(policy.to_owned()),
         };
-        let made = CreatableTopic { configs: vec![config], ..topic(name, 1, -1) };
-        assert_eq!(codes(&create(&mut client, vec![made])), [0]);
+        let created = CreatableTopic { configs: vec![config], ..topic(name, 1, -1) };
+        assert_eq!(codes(&create(&mut client, vec![created])), [0]);
         let request = DeleteRecordsRequest {
             topics: vec![DeleteRecordsTopic {
                 name: name.to_owned(),
@@ -272,18 +272,18 @@ fn list_offsets_rejects_duplicate_partitions() {
         ..Default::default()
     };
     let response: ListOffsetsResponse = client.call(&request, 7);
-    let told: Vec<(String, i32, i16)> = response
+    let reported: Vec<(String, i32, i16)> = response
         .topics
         .iter()
         .flat_map(|topic| {
-            let told = |p: &ListOffsetsPartitionResponse| {
+            let reported = |p: &ListOffsetsPartitionResponse| {
                 (topic.name.clone(), p.partition_index, p.error_code)
             };
-            topic.partitions.iter().map(told).collect::<Vec<_>>()
+            topic.partitions.iter().map(reported).collect::<Vec<_>>()
         })
         .collect();
     let expected = [("t", 0, INVALID_REQUEST), ("t", 1, 0), ("no", 5, INVALID_REQUEST)];
-    assert_eq!(told, expected.map(|(name, index, code)| (name.to_owned(), index, code)));
+    assert_eq!(reported, expected.map(|(name, index, code)| (name.to_owned(), index, code)));
 }
 
 #[test]
@@ -303,9 +303,9 @@ fn only_first_batch_of_fetch_response_may_exceed_partition_max_bytes() {
         partition_max_bytes: 1000,
         read_committed: false,
     };
-    let asks: Vec<_> = (0..8).map(|partition| FetchPosition { partition, offset: 0 }).collect();
+    let requests: Vec<_> = (0..8).map(|partition| FetchPosition { partition, offset: 0 }).collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
-        put_request(out, 12, limits, "t", TopicId::ZERO, &asks);
+        put_request(out, 12, limits, "t", TopicId::ZERO, &requests);
     });
     client.send(&frame);
     let payload = client.receive().unwrap();
@@ -368,9 +368,9 @@ fn security_apis_respond_like_kafka_when_security_is_disabled() {
     for version in 1..=3 {
         let acls: DescribeAclsResponse = client.call(&DescribeAclsRequest::default(), version);
         assert_eq!((acls.error_code, acls.resources.len()), (SECURITY_DISABLED, 0));
-        let made: CreateAclsResponse =
+        let created: CreateAclsResponse =
             client.call(&CreateAclsRequest { creations: vec![AclCreation::default(); 2] }, version);
-        let codes: Vec<_> = made.results.iter().map(|result| result.error_code).collect();
+        let codes: Vec<_> = created.results.iter().map(|result| result.error_code).collect();
         assert_eq!(codes, [SECURITY_DISABLED; 2]);
         let gone: DeleteAclsResponse =
             client.call(&DeleteAclsRequest { filters: vec![DeleteAclsFilter::default()] }, version);
@@ -381,14 +381,14 @@ fn security_apis_respond_like_kafka_when_security_is_disabled() {
             client.call(&DescribeClientQuotasRequest::default(), version);
         assert_eq!((quotas.error_code, quotas.entries), (0, Some(Vec::new())));
     }
-    let asked = |users: Option<Vec<&str>>| DescribeUserScramCredentialsRequest {
+    let requested = |users: Option<Vec<&str>>| DescribeUserScramCredentialsRequest {
         users: users.map(|names| {
             names.into_iter().map(|name| ScramUser { name: name.to_owned() }).collect()
         }),
     };
-    let all: DescribeUserScramCredentialsResponse = client.call(&asked(None), 0);
+    let all: DescribeUserScramCredentialsResponse = client.call(&requested(None), 0);
     assert_eq!((all.error_code, all.results.len()), (0, 0));
-    let one: DescribeUserScramCredentialsResponse = client.call(&asked(Some(vec!["u"])), 0);
+    let one: DescribeUserScramCredentialsResponse = client.call(&requested(Some(vec!["u"])), 0);
     assert_eq!(one.results[0].error_code, 91, "RESOURCE_NOT_FOUND");
     let sasl = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
     let response: SaslHandshakeResponse = client.call(&sasl, 1);
@@ -413,8 +413,8 @@ fn describe_broker_configs_returns_types_synonyms_and_listeners() {
         let mut response: DescribeConfigsResponse = client.call(&request, 4);
         response.results.remove(0)
     };
-    let told = describe("1");
-    let of = |name: &str| told.configs.iter().find(|entry| entry.name == name).unwrap();
+    let reported = describe("1");
+    let of = |name: &str| reported.configs.iter().find(|entry| entry.name == name).unwrap();
     let address = format!("PLAINTEXT://{}", broker.address);
     for (name, config_type, value) in [
         ("num.partitions", 3, "3"),
@@ -455,20 +455,20 @@ fn single_node_describes_own_quorum_and_rejects_feature_changes() {
             .collect(),
     };
     for version in 0..=1 {
-        let mut ask = |topics: Vec<QuorumTopic>| -> Vec<DescribedQuorumPartition> {
+        let mut send = |topics: Vec<QuorumTopic>| -> Vec<DescribedQuorumPartition> {
             let request = DescribeQuorumRequest { topics };
             let response: DescribeQuorumResponse = client.call(&request, version);
             response.topics.into_iter().flat_map(|topic| topic.partitions).collect()
         };
-        let one = ask(vec![topic("__cluster_metadata", &[0])]).remove(0);
+        let one = send(vec![topic("__cluster_metadata", &[0])]).remove(0);
         assert_eq!((one.error_code, one.leader_id, one.current_voters[0].replica_id), (0, 1, 1));
         assert!(one.leader_epoch >= 1 && one.current_voters.len() == 1);
         for other in [&[0, 1][..], &[0, 0], &[1]] {
-            let found = ask(vec![topic("__cluster_metadata", other)]);
+            let found = send(vec![topic("__cluster_metadata", other)]);
             assert_eq!(found.len(), other.len());
             assert!(found.iter().all(|one| one.error_code == 3 && one.current_voters.is_empty()));
         }
-        let found = ask(vec![topic("__cluster_metadata", &[0]), topic("t", &[0])]);
+        let found = send(vec![topic("__cluster_metadata", &[0]), topic("t", &[0])]);
         assert!(found.len() == 2 && found.iter().all(|one| one.error_code == 3));
     }
     let update = |feature: &str, level| FeatureUpdate {
@@ -483,7 +483,7 @@ fn single_node_describes_own_quorum_and_rejects_feature_changes() {
         assert_eq!((response.error_code, response.results.len()), (95, 0));
         let fine = UpdateFeaturesRequest { feature_updates: vec![all[0].clone()], ..request };
         let response: UpdateFeaturesResponse = client.call(&fine, version);
-        let told = response.results.iter().filter(|result| result.error_code == 0).count();
-        assert_eq!((response.error_code, told), (0, usize::from(version < 2)));
+        let reported = response.results.iter().filter(|result| result.error_code == 0).count();
+        assert_eq!((response.error_code, reported), (0, usize::from(version < 2)));
     }
 }

@@ -168,10 +168,10 @@ fn long_fetch(client: &mut Client, partitions: usize, max_wait_ms: i32) -> Vec<u
         partition_max_bytes: 1 << 20,
         read_committed: false,
     };
-    let ask = |_| wire::fetch::FetchPosition { partition: 0, offset: 0 };
-    let asks: Vec<_> = (0..partitions).map(ask).collect();
+    let send = |_| wire::fetch::FetchPosition { partition: 0, offset: 0 };
+    let requests: Vec<_> = (0..partitions).map(send).collect();
     client.frame(ApiKey::Fetch, 4, |out| {
-        wire::fetch::put_request(out, 4, limits, "t", TopicId::ZERO, &asks);
+        wire::fetch::put_request(out, 4, limits, "t", TopicId::ZERO, &requests);
     })
 }
 
@@ -274,10 +274,10 @@ fn unread_stderr_pipe_does_not_block_broker() {
         std::thread::sleep(Duration::from_millis(50));
     };
     assert!(ended.success(), "{ended}");
-    let mut said = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains("HTTP"), "{said}");
-    assert!(said.lines().count() < 200, "{} lines", said.lines().count());
+    let mut message = String::new();
+    child.stderr.take().unwrap().read_to_string(&mut message).unwrap();
+    assert!(message.contains("HTTP"), "{message}");
+    assert!(message.lines().count() < 200, "{} lines", message.lines().count());
 }
 
 #[test]
@@ -423,10 +423,10 @@ fn long_name_is_not_copied_per_partition() {
         partition_max_bytes: 1 << 20,
         read_committed: false,
     };
-    let asks: Vec<_> =
+    let requests: Vec<_> =
         (0..50_000).map(|partition| wire::fetch::FetchPosition { partition, offset: 0 }).collect();
     let frame = client.frame(ApiKey::Fetch, 7, |out| {
-        wire::fetch::put_request(out, 7, limits, &long, TopicId::ZERO, &asks);
+        wire::fetch::put_request(out, 7, limits, &long, TopicId::ZERO, &requests);
     });
     client.send(&frame);
     assert!(client.receive().is_some());
@@ -499,9 +499,9 @@ fn check_responsive_during(what: &str, broker: &Broker, work: impl FnOnce()) -> 
     let took = began.elapsed();
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     let longest = watcher.join().unwrap();
-    let told = format!("{what}: {took:?}, the longest wait beside it {longest:?}");
-    println!("{told}");
-    if longest < took / 3 { Ok(()) } else { Err(told) }
+    let message = format!("{what}: {took:?}, the longest wait beside it {longest:?}");
+    println!("{message}");
+    if longest < took / 3 { Ok(()) } else { Err(message) }
 }
 
 #[test]
@@ -510,7 +510,7 @@ fn broker_stays_responsive_while_creating_and_deleting_many_partitions() {
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     retry_up_to_three_times(|_| {
-        let made = ["a", "b"]
+        let created = ["a", "b"]
             .map(|name| check_responsive_during("made", &broker, || client.create(name, 10_000)));
         let topic_names = vec!["a".to_owned(), "b".to_owned()];
         let request = wire::messages::DeleteTopicsRequest { topic_names, ..Default::default() };
@@ -518,7 +518,7 @@ fn broker_stays_responsive_while_creating_and_deleting_many_partitions() {
             let response: wire::messages::DeleteTopicsResponse = client.call(&request, 4);
             assert!(response.responses.iter().all(|result| result.error_code == 0));
         });
-        made.into_iter().chain([deleted]).collect()
+        created.into_iter().chain([deleted]).collect()
     });
 }
 
@@ -702,10 +702,10 @@ fn slow_reader_is_not_disconnected_under_response_memory_pressure() {
         partition_max_bytes: 7 << 20,
         read_committed: false,
     };
-    let asks: Vec<_> =
+    let requests: Vec<_> =
         (0..8).map(|partition| wire::fetch::FetchPosition { partition, offset: 0 }).collect();
     let frame = slow.frame(ApiKey::Fetch, 4, |out| {
-        wire::fetch::put_request(out, 4, limits, "t", TopicId::ZERO, &asks);
+        wire::fetch::put_request(out, 4, limits, "t", TopicId::ZERO, &requests);
     });
     slow.send(&frame);
     let mut length = [0; 4];

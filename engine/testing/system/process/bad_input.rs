@@ -176,7 +176,7 @@ fn fetch_frame(
     client: &mut Client,
     version: i16,
     id: TopicId,
-    asks: &[FetchPosition],
+    requests: &[FetchPosition],
     wait_ms: i32,
 ) -> Vec<u8> {
     let limits = FetchLimits {
@@ -187,7 +187,7 @@ fn fetch_frame(
         read_committed: false,
     };
     client.frame(ApiKey::Fetch, version, |out| {
-        fetch::put_request(out, version, limits, "t", id, asks)
+        fetch::put_request(out, version, limits, "t", id, requests)
     })
 }
 
@@ -197,16 +197,16 @@ fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
     let mut producer = broker.client();
     producer.create("t", 4);
     let topic = MetadataRequestTopic { name: Some("t".to_owned()), ..Default::default() };
-    let asked = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-    let response: MetadataResponse = producer.call(&asked, 12);
+    let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
+    let response: MetadataResponse = producer.call(&request, 12);
     let id = response.topics[0].topic_id;
     let mut offsets = [0i64; 4];
     for (round, version) in [4, 11, 12, 13, 18, 12, 18, 4].into_iter().enumerate() {
         let partition = round % 4;
         let mut consumer = broker.client();
-        let asks: Vec<_> =
+        let requests: Vec<_> =
             (0..4).map(|p| FetchPosition { partition: p, offset: offsets[p as usize] }).collect();
-        let frame = fetch_frame(&mut consumer, version, id, &asks, 60_000);
+        let frame = fetch_frame(&mut consumer, version, id, &requests, 60_000);
         consumer.send(&frame);
         std::thread::sleep(Duration::from_millis(50));
         let records = batch(1, 30);
@@ -226,9 +226,9 @@ fn parked_fetch_completes_on_append_by_topic_name_or_id_on_every_shard() {
         offsets[partition] += 1;
     }
     let mut consumer = broker.client();
-    let asks =
+    let requests =
         [FetchPosition { partition: 0, offset: 99 }, FetchPosition { partition: 9, offset: 0 }];
-    let frame = fetch_frame(&mut consumer, 12, id, &asks, 60_000);
+    let frame = fetch_frame(&mut consumer, 12, id, &requests, 60_000);
     consumer.send(&frame);
     let payload = consumer.receive().unwrap();
     let mut errors = Vec::new();

@@ -24,8 +24,8 @@ fn free_ports<const N: usize>() -> [u16; N] {
 /// Creates a topic. TOPIC_ALREADY_EXISTS counts as success, because an earlier attempt may have
 /// succeeded despite a controller failover.
 fn ensure_topic(client: &mut Client, topic: &str, partitions: i32) -> Option<()> {
-    let told = client.try_create(topic, partitions);
-    matches!(told, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
+    let reported = client.try_create(topic, partitions);
+    matches!(reported, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
 }
 
 /// Up to three nodes on local ports. Dropping the cluster sends SIGKILL to all of them.
@@ -102,8 +102,8 @@ impl Cluster {
     /// Retries a `weir cluster` command until it succeeds.
     fn retry_admin(&self, arguments: &[&str]) {
         let until = Instant::now() + TIMEOUT;
-        while let (false, said) = self.run_admin(arguments) {
-            assert!(Instant::now() < until, "{arguments:?}: {said}");
+        while let (false, message) = self.run_admin(arguments) {
+            assert!(Instant::now() < until, "{arguments:?}: {message}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -112,8 +112,8 @@ impl Cluster {
     fn wait_for_voters(&self, wanted: &[i64]) -> i64 {
         let until = Instant::now() + TIMEOUT;
         loop {
-            let (_, said) = self.run_admin(&["controllers", "--format", "json"]);
-            let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
+            let (_, message) = self.run_admin(&["controllers", "--format", "json"]);
+            let rows: Vec<Value> = serde_json::from_str(&message).unwrap_or_default();
             let are = |roles: &[&str]| -> Vec<i64> {
                 let of = rows.iter().filter(|row| roles.iter().any(|role| row["role"] == *role));
                 of.filter_map(|row| row["controller"].as_i64()).collect()
@@ -123,7 +123,7 @@ impl Cluster {
             {
                 return *active;
             }
-            assert!(Instant::now() < until, "{wanted:?} must become the voters: {said}");
+            assert!(Instant::now() < until, "{wanted:?} must become the voters: {message}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -140,14 +140,15 @@ impl Cluster {
             configs: vec![CreatableTopicConfig { name, value }],
             ..Default::default()
         };
-        let asked = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         let leader = format!("127.0.0.1:{}", self.brokers[broker_ids[0] as usize - 1]);
         self.until(|client| {
-            let told: DescribeClusterResponse = client.call(&DescribeClusterRequest::default(), 0);
-            told.brokers.iter().find(|broker| broker.broker_id == broker_ids[0])?;
-            let made: CreateTopicsResponse = client.call(&asked, 7);
-            let made = ErrorCode::from_code(made.topics[0].error_code);
-            matches!(made, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
+            let response: DescribeClusterResponse =
+                client.call(&DescribeClusterRequest::default(), 0);
+            response.brokers.iter().find(|broker| broker.broker_id == broker_ids[0])?;
+            let created: CreateTopicsResponse = client.call(&request, 7);
+            let created = ErrorCode::from_code(created.topics[0].error_code);
+            matches!(created, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
         });
         Client::connect(&leader).with_long_timeout()
     }
@@ -186,8 +187,8 @@ impl Cluster {
                 if TcpStream::connect(&address).is_err() {
                     continue;
                 }
-                if let Some(said) = probe(&mut Client::connect(&address).with_long_timeout()) {
-                    return said;
+                if let Some(reported) = probe(&mut Client::connect(&address).with_long_timeout()) {
+                    return reported;
                 }
             }
             assert!(Instant::now() < until, "no broker met the condition within {TIMEOUT:?}");
@@ -251,8 +252,8 @@ fn cluster_grows_from_one_node_and_changes_voters() {
     cluster.wait_for_voters(&[1, 2, 3]);
     cluster.until(|client| ensure_topic(client, "t", 3));
     cluster.retry_admin(&["balance", "--replication-factor", "2", "--without", "3", "--execute"]);
-    let (_, said) = cluster.run_admin(&["balance", "--execute"]);
-    assert!(!said.contains(": 0 replicas"), "every broker has replicas again: {said}");
+    let (_, message) = cluster.run_admin(&["balance", "--execute"]);
+    assert!(!message.contains(": 0 replicas"), "every broker has replicas again: {message}");
     // Replace the disk of node 1. The node must become a voter again without an `add-controller`
     // command.
     cluster.kill_one(0);
@@ -262,12 +263,12 @@ fn cluster_grows_from_one_node_and_changes_voters() {
     let has_all = |row: &Value| row["role"] == "votes" && row["behind"].as_i64() == Some(0);
     let until = Instant::now() + TIMEOUT;
     loop {
-        let (_, said) = cluster.run_admin(&["controllers", "--format", "json"]);
-        let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
+        let (_, message) = cluster.run_admin(&["controllers", "--format", "json"]);
+        let rows: Vec<Value> = serde_json::from_str(&message).unwrap_or_default();
         if rows.iter().any(|row| row["controller"] == 1 && has_all(row)) {
             break;
         }
-        assert!(Instant::now() < until, "controller 1 must rejoin the quorum: {said}");
+        assert!(Instant::now() < until, "controller 1 must rejoin the quorum: {message}");
         std::thread::sleep(Duration::from_millis(100));
     }
     // Remove the active controller. One of the remaining voters takes over.
@@ -290,13 +291,13 @@ fn last_controller_recovers_quorum_on_operator_command() {
     cluster.wait_for_voters(&[1, 2, 3]);
     // The surviving node must have both the record and the topic's metadata.
     cluster.until(|client| {
-        let told: DescribeClusterResponse = client.call(&DescribeClusterRequest::default(), 0);
-        (told.brokers.len() == 3).then_some(())
+        let response: DescribeClusterResponse = client.call(&DescribeClusterRequest::default(), 0);
+        (response.brokers.len() == 3).then_some(())
     });
     cluster.until(|client| ensure_topic(client, "t", 1));
     cluster.until(|_| {
-        let (_, said) = cluster.run_admin(&["controllers", "--format", "json"]);
-        let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
+        let (_, message) = cluster.run_admin(&["controllers", "--format", "json"]);
+        let rows: Vec<Value> = serde_json::from_str(&message).unwrap_or_default();
         rows.iter().any(|row| row["controller"] == 1 && row["behind"] == 0).then_some(())
     });
     let offset = cluster.until(|client| match client.produce("t", -1, &batch(3, 100)) {
@@ -307,34 +308,34 @@ fn last_controller_recovers_quorum_on_operator_command() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
         let output = command.arg("decide-alone").arg(cluster.dir.path().join("0")).args(more);
         let output = output.output().unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(said).unwrap())
+        let reported = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8(reported).unwrap())
     };
-    let (done, said) = recover_quorum(&cluster, &["--execute"]);
-    assert!(!done && said.contains("another process holds the lock"), "{said}");
+    let (done, message) = recover_quorum(&cluster, &["--execute"]);
+    assert!(!done && message.contains("another process holds the lock"), "{message}");
     cluster.kill_one(0);
-    let (done, said) = recover_quorum(&cluster, &["--execute"]);
-    assert!(!done && said.contains("still responds"), "{said}");
+    let (done, message) = recover_quorum(&cluster, &["--execute"]);
+    assert!(!done && message.contains("still responds"), "{message}");
     for which in [1, 2] {
         cluster.kill_one(which);
         std::fs::remove_dir_all(cluster.dir.path().join(which.to_string())).unwrap();
     }
     let non_kafka_listener = std::net::TcpListener::bind(("127.0.0.1", cluster.controllers[1]));
-    let (done, said) = recover_quorum(&cluster, &["--execute"]);
-    assert!(!done && said.contains("still responds"), "{said}");
+    let (done, message) = recover_quorum(&cluster, &["--execute"]);
+    assert!(!done && message.contains("still responds"), "{message}");
     drop(non_kafka_listener.unwrap());
-    let (done, said) = recover_quorum(&cluster, &[]);
-    assert!(done && said.contains("Nothing was changed"), "{said}");
-    let (done, said) = recover_quorum(&cluster, &["--execute"]);
-    assert!(done && said.contains("is now the only voter"), "{said}");
+    let (done, message) = recover_quorum(&cluster, &[]);
+    assert!(done && message.contains("Nothing was changed"), "{message}");
+    let (done, message) = recover_quorum(&cluster, &["--execute"]);
+    assert!(done && message.contains("is now the only voter"), "{message}");
     cluster.nodes[0] = cluster.start_one(0);
     cluster.wait_for_voters(&[1]);
     // The survivor shut down uncleanly while the lost brokers were in the ISR, so it leads only
     // after the operator requests an unclean election.
     cluster.until(|_| {
         cluster.run_admin(&["elect-leaders", "--unclean", "t"]);
-        let (_, said) = cluster.run_admin(&["partitions", "t", "--format", "json"]);
-        let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
+        let (_, message) = cluster.run_admin(&["partitions", "t", "--format", "json"]);
+        let rows: Vec<Value> = serde_json::from_str(&message).unwrap_or_default();
         (rows.len() == 1 && rows[0]["leader"] == 1).then_some(())
     });
     for which in [1, 2] {
@@ -384,9 +385,9 @@ fn interrupted_cluster_bootstrap_loses_no_topic() {
     let first = 12 + i32::from_be_bytes(bytes[8..12].try_into().unwrap()) as usize;
     std::fs::write(&log, &bytes[..first]).unwrap();
     let kept = metadata.join("controller.json");
-    let mut said: Value = serde_json::from_slice(&std::fs::read(&kept).unwrap()).unwrap();
-    said["synced_to"] = 0.into();
-    std::fs::write(&kept, said.to_string()).unwrap();
+    let mut reported: Value = serde_json::from_slice(&std::fs::read(&kept).unwrap()).unwrap();
+    reported["synced_to"] = 0.into();
+    std::fs::write(&kept, reported.to_string()).unwrap();
     std::fs::remove_file(broker.dir.path().join("member-of")).unwrap();
     broker.kill_and_restart();
     assert!(has_its_record(&broker));
@@ -403,11 +404,12 @@ fn foreign_metadata_log_fails_startup_and_keeps_local_topics() {
     let _ = broker.child.wait();
     let data = format!("--log.dirs={}", broker.dir.path().display());
     let listeners = "--listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0";
-    let said = weir(&[COMBINED_NODE_ARGS[0], COMBINED_NODE_ARGS[1], listeners, &data, &metadata])
-        .output()
-        .unwrap();
-    let said = String::from_utf8(said.stderr).unwrap();
-    assert!(said.contains("does not include the topics in log.dirs"), "{said}");
+    let reported =
+        weir(&[COMBINED_NODE_ARGS[0], COMBINED_NODE_ARGS[1], listeners, &data, &metadata])
+            .output()
+            .unwrap();
+    let message = String::from_utf8(reported.stderr).unwrap();
+    assert!(message.contains("does not include the topics in log.dirs"), "{message}");
     broker.kill_and_restart();
     assert!(has_its_record(&broker));
 }
@@ -451,8 +453,8 @@ fn sole_replica_on_new_disk_leads_only_after_unclean_election() {
         assert_eq!(rows(&["partitions", "--offline"]).len(), 1, "offline before the election");
         cluster.retry_admin(&["elect-leaders", "--unclean", "t"]);
         leader = Client::connect(&address).with_long_timeout();
-        let first =
-            cluster.until(|_| leader.produce("t", -1, &batch(1, 100)).filter(|told| told.0 == 0));
+        let first = cluster
+            .until(|_| leader.produce("t", -1, &batch(1, 100)).filter(|reported| reported.0 == 0));
         assert_eq!(first, (0, 0));
     }
 }
@@ -509,20 +511,21 @@ fn interrupted_drain_is_completed_by_rerunning_command() {
         command.args(arguments).args(["-b", &address]).stdout(Stdio::piped()).stderr(Stdio::null());
         command
     };
-    let says =
+    let reports =
         |arguments: &[&str]| String::from_utf8(admin(arguments).output().unwrap().stdout).unwrap();
     let is_throttled =
-        || says(&["config", "describe", "topic", "t"]).contains("throttled.replicas");
+        || reports(&["config", "describe", "topic", "t"]).contains("throttled.replicas");
     let drain = ["cluster", "balance", "--without", "3", "--execute", "--throttle", "1000"];
     cluster.retry_admin(&drain[1..4]);
     let mut first = admin(&drain).spawn().unwrap();
-    cluster
-        .until(|_| says(&drain[..4]).contains("1 partitions are being reassigned").then_some(()));
+    cluster.until(|_| {
+        reports(&drain[..4]).contains("1 partitions are being reassigned").then_some(())
+    });
     let _ = (first.kill(), first.wait());
     assert!(is_throttled());
     let ran = admin(&[&drain[..6], &["100000000"]].concat()).output().unwrap();
-    let said = String::from_utf8(ran.stdout).unwrap();
-    assert!(ran.status.success() && said.contains("broker 3: 0 replicas"), "{said}");
+    let message = String::from_utf8(ran.stdout).unwrap();
+    assert!(ran.status.success() && message.contains("broker 3: 0 replicas"), "{message}");
     cluster.until(|_| (!is_throttled()).then_some(()));
     // Simulate a throttle left over from reassignments that finished after the command was killed.
     let set = ["config", "set", "topic", "t", "follower.replication.throttled.replicas=0:1"];
@@ -542,10 +545,10 @@ fn cluster_describe_without_quorum_reports_state_and_suggests_recovery() {
     cluster.retry_admin(&["restart-check", "1"]);
     [1, 2].into_iter().for_each(|which| cluster.kill_one(which));
     cluster.until(|_| {
-        let (is_done, said) = cluster.run_admin(&["describe"]);
+        let (is_done, message) = cluster.run_admin(&["describe"]);
         let tells_all = ["none responds", "partitions without leader", "recover-quorum"]
             .iter()
-            .all(|part| said.contains(part));
+            .all(|part| message.contains(part));
         (!is_done && tells_all).then_some(())
     });
 }
@@ -555,13 +558,13 @@ fn restart_check_passes_only_when_other_replicas_are_in_sync() {
     let mut cluster = Cluster::new();
     cluster.start();
     cluster.until(|client| ensure_topic(client, "t", 3));
-    let (may, said) = cluster.may_restart(&["2", "--wait"]);
-    assert!(may && said.contains("node 2 may be restarted"), "{said}");
+    let (may, message) = cluster.may_restart(&["2", "--wait"]);
+    assert!(may && message.contains("node 2 may be restarted"), "{message}");
     assert!(!cluster.may_restart(&["7"]).0, "node 7 does not exist");
     cluster.kill_one(2);
     cluster.until(|_| {
-        let (may, said) = cluster.may_restart(&["2"]);
-        (!may && said.contains("t-0") && said.contains("[3] not in sync")).then_some(())
+        let (may, message) = cluster.may_restart(&["2"]);
+        (!may && message.contains("t-0") && message.contains("[3] not in sync")).then_some(())
     });
     // Node 3 is the one that is down, so it may restart. Retry, because if it was the active
     // controller, its successor must first hear from the other voter.
@@ -580,8 +583,8 @@ fn envelope_with_unsupported_request_returns_unsupported_version() {
         let envelope = EnvelopeRequest { request_data: request.to_vec(), ..Default::default() };
         let until = Instant::now() + TIMEOUT;
         loop {
-            let answer: EnvelopeResponse = broker.call(&envelope, 0);
-            match ErrorCode::from_code(answer.error_code) {
+            let response: EnvelopeResponse = broker.call(&envelope, 0);
+            match ErrorCode::from_code(response.error_code) {
                 ErrorCode::UnsupportedVersion => break,
                 // The controller has not been elected yet.
                 ErrorCode::NotController => assert!(Instant::now() < until),
@@ -606,8 +609,8 @@ fn lone_controller(dir: &TemporaryDir, open_files: u64) -> (Child, String) {
 
 /// Returns the number of controllers in a DescribeCluster response.
 fn controller_count(client: &mut Client) -> usize {
-    let asked = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
-    client.call::<_, DescribeClusterResponse>(&asked, 1).brokers.len()
+    let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+    client.call::<_, DescribeClusterResponse>(&request, 1).brokers.len()
 }
 
 #[test]
@@ -701,9 +704,9 @@ fn startup_error(nodes: &[&[&str]]) -> String {
         let _ = node.wait();
     }
     let Some(ended) = ended else { return format!("{nodes:?}: all go on") };
-    let mut said = String::new();
-    started[ended].stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    said
+    let mut message = String::new();
+    started[ended].stderr.take().unwrap().read_to_string(&mut message).unwrap();
+    message
 }
 
 #[test]
@@ -724,9 +727,9 @@ fn misconfigured_controller_exits_with_reason() {
         BufReader::new(alone.stdout.take().unwrap()).read_line(&mut line).unwrap();
         let mut wrong = Vec::new();
         let mut check = |args: &[&str], expected: &str| {
-            let said = startup_error(&[args]);
-            if !said.contains(expected) {
-                wrong.push(format!("{expected:?} is not in {said:?}"));
+            let message = startup_error(&[args]);
+            if !message.contains(expected) {
+                wrong.push(format!("{expected:?} is not in {message:?}"));
             }
         };
         let elsewhere = [controller, "--node.id=1", &listener(two), &servers(&[one]), &at("1")];
@@ -748,12 +751,12 @@ fn misconfigured_controller_exits_with_reason() {
         );
         // Two controllers have the same node ID.
         let both = servers(&[two, three]);
-        let said = startup_error(&[
+        let message = startup_error(&[
             &[controller, "--node.id=5", &listener(two), &both, &at("4")],
             &[controller, "--node.id=5", &listener(three), &both, &at("5")],
         ]);
-        if !said.contains("each needs a unique id") {
-            wrong.push(format!("two with the same id: {said}"));
+        if !message.contains("each needs a unique id") {
+            wrong.push(format!("two with the same id: {message}"));
         }
         if wrong.is_empty() { Ok(()) } else { Err(wrong.join("; ")) }
     });
@@ -764,9 +767,9 @@ fn write_until(leader: &mut Client, wanted: ErrorCode, in_sync: &[i32]) {
     let until = Instant::now() + TIMEOUT;
     loop {
         let (error, _) = leader.produce("t", -1, &batch(1, 100)).unwrap();
-        let asked = MetadataRequest { topics: None, ..Default::default() };
-        let told: MetadataResponse = leader.call(&asked, 9);
-        let partitions = told
+        let request = MetadataRequest { topics: None, ..Default::default() };
+        let response: MetadataResponse = leader.call(&request, 9);
+        let partitions = response
             .topics
             .into_iter()
             .filter(|topic| topic.name.as_deref() == Some("t"))
@@ -816,8 +819,8 @@ fn sole_in_sync_leader_without_controller_rejects_writes() {
     write_until(&mut leader, ErrorCode::NotLeaderOrFollower, &[1]);
     let topics = vec![WritableTxnMarkerTopic { name: "t".to_owned(), partition_indexes: vec![0] }];
     let markers = vec![WritableTxnMarker { producer_id: 7, topics, ..Default::default() }];
-    let told: WriteTxnMarkersResponse = leader.call(&WriteTxnMarkersRequest { markers }, 1);
-    let error = ErrorCode::from_code(told.markers[0].topics[0].partitions[0].error_code);
+    let response: WriteTxnMarkersResponse = leader.call(&WriteTxnMarkersRequest { markers }, 1);
+    let error = ErrorCode::from_code(response.markers[0].topics[0].partitions[0].error_code);
     assert_eq!(error, ErrorCode::NotLeaderOrFollower);
     cluster.nodes[2] = cluster.start_one(2);
     write_until(&mut leader, ErrorCode::None, &[1]);
@@ -850,8 +853,8 @@ fn shadow_replica_has_all_records_and_never_joins_isr() {
         (cluster.may_restart(&["2", "--format", "json"]).1.trim() == "[]").then_some(())
     });
     cluster.retry_admin(&["balance"]);
-    let (is_done, said) = cluster.run_admin(&["balance", "--without", "3", "--execute"]);
-    assert!(!is_done && said.contains("broker 3 still has 1 replicas"), "{said}");
+    let (is_done, message) = cluster.run_admin(&["balance", "--without", "3", "--execute"]);
+    assert!(!is_done && message.contains("broker 3 still has 1 replicas"), "{message}");
     cluster.signal(2, "TERM");
     assert!(cluster.nodes[2].wait().unwrap().success());
     cluster.settings = &[];
@@ -889,10 +892,10 @@ impl WatchedProcess {
     }
 
     fn wait_for_log(self, wanted: &str) -> Self {
-        let (until, mut said) = (Instant::now() + TIMEOUT, String::new());
-        while !said.contains(wanted) {
+        let (until, mut message) = (Instant::now() + TIMEOUT, String::new());
+        while !message.contains(wanted) {
             let line = self.1.recv_timeout(until.saturating_duration_since(Instant::now()));
-            said += &line.unwrap_or_else(|_| panic!("{wanted:?} is not in {said}"));
+            message += &line.unwrap_or_else(|_| panic!("{wanted:?} is not in {message}"));
         }
         self
     }
@@ -940,8 +943,8 @@ fn broker_joins_through_one_controller_address_or_reports_why_not() {
     let strange = format!("127.0.0.1:{}", other.controllers[0]);
     assert!(ours.run_admin(&["add-controller", &strange]).1.contains("belongs to cluster"));
     let forget = UnregisterBrokerRequest { broker_id: 2 };
-    let told: UnregisterBrokerResponse = ours.until(|client| Some(client.call(&forget, 0)));
-    assert_eq!(told.error_code, 0);
+    let response: UnregisterBrokerResponse = ours.until(|client| Some(client.call(&forget, 0)));
+    assert_eq!(response.error_code, 0);
     joined.wait_for_log("is no longer valid: another process registered").0.wait().unwrap();
     join(other.controllers[0], 2).wait_for_log("log.dirs belongs to cluster");
 }

@@ -28,7 +28,7 @@ fn errors_say_what_is_wrong_and_what_to_do() {
     std::fs::write(at("secure.properties"), "listeners=SSL://127.0.0.1:0\n").unwrap();
     std::fs::write(at("file"), "").unwrap();
     std::os::unix::fs::symlink("/no/such/place", at("link")).unwrap();
-    for (args, code, said) in [
+    for (args, code, message) in [
         (["serve", "--log.dirz", "d"], 2, "'--log.dirs'"),
         (["serve", "--config", &at("kafka.toml")], 2, ".properties"),
         (["serve", "--config", &at("list.toml")], 2, "log.dirs: expected a string"),
@@ -40,7 +40,7 @@ fn errors_say_what_is_wrong_and_what_to_do() {
     ] {
         let (found, text) = exit_code_and_stderr(&args);
         assert_eq!(found, Some(code), "{args:?}: {text}");
-        assert!(text.contains(said), "{args:?}: {text}");
+        assert!(text.contains(message), "{args:?}: {text}");
     }
 }
 
@@ -61,9 +61,9 @@ fn log_dir_with_foreign_files_is_rejected_and_unchanged() {
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
         assert_eq!(line.starts_with("listening on"), is_taken, "{name}");
         if !is_taken {
-            let mut said = String::new();
-            child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-            assert!(said.contains(name) && said.contains("empty directory"), "{said}");
+            let mut message = String::new();
+            child.stderr.take().unwrap().read_to_string(&mut message).unwrap();
+            assert!(message.contains(name) && message.contains("empty directory"), "{message}");
             assert_eq!(names(&data), [name]);
         }
         let _ = child.kill();
@@ -102,9 +102,12 @@ fn broker_starts_from_kafka_server_properties() {
         let row = described.lines().find(|line| line.starts_with(name));
         assert!(row.is_some_and(|row| row.contains(value)), "{described}");
     }
-    let mut said = String::new();
-    child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains("mean log.segment.bytes?") && !said.contains("num.io.threads"), "{said}");
+    let mut message = String::new();
+    child.stderr.take().unwrap().read_to_string(&mut message).unwrap();
+    assert!(
+        message.contains("mean log.segment.bytes?") && !message.contains("num.io.threads"),
+        "{message}"
+    );
     assert!(data.join("superblock.0").exists());
 }
 
@@ -120,10 +123,10 @@ fn broker_started_with_nohup_survives_sighup() {
     let mut shell = Command::new("sh");
     shell.args(["-c", &line]).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut broker = shell.spawn().unwrap();
-    let mut told = BufReader::new(broker.stdout.take().unwrap());
-    let mut said = String::new();
-    told.read_line(&mut said).unwrap();
-    assert!(said.starts_with("listening on "), "{said}");
+    let mut reported = BufReader::new(broker.stdout.take().unwrap());
+    let mut message = String::new();
+    reported.read_line(&mut message).unwrap();
+    assert!(message.starts_with("listening on "), "{message}");
     let pid = broker.id().to_string();
     let signal = |name: &str| {
         assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());

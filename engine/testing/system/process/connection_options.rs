@@ -16,9 +16,9 @@ fn weir(home: &TemporaryDir, arguments: &str) -> Command {
 /// Checks the exit code, and returns both output streams.
 fn exits(code: i32, command: &mut Command) -> String {
     let output = command.output().unwrap();
-    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(code), "{command:?}: {said}");
-    said
+    let message = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{command:?}: {message}");
+    message
 }
 
 fn home() -> TemporaryDir {
@@ -61,8 +61,12 @@ fn a_hanging_broker_times_out_and_does_not_block_the_next_one() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let hanging = listener.local_addr().unwrap();
     for command in ["topic list", "cluster health", "consume t", "produce t"] {
-        let said = exits(1, &mut weir(&home, &format!("{command} -b {hanging} --timeout 200ms")));
-        assert!(said.contains(&format!("cannot reach broker {hanging}: no response")), "{said}");
+        let message =
+            exits(1, &mut weir(&home, &format!("{command} -b {hanging} --timeout 200ms")));
+        assert!(
+            message.contains(&format!("cannot reach broker {hanging}: no response")),
+            "{message}"
+        );
     }
     exits(0, &mut weir(&home, &format!("topic list -b {hanging},{} --timeout 5m", broker.address)));
 }

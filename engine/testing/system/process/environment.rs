@@ -60,8 +60,8 @@ fn the_cluster_id_names_a_new_cluster_and_refuses_the_data_of_another() {
         weir(&broker, "topic create orders --if-not-exists");
         assert_eq!(cluster_id(&broker), "test-cluster");
         broker.stop();
-        let said = refusal(with_id(&data, "other", mode), &data);
-        assert!(said.contains("belongs to cluster test-cluster"), "{said}");
+        let message = refusal(with_id(&data, "other", mode), &data);
+        assert!(message.contains("belongs to cluster test-cluster"), "{message}");
         let broker = Logged::start(serve(&[], &data, mode));
         assert_eq!(cluster_id(&broker), "test-cluster");
         broker.stop();

@@ -30,12 +30,12 @@ fn send_fetch(client: &mut Client, offsets: &[i64], min_bytes: i32) {
         partition_max_bytes: 1 << 16,
         read_committed: false,
     };
-    let asks: Vec<_> = (0..)
+    let requests: Vec<_> = (0..)
         .zip(offsets)
         .map(|(partition, offset)| FetchPosition { partition, offset: *offset })
         .collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
-        put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
+        put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests);
     });
     client.send(&frame);
 }
@@ -153,13 +153,13 @@ fn fetch_from_start(client: &mut Client, partitions: i32, max_bytes: i32) -> Vec
         partition_max_bytes: 1 << 20,
         read_committed: false,
     };
-    let asks: Vec<_> =
+    let requests: Vec<_> =
         (0..partitions).map(|partition| FetchPosition { partition, offset: 0 }).collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
-        put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
+        put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests);
     });
     client.send(&frame);
-    read_fetch(client, &mut vec![0; asks.len()]).into_values().collect()
+    read_fetch(client, &mut vec![0; requests.len()]).into_values().collect()
 }
 
 #[test]

@@ -91,9 +91,9 @@ fn committed(client: &mut Client, group: &str, topic: &str, index: i32) -> (i64,
         partition_indexes: vec![index],
         ..Default::default()
     }];
-    let asked =
+    let requested =
         OffsetFetchGroup { group_id: group.to_owned(), topics: Some(topics), ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![asked], ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![requested], ..Default::default() };
     // Like a real client, this retries while the coordinator loads the offsets after a restart.
     let until = Instant::now() + Duration::from_secs(120);
     let mut group = loop {
@@ -213,8 +213,8 @@ fn second_member_joins_and_leads_after_first_leaves() {
         assignments,
         ..Default::default()
     };
-    let asked = sync(&given.member_id, Vec::new());
-    let frame = two.frame(ApiKey::SyncGroup, 3, |out| asked.encode(out, 3));
+    let request = sync(&given.member_id, Vec::new());
+    let frame = two.frame(ApiKey::SyncGroup, 3, |out| request.encode(out, 3));
     two.send(&frame);
     let assignments = vec![SyncGroupAssignment {
         member_id: given.member_id.clone(),
@@ -292,9 +292,10 @@ fn fetch_records(client: &mut Client, topic: &str, partition: i32) -> (i64, Vec<
     let mut at = 0;
     let mut records = Vec::new();
     loop {
-        let asks = [FetchPosition { partition, offset: at }];
-        let frame = client
-            .frame(ApiKey::Fetch, 12, |out| fetch::put_request(out, 12, limits, topic, id, &asks));
+        let requests = [FetchPosition { partition, offset: at }];
+        let frame = client.frame(ApiKey::Fetch, 12, |out| {
+            fetch::put_request(out, 12, limits, topic, id, &requests)
+        });
         client.send(&frame);
         let payload = client.receive().unwrap();
         let (_, rest) = read_response_header(&payload, ApiKey::Fetch, 12).unwrap();
@@ -372,8 +373,8 @@ fn offsets_topic_is_compacted_as_it_grows() {
     let offsets = |round: i64| (0..500).map(move |p| ("t", p, round * 1000 + i64::from(p)));
     let size = |client: &mut Client| {
         let request = DescribeLogDirsRequest::default();
-        let answer: DescribeLogDirsResponse = client.call(&request, 4);
-        let topics = answer.results.into_iter().flat_map(|dir| dir.topics);
+        let response: DescribeLogDirsResponse = client.call(&request, 4);
+        let topics = response.results.into_iter().flat_map(|dir| dir.topics);
         let own = topics.filter(|topic| topic.name == "__consumer_offsets");
         own.flat_map(|topic| topic.partitions).map(|p| p.partition_size).sum::<i64>()
     };
@@ -572,7 +573,7 @@ fn session_fetch(
     client: &mut Client,
     id: i32,
     epoch: i32,
-    asks: &[FetchPosition],
+    requests: &[FetchPosition],
 ) -> (ErrorCode, i32, BTreeMap<i32, (ErrorCode, i64, usize)>) {
     let limits = FetchLimits {
         max_wait_ms: 50,
@@ -584,12 +585,12 @@ fn session_fetch(
     let topic_id = model::TopicId::ZERO;
     let frame = client.frame(ApiKey::Fetch, 11, |out| {
         let at = out.len();
-        fetch::put_request(out, 11, limits, "t", topic_id, asks);
+        fetch::put_request(out, 11, limits, "t", topic_id, requests);
         // The session ID and epoch follow the replica ID, max wait, min bytes, max bytes and
         // isolation level.
         out[at + 17..at + 21].copy_from_slice(&id.to_be_bytes());
         out[at + 21..at + 25].copy_from_slice(&epoch.to_be_bytes());
-        if asks.is_empty() {
+        if requests.is_empty() {
             // `put_request` wrote one topic without partitions. Replace it with an empty topic
             // list.
             out.truncate(at + 25);
@@ -601,12 +602,12 @@ fn session_fetch(
     let payload = client.receive().unwrap();
     let (_, rest) = read_response_header(&payload, ApiKey::Fetch, 11).unwrap();
     let session = i32::from_be_bytes(rest.rest()[6..10].try_into().unwrap());
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     let error = fetch::read_response(rest, 11, |part| {
-        told.insert(part.partition, (part.error, part.high_watermark, part.records.len()));
+        reported.insert(part.partition, (part.error, part.high_watermark, part.records.len()));
     })
     .unwrap();
-    (error, session, told)
+    (error, session, reported)
 }
 
 #[test]
@@ -614,24 +615,25 @@ fn incremental_fetch_returns_only_changed_partitions() {
     let broker = Broker::start(&[]);
     let mut client = broker.client();
     client.create("t", 30);
-    let asks: Vec<_> = (0..30).map(|partition| FetchPosition { partition, offset: 0 }).collect();
-    let (error, id, told) = session_fetch(&mut client, 0, 0, &asks);
-    assert_eq!((error, told.len()), (ErrorCode::None, 30));
+    let requests: Vec<_> =
+        (0..30).map(|partition| FetchPosition { partition, offset: 0 }).collect();
+    let (error, id, reported) = session_fetch(&mut client, 0, 0, &requests);
+    assert_eq!((error, reported.len()), (ErrorCode::None, 30));
     assert!(id > 0);
     // No partition has changed.
-    let (_, same, told) = session_fetch(&mut client, id, 1, &[]);
-    assert_eq!((same, told.len()), (id, 0));
+    let (_, same, reported) = session_fetch(&mut client, id, 1, &[]);
+    assert_eq!((same, reported.len()), (id, 0));
     let mut producer = broker.client();
     let frame = producer.produce_frame("t", -1, &[(7, &batch(5, 9)), (20, &batch(2, 9))]);
     producer.send(&frame);
     assert_eq!(producer.read_produce_response().unwrap().len(), 2);
-    let (_, _, told) = session_fetch(&mut client, id, 2, &[]);
-    let shown: Vec<_> = told.iter().map(|(index, (_, end, _))| (*index, *end)).collect();
+    let (_, _, reported) = session_fetch(&mut client, id, 2, &[]);
+    let shown: Vec<_> = reported.iter().map(|(index, (_, end, _))| (*index, *end)).collect();
     assert_eq!(shown, [(7, 5), (20, 2)]);
     // The client advances in one partition. The other still has unread records.
     let moved = [FetchPosition { partition: 7, offset: 5 }];
-    let (_, _, told) = session_fetch(&mut client, id, 3, &moved);
-    assert_eq!(told.keys().copied().collect::<Vec<_>>(), [20]);
+    let (_, _, reported) = session_fetch(&mut client, id, 3, &moved);
+    assert_eq!(reported.keys().copied().collect::<Vec<_>>(), [20]);
     // A wrong epoch and an unknown session ID are rejected.
     let (error, _, _) = session_fetch(&mut client, id, 3, &[]);
     assert_eq!(error, ErrorCode::InvalidFetchSessionEpoch);
@@ -639,13 +641,13 @@ fn incremental_fetch_returns_only_changed_partitions() {
     assert_eq!(error, ErrorCode::FetchSessionIdNotFound);
     // OFFSET_OUT_OF_RANGE is repeated until the client changes the offset.
     let wrong = [FetchPosition { partition: 3, offset: 99 }];
-    let (_, _, told) = session_fetch(&mut client, id, 4, &wrong);
-    assert_eq!(told[&3].0, ErrorCode::OffsetOutOfRange);
-    let (_, _, told) = session_fetch(&mut client, id, 5, &[]);
-    assert_eq!(told[&3].0, ErrorCode::OffsetOutOfRange);
+    let (_, _, reported) = session_fetch(&mut client, id, 4, &wrong);
+    assert_eq!(reported[&3].0, ErrorCode::OffsetOutOfRange);
+    let (_, _, reported) = session_fetch(&mut client, id, 5, &[]);
+    assert_eq!(reported[&3].0, ErrorCode::OffsetOutOfRange);
     // Epoch -1 closes the session.
-    let (_, none, told) = session_fetch(&mut client, id, -1, &asks);
-    assert_eq!((none, told.len()), (0, 30));
+    let (_, none, reported) = session_fetch(&mut client, id, -1, &requests);
+    assert_eq!((none, reported.len()), (0, 30));
     let (error, _, _) = session_fetch(&mut client, id, 6, &[]);
     assert_eq!(error, ErrorCode::FetchSessionIdNotFound);
 }
@@ -688,10 +690,10 @@ fn consumer_and_share_groups_assign_new_topics_and_partitions() {
                 topic_partitions: Some(owned.clone()),
                 ..Default::default()
             };
-            let answer: ConsumerGroupHeartbeatResponse = client.call(&beat, 1);
-            assert_eq!(answer.error_code, 0, "{answer:?}");
-            consumer_epoch = answer.member_epoch;
-            let assigned = answer.assignment.map(|assignment| assignment.topic_partitions);
+            let response: ConsumerGroupHeartbeatResponse = client.call(&beat, 1);
+            assert_eq!(response.error_code, 0, "{response:?}");
+            consumer_epoch = response.member_epoch;
+            let assigned = response.assignment.map(|assignment| assignment.topic_partitions);
             owned = assigned.clone().unwrap_or(owned);
             has.0 = count(assigned, has.0);
             let beat = ShareGroupHeartbeatRequest {
@@ -701,10 +703,10 @@ fn consumer_and_share_groups_assign_new_topics_and_partitions() {
                 subscribed_topic_names: if share_epoch == 0 { names() } else { None },
                 ..Default::default()
             };
-            let answer: ShareGroupHeartbeatResponse = client.call(&beat, 1);
-            assert_eq!(answer.error_code, 0, "{answer:?}");
-            share_epoch = answer.member_epoch;
-            has.1 = count(answer.assignment.map(|a| a.topic_partitions), has.1);
+            let response: ShareGroupHeartbeatResponse = client.call(&beat, 1);
+            assert_eq!(response.error_code, 0, "{response:?}");
+            share_epoch = response.member_epoch;
+            has.1 = count(response.assignment.map(|a| a.topic_partitions), has.1);
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -757,8 +759,8 @@ fn streams_group_gets_internal_topics_and_tasks_that_survive_sigkill() {
     let status = &waits.status.unwrap()[0];
     assert!(status.status_code == 3 && status.status_detail.contains("at most"), "{status:?}");
     (joins.topology, joins.group_id) = (Some(word_count_topology(5)), "app".to_owned());
-    let mut answer: StreamsGroupHeartbeatResponse = client.call(&joins, 1);
-    assert_eq!((answer.error_code, answer.status.as_ref().unwrap()[0].status_code), (0, 3));
+    let mut response: StreamsGroupHeartbeatResponse = client.call(&joins, 1);
+    assert_eq!((response.error_code, response.status.as_ref().unwrap()[0].status_code), (0, 3));
     let beat = |epoch| StreamsGroupHeartbeatRequest {
         group_id: "app".to_owned(),
         member_id: "m".to_owned(),
@@ -766,27 +768,27 @@ fn streams_group_gets_internal_topics_and_tasks_that_survive_sigkill() {
         ..Default::default()
     };
     let until = Instant::now() + Duration::from_secs(20);
-    while answer.active_tasks.as_ref().is_none_or(Vec::is_empty) {
-        assert!(Instant::now() < until && answer.error_code == 0, "{answer:?}");
+    while response.active_tasks.as_ref().is_none_or(Vec::is_empty) {
+        assert!(Instant::now() < until && response.error_code == 0, "{response:?}");
         std::thread::sleep(Duration::from_millis(20));
-        answer = client.call(&beat(answer.member_epoch), 1);
+        response = client.call(&beat(response.member_epoch), 1);
     }
     let tasks = TaskIds { subtopology_id: "0".to_owned(), partitions: (0..5).collect() };
-    assert_eq!(answer.active_tasks, Some(vec![tasks.clone()]));
+    assert_eq!(response.active_tasks, Some(vec![tasks.clone()]));
     let named = ["app-by-word", "app-counts"]
         .map(|name| MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() });
-    let made = MetadataRequest {
+    let created = MetadataRequest {
         topics: Some(named.into()),
         allow_auto_topic_creation: false,
         ..Default::default()
     };
-    let made: MetadataResponse = client.call(&made, 9);
-    let counts: Vec<usize> = made.topics.iter().map(|topic| topic.partitions.len()).collect();
+    let created: MetadataResponse = client.call(&created, 9);
+    let counts: Vec<usize> = created.topics.iter().map(|topic| topic.partitions.len()).collect();
     assert_eq!(counts, [5, 5]);
     broker.kill_and_restart();
     let mut client = broker.client();
-    let answer: StreamsGroupHeartbeatResponse = client.call(&beat(answer.member_epoch), 1);
-    assert_eq!((answer.error_code, answer.active_tasks), (0, None), "no new assignment");
+    let response: StreamsGroupHeartbeatResponse = client.call(&beat(response.member_epoch), 1);
+    assert_eq!((response.error_code, response.active_tasks), (0, None), "no new assignment");
     let describe =
         StreamsGroupDescribeRequest { group_ids: vec!["app".to_owned()], ..Default::default() };
     let shown: StreamsGroupDescribeResponse = client.call(&describe, 0);

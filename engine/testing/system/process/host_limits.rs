@@ -75,7 +75,8 @@ fn a_limit_on_threads_is_named_and_takes_no_directory_offline() {
             let line = refusal(with_thread_limit(limit, data.path(), io), data.path());
             assert!(line.contains("limit on threads"), "{line}");
         }
-        // Two shards, the metrics thread and the logger run, and there are no or too few threads for file I/O.
+        // Two shards, the metrics thread and the logger run, and there are no or too few threads
+        // for file I/O.
         for limit in [4, 5] {
             let data = temporary();
             let broker = Logged::start(with_thread_limit(limit, data.path(), io));

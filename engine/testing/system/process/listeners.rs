@@ -52,19 +52,19 @@ fn advertised_address(client: &mut Client) -> String {
     let metadata: MetadataResponse =
         client.call(&MetadataRequest { topics: Some(vec![]), ..Default::default() }, 9);
     let broker = &metadata.brokers[0];
-    let told = format!("{}:{}", broker.host, broker.port);
+    let message = format!("{}:{}", broker.host, broker.port);
     let cluster: DescribeClusterResponse =
         client.call(&DescribeClusterRequest { endpoint_type: 1, ..Default::default() }, 1);
-    assert_eq!(told, format!("{}:{}", cluster.brokers[0].host, cluster.brokers[0].port));
+    assert_eq!(message, format!("{}:{}", cluster.brokers[0].host, cluster.brokers[0].port));
     let one = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };
     let found: FindCoordinatorResponse = client.call(&one, 3);
-    assert_eq!(told, format!("{}:{}", found.host, found.port));
+    assert_eq!(message, format!("{}:{}", found.host, found.port));
     let several =
         FindCoordinatorRequest { coordinator_keys: vec!["g".to_owned()], ..Default::default() };
     let found: FindCoordinatorResponse = client.call(&several, 4);
     let found = &found.coordinators[0];
-    assert_eq!(told, format!("{}:{}", found.host, found.port));
-    told
+    assert_eq!(message, format!("{}:{}", found.host, found.port));
+    message
 }
 
 fn settings(client: &mut Client, names: &[&str]) -> Vec<String> {
@@ -139,7 +139,7 @@ fn unusable_listener_fails_startup_with_reason() {
     let data = dir.path().join("data");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
-    for (listeners, code, said) in [
+    for (listeners, code, message) in [
         (taken.as_str(), 1, "stop the process that uses this port"),
         ("203.0.113.5:9092", 1, "choose an address of this machine"),
         ("INTERNAL://127.0.0.1:0", 2, "listener.security.protocol.map"),
@@ -150,7 +150,7 @@ fn unusable_listener_fails_startup_with_reason() {
         let mut told = String::new();
         child.stderr.take().unwrap().read_to_string(&mut told).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(code), "{listeners}: {told}");
-        assert!(told.contains(said), "{listeners}: {told}");
+        assert!(told.contains(message), "{listeners}: {told}");
         assert!(!data.exists(), "{listeners}: no directory is touched");
     }
 }
@@ -220,7 +220,9 @@ fn shards_advertised_as_brokers_own_the_partitions_they_lead() {
     let mut brokers: Vec<(i32, Client)> = metadata
         .brokers
         .iter()
-        .map(|told| (told.node_id, Client::connect(&format!("{}:{}", told.host, told.port))))
+        .map(|reported| {
+            (reported.node_id, Client::connect(&format!("{}:{}", reported.host, reported.port)))
+        })
         .collect();
     for number in 0..8 {
         let group = format!("g{number}");

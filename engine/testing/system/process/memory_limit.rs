@@ -76,8 +76,11 @@ fn produce(broker: &Logged, producers: i32, batches: usize, batch: &[u8]) {
 /// Each of `readers` connections reads a whole partition. Returns the number of batches read.
 fn consume(broker: &Logged, readers: i32) -> usize {
     let read = |number: i32| {
-        let (ask, mut count) = (FetchPosition { partition: number % PARTITIONS, offset: 0 }, 0);
-        assert_eq!(visit_all(&mut broker.client(), "t", ask, |_, _| count += 1), ErrorCode::None);
+        let (request, mut count) = (FetchPosition { partition: number % PARTITIONS, offset: 0 }, 0);
+        assert_eq!(
+            visit_all(&mut broker.client(), "t", request, |_, _| count += 1),
+            ErrorCode::None
+        );
         count
     };
     std::thread::scope(|scope| {

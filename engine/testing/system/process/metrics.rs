@@ -18,13 +18,13 @@ fn http_request(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     stream.write_all(request).unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // If the broker did not read the whole request, the connection may be reset after the response.
     let mut piece = [0; 4096];
     while let Ok(length @ 1..) = stream.read(&mut piece) {
-        answer.extend_from_slice(&piece[..length]);
+        response.extend_from_slice(&piece[..length]);
     }
-    String::from_utf8(answer).unwrap()
+    String::from_utf8(response).unwrap()
 }
 
 fn value(metrics: &str, name: &str) -> f64 {
@@ -68,9 +68,9 @@ fn metrics_report_latency_of_every_request_stage() {
         partition_max_bytes: 1 << 20,
         read_committed: false,
     };
-    let asks = [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset: 60 });
+    let requests = [0, 1, 2, 3].map(|partition| FetchPosition { partition, offset: 60 });
     let frame = waiting.frame(ApiKey::Fetch, 12, |out| {
-        put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
+        put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests);
     });
     waiting.send(&frame);
     std::thread::sleep(Duration::from_secs(1));
@@ -80,15 +80,15 @@ fn metrics_report_latency_of_every_request_stage() {
     assert!(client.receive().is_some() && waiting.receive().is_some());
     assert!(began.elapsed() < Duration::from_secs(10));
     // A send is counted only after the client may already have received it, so poll.
-    let answer = loop {
-        let answer = http_request(&free, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
-        let sends = value(&answer, "weir_stage_seconds_count{stage=\"send\"}");
+    let response = loop {
+        let response = http_request(&free, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+        let sends = value(&response, "weir_stage_seconds_count{stage=\"send\"}");
         if sends >= 23.0 || began.elapsed() > Duration::from_secs(30) {
-            break answer;
+            break response;
         }
         std::thread::sleep(Duration::from_millis(10));
     };
-    let (head, metrics) = answer.split_once("\r\n\r\n").unwrap();
+    let (head, metrics) = response.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n"), "{head}");
     let count = |stage: &str| {
         let (count, sum) = ["count", "sum"]
@@ -141,8 +141,8 @@ fn invalid_http_requests_get_errors_and_do_not_affect_broker() {
         (b"GET http://somewhere HTTP/1.1\r\n\r\n", "404"),
         (b"GET /metricsx HTTP/1.1\r\n\r\n", "404"),
     ] {
-        let answer = http_request(&free, request);
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer:.80}");
+        let response = http_request(&free, request);
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response:.80}");
     }
     let head = http_request(&free, b"HEAD /metrics HTTP/1.1\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 200 ") && head.ends_with("\r\n\r\n"), "{head}");
@@ -201,10 +201,11 @@ fn fetch_next(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: 
         partition_max_bytes,
         read_committed: false,
     };
-    let asks = (0..).zip(*offsets).map(|(partition, offset)| FetchPosition { partition, offset });
-    let asks: Vec<_> = asks.collect();
+    let requests =
+        (0..).zip(*offsets).map(|(partition, offset)| FetchPosition { partition, offset });
+    let requests: Vec<_> = requests.collect();
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
-        put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks)
+        put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests)
     });
     client.send(&frame);
     let (payload, mut batches) = (client.receive().unwrap(), 0);
@@ -315,9 +316,9 @@ fn member_connections_move_once_to_coordinator_shard() {
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let now = |name| value(&http_request(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), name);
     let beat = |client: &mut Client, group: &str| {
-        let asked = HeartbeatRequest { group_id: group.to_owned(), ..Default::default() };
-        let told: HeartbeatResponse = client.call(&asked, 4);
-        assert_eq!(told.error_code, model::ErrorCode::UnknownMemberId.code());
+        let request = HeartbeatRequest { group_id: group.to_owned(), ..Default::default() };
+        let response: HeartbeatResponse = client.call(&request, 4);
+        assert_eq!(response.error_code, model::ErrorCode::UnknownMemberId.code());
     };
     // The first heartbeat creates the offsets topic.
     beat(&mut broker.client(), "a");

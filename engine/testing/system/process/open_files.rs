@@ -20,9 +20,9 @@ fn is_served_eventually(client: &mut Client) -> bool {
 
 fn has_response_within(client: &Client, within: Duration) -> bool {
     client.stream.set_read_timeout(Some(within)).unwrap();
-    let heard = client.stream.peek(&mut [0]).is_ok_and(|bytes| bytes > 0);
+    let received = client.stream.peek(&mut [0]).is_ok_and(|bytes| bytes > 0);
     client.stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    heard
+    received
 }
 
 #[test]
@@ -34,10 +34,10 @@ fn connections_beyond_the_limit_wait_until_one_is_closed() {
     assert!(!late.iter_mut().any(is_served), "five are open");
     drop(open.drain(..2));
     // Which connections are accepted next depends on the shard that the kernel chose for each.
-    let heard = |client: &&Client| has_response_within(client, Duration::from_millis(100));
-    assert!((0..50).any(|_| late.iter().filter(heard).count() >= 2), "two are accepted");
+    let received = |client: &&Client| has_response_within(client, Duration::from_millis(100));
+    assert!((0..50).any(|_| late.iter().filter(received).count() >= 2), "two are accepted");
     std::thread::sleep(Duration::from_millis(500));
-    assert_eq!(late.iter().filter(heard).count(), 2);
+    assert_eq!(late.iter().filter(received).count(), 2);
     open.clear();
     assert!(
         late.iter().all(|client| has_response_within(client, Duration::from_secs(5))),

@@ -82,12 +82,12 @@ fn fetch_without_reading(client: &mut Client, offset: i64, partition_max_bytes: 
         partition_max_bytes,
         read_committed: false,
     };
-    let asks: Vec<_> =
+    let requests: Vec<_> =
         (0..PARTITIONS).map(|partition| FetchPosition { partition, offset }).collect();
     let mut frames = Vec::new();
     for _ in 0..times {
         frames.extend(client.frame(ApiKey::Fetch, 12, |out| {
-            put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
+            put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests);
         }));
     }
     push(client, &frames);
@@ -113,9 +113,9 @@ fn still_serves(broker: &Broker, batches: usize) {
 fn assert_responses_intact(stuck: &mut [Client]) {
     for client in stuck {
         for _ in 0..40 {
-            let answer = client.receive().expect("a response to each request");
+            let response = client.receive().expect("a response to each request");
             let mut batches = 0;
-            read_response(body(&answer, ApiKey::Fetch, 12), 12, |fetched| {
+            read_response(body(&response, ApiKey::Fetch, 12), 12, |fetched| {
                 let mut rest = fetched.records;
                 while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
                     assert!(batch.crc_matches());
@@ -205,9 +205,9 @@ fn idle_connection_releases_its_buffer_and_stays_usable() {
 /// Whether the broker has sent unsolicited data or closed the connection.
 fn is_readable(client: &Client) -> bool {
     client.stream.set_nonblocking(true).unwrap();
-    let heard = client.stream.peek(&mut [0]).is_ok();
+    let received = client.stream.peek(&mut [0]).is_ok();
     client.stream.set_nonblocking(false).unwrap();
-    heard
+    received
 }
 
 /// Returns the first 8 MB of a 20 MB frame that has a Produce request header.
@@ -278,9 +278,9 @@ fn many_small_disk_reads_do_not_retain_surrounding_data() {
         partition_max_bytes: 100,
         read_committed: false,
     };
-    let asks = vec![FetchPosition { partition: 0, offset: 0 }; 10_000];
+    let requests = vec![FetchPosition { partition: 0, offset: 0 }; 10_000];
     let frame = client.frame(ApiKey::Fetch, 12, |out| {
-        put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
+        put_request(out, 12, limits, "t", model::TopicId::ZERO, &requests);
     });
     let grown = grown_by(&broker, || {
         client.send(&frame);

@@ -139,17 +139,17 @@ fn failed_records_are_named_and_the_others_are_written() {
     let at = &broker.address;
     text(at, "topic create t -p 1 -c max.message.bytes=1KiB", "");
     let input = format!("k:1\nk:{}\nno separator\nk:4\n", "x".repeat(2000));
-    let said = failure(at, "produce t -K :", &input);
+    let message = failure(at, "produce t -K :", &input);
     for part in ["line 2: ", "MESSAGE_TOO_LARGE", "line 3: the key sep", "2 written, 2 rejected"] {
-        assert!(said.contains(part), "{said}");
+        assert!(message.contains(part), "{message}");
     }
     text(at, "produce t", &numbers(0..2000));
     assert_eq!(text(at, "consume t", ""), format!("1\n4\n{}", numbers(0..2000)));
     assert!(failure(at, "produce t -p 1", "a\n").contains("no partition 1"));
 
     text(at, "topic create compacted -p 1 -c cleanup.policy=compact", "");
-    let said = failure(at, "produce compacted", &numbers(0..1000));
-    assert!(said.contains("lines 1-100: ") && said.contains("0 written"), "{said}");
+    let message = failure(at, "produce compacted", &numbers(0..1000));
+    assert!(message.contains("lines 1-100: ") && message.contains("0 written"), "{message}");
 }
 
 #[test]
@@ -163,11 +163,11 @@ fn a_typed_line_is_sent_at_once_and_a_lost_broker_names_the_lines() {
     broker.child.kill().unwrap();
     broker.child.wait().unwrap();
     let output = producer.finish(b"ond\nthird\n");
-    let said = String::from_utf8(output.stderr).unwrap();
+    let message = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(
-        said.contains("not acknowledged: timed out") && said.contains(&broker.address),
-        "{said}"
+        message.contains("not acknowledged: timed out") && message.contains(&broker.address),
+        "{message}"
     );
 }
 

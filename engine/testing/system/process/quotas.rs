@@ -1,4 +1,5 @@
-//! The broker enforces client quotas. The windows are an hour long, so elapsed time decides nothing.
+//! The broker enforces client quotas. The windows are an hour long, so elapsed time decides
+//! nothing.
 
 use crate::common::logged::{Logged, serve, temporary};
 use crate::common::sharer::{ShareConsumer, set_group_config};
@@ -131,8 +132,9 @@ impl Consumer {
             partition_max_bytes,
             read_committed: false,
         };
-        let ask = FetchPosition { partition: 0, offset: self.offset };
-        let partition = FetchPartition::of_consumer(TopicRef::Name("t"), ask, partition_max_bytes);
+        let request = FetchPosition { partition: 0, offset: self.offset };
+        let partition =
+            FetchPartition::of_consumer(TopicRef::Name("t"), request, partition_max_bytes);
         let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
             fetch::put_partitions_request(out, 12, limits, Some(session), [partition].into_iter());
         });

@@ -233,17 +233,20 @@ fn unreadable_batch_does_not_hide_later_batches_and_repair_empties_it() {
         assert!(repaired.status.success(), "{}", String::from_utf8_lossy(&repaired.stderr));
         String::from_utf8_lossy(&repaired.stdout).into_owned()
     };
-    let told = repair(&[]);
-    assert!(told.contains("t-0: no corruption, but 1 batches"), "{told}");
-    assert!(told.contains("--empty-unreadable") && !told.contains("quarantine"), "{told}");
-    let told = repair(&["--empty-unreadable", "--partition", "t-0"]);
-    assert!(told.contains("t-0: 1 batches are empty now") && told.contains("quarantine"), "{told}");
-    assert!(!told.contains("u-0: 1 batches are empty now"), "{told}");
-    let told = repair(&["--empty-unreadable"]);
-    assert!(told.contains("\nu-0: 1 batches are empty now"), "{told}");
-    assert!(!told.contains("\nt-0: "), "{told}");
-    let told = repair(&[]);
-    assert!(!told.contains("cannot be read"), "{told}");
+    let message = repair(&[]);
+    assert!(message.contains("t-0: no corruption, but 1 batches"), "{message}");
+    assert!(message.contains("--empty-unreadable") && !message.contains("quarantine"), "{message}");
+    let message = repair(&["--empty-unreadable", "--partition", "t-0"]);
+    assert!(
+        message.contains("t-0: 1 batches are empty now") && message.contains("quarantine"),
+        "{message}"
+    );
+    assert!(!message.contains("u-0: 1 batches are empty now"), "{message}");
+    let message = repair(&["--empty-unreadable"]);
+    assert!(message.contains("\nu-0: 1 batches are empty now"), "{message}");
+    assert!(!message.contains("\nt-0: "), "{message}");
+    let message = repair(&[]);
+    assert!(!message.contains("cannot be read"), "{message}");
     broker.kill_and_restart();
     let mut client = broker.client();
     // All other batches keep their offsets.
@@ -303,8 +306,8 @@ fn repair_truncation_reports_and_quarantines_tail_cache_data() {
     let mut bytes = std::fs::read(&log).unwrap();
     bytes[2 * good.len() + 100] ^= 0xff;
     std::fs::write(&log, &bytes).unwrap();
-    let told = repair(&["--cut"]);
-    assert!(told.contains("a copy is in"), "{told}");
+    let message = repair(&["--cut"]);
+    assert!(message.contains("a copy is in"), "{message}");
     let mut kept = inside(dir.join("quarantine")).flat_map(inside);
     let copy = kept.find(|path| path.extension().is_some_and(|end| end == "memory")).unwrap();
     assert!(std::fs::read(copy).unwrap().ends_with(&good[16..]));
@@ -397,9 +400,12 @@ fn repair_keeps_truncated_data_in_quarantine() {
         .arg(&dir)
         .output()
         .unwrap();
-    let told = String::from_utf8_lossy(&repaired.stdout).into_owned();
-    assert!(repaired.status.success(), "{told}{}", String::from_utf8_lossy(&repaired.stderr));
-    assert!(told.contains("t-0: truncated at offset 10") && told.contains("quarantine"), "{told}");
+    let message = String::from_utf8_lossy(&repaired.stdout).into_owned();
+    assert!(repaired.status.success(), "{message}{}", String::from_utf8_lossy(&repaired.stderr));
+    assert!(
+        message.contains("t-0: truncated at offset 10") && message.contains("quarantine"),
+        "{message}"
+    );
     let quarantined = std::fs::read_dir(dir.join("quarantine")).unwrap().next().unwrap().unwrap();
     let kept = std::fs::read(quarantined.path().join("00000000000000000000.log")).unwrap();
     assert_eq!(kept, bytes, "the whole segment is kept");

@@ -23,7 +23,7 @@ fn metric(address: &str, name: &str) -> f64 {
     value.unwrap().parse().unwrap()
 }
 
-fn fetch_frame(client: &mut Client, asks: &[FetchPosition], max_wait_ms: i32) -> Vec<u8> {
+fn fetch_frame(client: &mut Client, requests: &[FetchPosition], max_wait_ms: i32) -> Vec<u8> {
     let limits = FetchLimits {
         max_wait_ms,
         min_bytes: 1,
@@ -31,7 +31,8 @@ fn fetch_frame(client: &mut Client, asks: &[FetchPosition], max_wait_ms: i32) ->
         partition_max_bytes: 1 << 16,
         read_committed: false,
     };
-    client.frame(ApiKey::Fetch, 12, |out| put_request(out, 12, limits, "t", TopicId::ZERO, asks))
+    client
+        .frame(ApiKey::Fetch, 12, |out| put_request(out, 12, limits, "t", TopicId::ZERO, requests))
 }
 
 /// Pipelines requests for two partitions, and returns their end offset. The batches differ in
@@ -62,18 +63,18 @@ fn produce_until(mut client: Client, first: i32, is_done: &AtomicBool) -> i64 {
 }
 
 fn consume_until(mut client: Client, is_done: &AtomicBool) {
-    let mut asks: Vec<_> =
+    let mut requests: Vec<_> =
         (0..PARTITIONS).map(|partition| FetchPosition { partition, offset: 0 }).collect();
     while !is_done.load(Relaxed) {
-        let frame = fetch_frame(&mut client, &asks, 500);
+        let frame = fetch_frame(&mut client, &requests, 500);
         client.send(&frame);
         let payload = client.receive().unwrap();
         let read = read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
             assert_eq!(fetched.error, ErrorCode::None);
-            let (ask, mut rest) = (&mut asks[fetched.partition as usize], fetched.records);
+            let (request, mut rest) = (&mut requests[fetched.partition as usize], fetched.records);
             while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
-                assert_eq!(batch.base_offset().0, ask.offset);
-                (ask.offset, rest) = (batch.last_offset().0 + 1, tail);
+                assert_eq!(batch.base_offset().0, request.offset);
+                (request.offset, rest) = (batch.last_offset().0 + 1, tail);
             }
         });
         read.unwrap();
@@ -107,9 +108,9 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
     assert!(is_spread());
     broker.kill_and_restart();
     for partition in 0..PARTITIONS {
-        let (mut end, ask) = (0, FetchPosition { partition, offset: 0 });
+        let (mut end, request) = (0, FetchPosition { partition, offset: 0 });
         let error =
-            visit_all(&mut broker.client().with_long_timeout(), "t", ask, |batch, offset| {
+            visit_all(&mut broker.client().with_long_timeout(), "t", request, |batch, offset| {
                 assert_eq!(batch.base_offset().0, offset);
                 end = batch.last_offset().0 + 1;
             });
@@ -175,10 +176,11 @@ fn large_waiting_fetches_stay_within_the_request_budgets() {
     let broker = Broker::start(&[&budget[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("t", 1);
     let resident_mib = || metric(&metrics, "process_resident_memory_bytes") as usize >> 20;
-    let (idle, asks) = (resident_mib(), vec![FetchPosition { partition: 0, offset: 0 }; 18_000]);
+    let (idle, requests) =
+        (resident_mib(), vec![FetchPosition { partition: 0, offset: 0 }; 18_000]);
     let wait = |_| {
         let mut client = broker.client();
-        let frame = fetch_frame(&mut client, &asks, 300_000);
+        let frame = fetch_frame(&mut client, &requests, 300_000);
         client.send(&frame);
         client
     };

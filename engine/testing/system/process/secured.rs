@@ -40,8 +40,9 @@ fn admin(args: &[&str], config: &Path) -> (bool, String) {
         .arg(config)
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    (output.status.success(), said.into_owned())
+    let reported =
+        String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    (output.status.success(), reported.into_owned())
 }
 
 /// Polls a condition for up to a minute, and panics if it never holds.
@@ -78,9 +79,9 @@ fn allow(client: &mut Client, topic: &str, operation: i8) {
         permission_type: 3,
         ..Default::default()
     };
-    let answer: CreateAclsResponse =
+    let response: CreateAclsResponse =
         client.call(&CreateAclsRequest { creations: vec![creation] }, 3);
-    assert_eq!(answer.results[0].error_code, 0);
+    assert_eq!(response.results[0].error_code, 0);
 }
 
 #[test]
@@ -135,12 +136,12 @@ fn authentication_and_acls_are_enforced_before_and_after_sigkill() {
     for partition in 0..4 {
         assert_eq!(read(&mut some, partition), (0, ErrorCode::TopicAuthorizationFailed));
     }
-    let asked =
+    let request =
         InitProducerIdRequest { transactional_id: Some("x".to_owned()), ..Default::default() };
-    let answer: InitProducerIdResponse = some.call(&asked, 4);
-    assert_eq!(answer.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
-    let answer: AddRaftVoterResponse = some.call(&AddRaftVoterRequest::default(), 0);
-    assert_eq!(answer.error_code, ErrorCode::ClusterAuthorizationFailed.code());
+    let response: InitProducerIdResponse = some.call(&request, 4);
+    assert_eq!(response.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
+    let response: AddRaftVoterResponse = some.call(&AddRaftVoterRequest::default(), 0);
+    assert_eq!(response.error_code, ErrorCode::ClusterAuthorizationFailed.code());
     allow(&mut boss, "t", READ);
     for partition in 0..4 {
         assert_eq!(read(&mut some, partition), (1, ErrorCode::None), "ACLs apply immediately");
@@ -224,13 +225,13 @@ fn cluster_nodes_authenticate_each_other_with_tls_and_sasl() {
     for [port, _] in &ports {
         let at = format!("localhost:{port}");
         until("this node has the ACL", || {
-            let (done, said) = admin(&["topic", "list", "-b", &at], &other);
-            done && said.contains('t')
+            let (done, message) = admin(&["topic", "list", "-b", &at], &other);
+            done && message.contains('t')
         });
-        let (done, said) = admin(&["topic", "create", "u", "-b", &at], &other);
-        assert!(!done && said.contains("TOPIC_AUTHORIZATION_FAILED"), "{said}");
-        let (done, said) = admin(&["topic", "delete", "t", "-b", &at], &other);
-        assert!(!done && said.contains("TOPIC_AUTHORIZATION_FAILED"), "{said}");
+        let (done, message) = admin(&["topic", "create", "u", "-b", &at], &other);
+        assert!(!done && message.contains("TOPIC_AUTHORIZATION_FAILED"), "{message}");
+        let (done, message) = admin(&["topic", "delete", "t", "-b", &at], &other);
+        assert!(!done && message.contains("TOPIC_AUTHORIZATION_FAILED"), "{message}");
     }
     // A client that does not authenticate cannot read the metadata log.
     let mut stranger = Client::connect(&controllers[0]);
@@ -276,8 +277,8 @@ fn acl(broker: &Broker, words: &str) -> (bool, String) {
 #[test]
 fn cluster_without_authorizer_rejects_acls() {
     let broker = Broker::start(&["--process.roles", "broker,controller"]);
-    let (done, said) = acl(&broker, "allow User:a read --topic t");
-    assert!(!done && said.contains("SECURITY_DISABLED"), "{said}");
+    let (done, message) = acl(&broker, "allow User:a read --topic t");
+    assert!(!done && message.contains("SECURITY_DISABLED"), "{message}");
     broker.client().create("t", 1);
 }
 
@@ -303,30 +304,31 @@ fn denied_topic_is_not_reachable_through_other_apis() {
     assert!(acl(&broker, "deny User:* all --topic t").0);
     let denied = ErrorCode::TopicAuthorizationFailed.code();
     let (group_id, member_id) = (Some("g".to_owned()), Some("m".to_owned()));
-    let asked = ShareFetchRequest {
+    let request = ShareFetchRequest {
         group_id,
         member_id,
         share_session_epoch: 1,
         max_records: 9,
         ..Default::default()
     };
-    let answer: ShareFetchResponse = sharer.client.call(&asked, 2);
-    let told = &answer.responses[0].partitions[0];
+    let response: ShareFetchResponse = sharer.client.call(&request, 2);
+    let told = &response.responses[0].partitions[0];
     assert_eq!((told.error_code, told.records.len()), (denied, 0), "denied in an open session");
-    let asked = ShareGroupDescribeRequest { group_ids: vec!["g".to_owned()], ..Default::default() };
-    let answer: ShareGroupDescribeResponse = client.call(&asked, 1);
-    assert_eq!((answer.groups[0].error_code, answer.groups[0].members.len()), (denied, 0));
+    let request =
+        ShareGroupDescribeRequest { group_ids: vec!["g".to_owned()], ..Default::default() };
+    let response: ShareGroupDescribeResponse = client.call(&request, 1);
+    assert_eq!((response.groups[0].error_code, response.groups[0].members.len()), (denied, 0));
     let groups = vec![ShareOffsetsGroup { group_id: "g".to_owned(), topics: None }];
-    let answer: DescribeShareGroupOffsetsResponse =
+    let response: DescribeShareGroupOffsetsResponse =
         client.call(&DescribeShareGroupOffsetsRequest { groups, with_counts: true }, 1);
-    assert!(answer.groups[0].topics.is_empty(), "{answer:?}");
+    assert!(response.groups[0].topics.is_empty(), "{response:?}");
     let reads = Subtopology { source_topics: vec!["t".to_owned()], ..Default::default() };
     let topology = Some(Topology { epoch: 0, subtopologies: vec![reads] });
-    let asked =
+    let request =
         StreamsGroupHeartbeatRequest { group_id: "s".to_owned(), topology, ..Default::default() };
-    let answer: StreamsGroupHeartbeatResponse = client.call(&asked, 0);
-    assert_eq!(answer.error_code, denied);
-    let asked = ConsumerGroupHeartbeatRequest {
+    let response: StreamsGroupHeartbeatResponse = client.call(&request, 0);
+    assert_eq!(response.error_code, denied);
+    let request = ConsumerGroupHeartbeatRequest {
         group_id: "c".to_owned(),
         member_id: "m".to_owned(),
         rebalance_timeout_ms: Some(1000),
@@ -334,8 +336,8 @@ fn denied_topic_is_not_reachable_through_other_apis() {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let answer: ConsumerGroupHeartbeatResponse = client.call(&asked, 1);
-    assert_eq!(answer.assignment.unwrap().topic_partitions, []);
+    let response: ConsumerGroupHeartbeatResponse = client.call(&request, 1);
+    assert_eq!(response.assignment.unwrap().topic_partitions, []);
 
     // Omitting the authorizer setting must not expose the topic either: the broker refuses to
     // start.
@@ -344,6 +346,6 @@ fn denied_topic_is_not_reachable_through_other_apis() {
         weir(&["--listen", "127.0.0.1:0", "--data-dir", broker.dir.path().to_str().unwrap()]);
     let mut again = Running(again.stderr(Stdio::piped()).spawn().unwrap());
     until("the broker refuses to start", || again.0.try_wait().unwrap().is_some());
-    let said = std::io::read_to_string(again.0.stderr.take().unwrap()).unwrap();
-    assert!(said.contains("authorizer.class.name"), "{said}");
+    let message = std::io::read_to_string(again.0.stderr.take().unwrap()).unwrap();
+    assert!(message.contains("authorizer.class.name"), "{message}");
 }

@@ -1,4 +1,5 @@
-//! Behaviour of Apache Kafka that only shows after several requests, or with strings that are not UTF-8.
+//! Behaviour of Apache Kafka that only shows after several requests, or with strings that are not
+//! UTF-8.
 
 use crate::common::{Broker, Client, batch, body};
 use model::ErrorCode;

@@ -30,12 +30,15 @@ fn a_file_without_a_flag_and_kafkas_extreme_values_start_the_broker() {
 
 #[test]
 fn a_stray_argument_is_named_only_if_it_is_a_file() {
-    let (code, said) = output(&["serve", "--ssl.key.password", "two", "planted-words"]);
-    assert!(code == Some(2) && said.contains("quote") && !said.contains("planted"), "{said}");
-    let (code, said) = output(&["serve", "missing.properties"]);
-    assert!(code == Some(2) && said.contains("missing.properties: No such file"), "{said}");
-    let (code, said) = output(&["serve", "a.properties", "--config", "b.properties"]);
-    assert!(code == Some(2) && said.contains("two configuration files"), "{said}");
+    let (code, message) = output(&["serve", "--ssl.key.password", "two", "planted-words"]);
+    assert!(
+        code == Some(2) && message.contains("quote") && !message.contains("planted"),
+        "{message}"
+    );
+    let (code, message) = output(&["serve", "missing.properties"]);
+    assert!(code == Some(2) && message.contains("missing.properties: No such file"), "{message}");
+    let (code, message) = output(&["serve", "a.properties", "--config", "b.properties"]);
+    assert!(code == Some(2) && message.contains("two configuration files"), "{message}");
 }
 
 #[test]
@@ -53,9 +56,9 @@ fn a_directory_of_kafka_points_to_the_migration_guide() {
     for name in ["cleaner-offset-checkpoint", "meta.properties"] {
         std::fs::write(dir.path().join(name), "").unwrap();
     }
-    let said = refusal(serve(&[], dir.path(), &["--weir.log.level", "error"]), dir.path());
-    let guide = said.split(' ').find(|word| word.ends_with(".md")).expect(&said);
-    assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(guide).exists(), "{said}");
+    let message = refusal(serve(&[], dir.path(), &["--weir.log.level", "error"]), dir.path());
+    let guide = message.split(' ').find(|word| word.ends_with(".md")).expect(&message);
+    assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(guide).exists(), "{message}");
 }
 
 #[test]
@@ -80,9 +83,9 @@ fn sighup_reloads_the_keystore_and_the_broker_keeps_running() {
     let dir = temporary();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let renew = || {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        std::fs::write(at("trusted.pem"), made.cert.pem()).unwrap();
-        std::fs::write(at("node.pem"), made.cert.pem() + &made.signing_key.serialize_pem())
+        let created = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        std::fs::write(at("trusted.pem"), created.cert.pem()).unwrap();
+        std::fs::write(at("node.pem"), created.cert.pem() + &created.signing_key.serialize_pem())
             .unwrap();
     };
     renew();

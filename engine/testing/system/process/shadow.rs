@@ -35,8 +35,8 @@ fn both(client: &mut Client) -> [(BTreeMap<i64, u32>, ErrorCode); 2] {
 
 fn topics(client: &mut Client) -> Vec<String> {
     let request = MetadataRequest { topics: None, ..Default::default() };
-    let answer: MetadataResponse = client.call(&request, 12);
-    answer.topics.into_iter().filter_map(|topic| topic.name).collect()
+    let response: MetadataResponse = client.call(&request, 12);
+    response.topics.into_iter().filter_map(|topic| topic.name).collect()
 }
 
 fn commit(client: &mut Client, offset: i64) -> i16 {
@@ -52,8 +52,8 @@ fn commit(client: &mut Client, offset: i64) -> i16 {
         topics,
         ..Default::default()
     };
-    let answer: OffsetCommitResponse = client.call(&request, 7);
-    answer.topics[0].partitions[0].error_code
+    let response: OffsetCommitResponse = client.call(&request, 7);
+    response.topics[0].partitions[0].error_code
 }
 
 fn committed(client: &mut Client) -> Option<i64> {
@@ -64,8 +64,8 @@ fn committed(client: &mut Client) -> Option<i64> {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    let answer: OffsetFetchResponse = client.call(&request, 7);
-    (answer.error_code == 0).then(|| answer.topics[0].partitions[0].committed_offset).flatten()
+    let response: OffsetFetchResponse = client.call(&request, 7);
+    (response.error_code == 0).then(|| response.topics[0].partitions[0].committed_offset).flatten()
 }
 
 /// Returns a free port on 127.0.0.6. On 127.0.0.1, another test's broker could take the port first.
@@ -159,8 +159,8 @@ fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
     // Metadata reports the promoted broker's current leader epoch, which is higher than any
     // mirrored epoch.
     let request = MetadataRequest { topics: None, ..Default::default() };
-    let told: MetadataResponse = client.call(&request, 12);
-    let of_t = told.topics.iter().find(|topic| topic.name.as_deref() == Some("t")).unwrap();
+    let response: MetadataResponse = client.call(&request, 12);
+    let of_t = response.topics.iter().find(|topic| topic.name.as_deref() == Some("t")).unwrap();
     for partition in &of_t.partitions {
         let partition = ListOffsetsPartition {
             partition_index: partition.partition_index,
@@ -261,7 +261,7 @@ fn shadow_lag_is_nonzero_while_mirroring_is_impaired() {
         ..Default::default()
     };
     let creations = [(ALLOW, ALL), (DENY, READ)].map(rule).to_vec();
-    let made: CreateAclsResponse = there.call(&CreateAclsRequest { creations }, 3);
-    assert!(made.results.iter().all(|result| result.error_code == 0));
+    let created: CreateAclsResponse = there.call(&CreateAclsRequest { creations }, 3);
+    assert!(created.results.iter().all(|result| result.error_code == 0));
     until("a refusal", || lags(&metrics));
 }

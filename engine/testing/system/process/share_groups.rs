@@ -134,8 +134,8 @@ fn wait_for_start_and_lag(client: &mut Client, expected: (i64, i64)) {
     loop {
         let group = ShareOffsetsGroup { group_id: "g".to_owned(), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
-        let answer: DescribeShareGroupOffsetsResponse = client.call(&request, 1);
-        let partition = &answer.groups[0].topics[0].partitions[0];
+        let response: DescribeShareGroupOffsetsResponse = client.call(&request, 1);
+        let partition = &response.groups[0].topics[0].partitions[0];
         if (partition.start_offset, partition.lag) == expected {
             return;
         }
@@ -262,7 +262,7 @@ fn group_consuming_own_dead_letter_queue_does_not_loop() {
 fn invalid_share_requests_are_rejected_without_effect() {
     let broker = broker_with_ten_records(&[]);
     let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
-    let error = |answer: &ShareFetchResponse| ErrorCode::from_code(answer.error_code);
+    let error = |response: &ShareFetchResponse| ErrorCode::from_code(response.error_code);
     sharer.session_epoch = 3;
     assert_eq!(error(&sharer.share_fetch(vec![])), ErrorCode::ShareSessionNotFound);
     sharer.session_epoch = 0;
@@ -296,8 +296,8 @@ fn invalid_share_requests_are_rejected_without_effect() {
         topics: vec![ShareFetchTopic { topic_id: sharer.topic, partitions: vec![partition] }],
         ..Default::default()
     };
-    let answer: ShareFetchResponse = sharer.client.call(&request, 2);
-    let refused = answer.responses[0].partitions[0].error_code;
+    let response: ShareFetchResponse = sharer.client.call(&request, 2);
+    let refused = response.responses[0].partitions[0].error_code;
     assert_eq!(refused, ErrorCode::GroupIdNotFound.code());
     for (name, value) in [("share.delivery.count.limit", "1"), ("retention.ms", "1")] {
         let refused = set_group_config(&mut sharer.client, "g", name, value);
@@ -397,10 +397,10 @@ fn share_state_write_with_stale_leader_or_state_epoch_is_fenced() {
     let read = |client: &mut Client| {
         let partitions = vec![ReadStatePartition { partition: 0, leader_epoch: 4 }];
         let (group_id, topics) = (group_id.clone(), vec![ReadStateTopic { topic_id, partitions }]);
-        let told: ReadShareGroupStateResponse =
+        let response: ReadShareGroupStateResponse =
             client.call(&ReadShareGroupStateRequest { group_id, topics }, 0);
-        let told = &told.results[0].partitions[0];
-        (ErrorCode::from_code(told.error_code), told.start_offset)
+        let reported = &response.results[0].partitions[0];
+        (ErrorCode::from_code(reported.error_code), reported.start_offset)
     };
     let mut client = broker.client();
     assert_eq!(read(&mut client).0, ErrorCode::InvalidRequest, "not initialized");
@@ -418,8 +418,8 @@ fn share_state_write_with_stale_leader_or_state_epoch_is_fenced() {
             WriteStatePartition { state_epoch, leader_epoch, start_offset, ..Default::default() };
         let topics = vec![WriteStateTopic { topic_id, partitions: vec![state] }];
         let write = WriteShareGroupStateRequest { group_id: group_id.clone(), topics };
-        let told: WriteShareGroupStateResponse = client.call(&write, 1);
-        assert_eq!(told.results[0].partitions[0].error_code, error.code());
+        let response: WriteShareGroupStateResponse = client.call(&write, 1);
+        assert_eq!(response.results[0].partitions[0].error_code, error.code());
     }
     broker.kill_and_restart();
     assert_eq!(read(&mut broker.client()), (ErrorCode::None, 5));

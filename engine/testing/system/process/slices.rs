@@ -86,10 +86,10 @@ fn assert_no_long_turn(metrics: &str, what: &str, mut work: impl FnMut(usize)) {
         let after = lengths_ms.map(|length_ms| turns_over(metrics, length_ms));
         let turns: Vec<u64> =
             after.iter().zip(before).map(|(after, before)| after - before).collect();
-        let told =
+        let message =
             format!("{what}: {:?}, turns over {lengths_ms:?} ms: {turns:?}", began.elapsed());
-        println!("{told}");
-        if turns[2] == 0 { Ok(()) } else { Err(told) }
+        println!("{message}");
+        if turns[2] == 0 { Ok(()) } else { Err(message) }
     });
 }
 

@@ -42,8 +42,9 @@ impl Broker {
     }
 
     fn start(dirs: &str, log: &Path) -> Self {
-        let told = || std::fs::read_to_string(log).unwrap_or_default();
-        Self::try_start(dirs, log, "1").unwrap_or_else(|| panic!("the broker starts: {}", told()))
+        let reported = || std::fs::read_to_string(log).unwrap_or_default();
+        Self::try_start(dirs, log, "1")
+            .unwrap_or_else(|| panic!("the broker starts: {}", reported()))
     }
 
     fn client(&self) -> Client {
@@ -308,21 +309,21 @@ fn assert_deletion_recovers_full_disk(mkfs: &str, mkfs_args: &[&str]) {
     while client.produce("t", -1, &batch(1, 60_000)).unwrap().0 == 0 {}
     fill(disk.0.path(), 0);
     let (kept, _) = fetch_all(&mut client, 0, 0);
-    let told = || place.log_text();
+    let reported = || place.log_text();
     broker.stop();
     drop(Broker::start(&dirs, &place.log));
     let broker = Broker::start(&dirs, &place.log);
     let mut client = broker.client();
     let deleted = delete_records(&mut client, "large", 1);
-    assert_eq!(deleted, [(0, acknowledged)], "{mkfs}: {}", told());
+    assert_eq!(deleted, [(0, acknowledged)], "{mkfs}: {}", reported());
     let began = Instant::now();
     loop {
-        let answer = client.produce("large", -1, &bytes).unwrap();
-        if answer == (0, acknowledged) {
+        let response = client.produce("large", -1, &bytes).unwrap();
+        if response == (0, acknowledged) {
             break;
         }
-        assert_eq!(answer.0, STORAGE_ERROR, "{answer:?}");
-        assert!(began.elapsed() < Duration::from_secs(30), "{mkfs}: {}", told());
+        assert_eq!(response.0, STORAGE_ERROR, "{response:?}");
+        assert!(began.elapsed() < Duration::from_secs(30), "{mkfs}: {}", reported());
         std::thread::sleep(Duration::from_millis(100));
     }
     // Batches that could not be written to their segments for lack of space become readable again.
@@ -332,10 +333,10 @@ fn assert_deletion_recovers_full_disk(mkfs: &str, mkfs_args: &[&str]) {
             break;
         }
         let waited = began.elapsed() < Duration::from_secs(30);
-        assert!(waited, "{mkfs}: {} of {}, {error:?}: {}", found.len(), kept.len(), told());
+        assert!(waited, "{mkfs}: {} of {}, {error:?}: {}", found.len(), kept.len(), reported());
         std::thread::sleep(Duration::from_millis(100));
     }
-    assert_eq!(delete_topic(&mut client, "large"), 0, "{mkfs}: {}", told());
+    assert_eq!(delete_topic(&mut client, "large"), 0, "{mkfs}: {}", reported());
     client.create("more", 3);
 }
 
@@ -380,9 +381,9 @@ fn unopenable_segment_takes_only_its_partition_offline() {
     let broker = Broker::start(&both, &place.log);
     let mut client = broker.client();
     for (partition, (error, _)) in results.iter().enumerate() {
-        let (found, told) = fetch_all(&mut client, partition as i32, 0);
+        let (found, reported) = fetch_all(&mut client, partition as i32, 0);
         let expected = if *error == 0 { 2 } else { 1 };
-        assert_eq!((found.len(), told), (expected, ErrorCode::None), "partition {partition}");
+        assert_eq!((found.len(), reported), (expected, ErrorCode::None), "partition {partition}");
     }
 }
 

@@ -87,9 +87,9 @@ fn fetch_all(client: &mut Client, partition: i32, offset: i64) -> BTreeMap<i64, 
 }
 
 fn earliest(client: &mut Client, partition: i32) -> i64 {
-    let asked =
+    let requested =
         ListOffsetsPartition { partition_index: partition, timestamp: -2, ..Default::default() };
-    let topic = ListOffsetsTopic { name: "t".to_owned(), partitions: vec![asked] };
+    let topic = ListOffsetsTopic { name: "t".to_owned(), partitions: vec![requested] };
     let request = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
     let response: ListOffsetsResponse = client.call(&request, 5);
     response.topics[0].partitions[0].offset

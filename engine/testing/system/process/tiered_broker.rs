@@ -208,8 +208,8 @@ impl TieredBroker {
             read_committed: true,
         };
         let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
-            let asked = [FetchPosition { partition: 0, offset }];
-            fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &asked);
+            let requested = [FetchPosition { partition: 0, offset }];
+            fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &requested);
         });
         self.client.send(&frame);
         let (payload, mut result) = (self.client.receive().unwrap(), None);

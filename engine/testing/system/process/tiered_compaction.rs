@@ -149,8 +149,8 @@ impl TieredBroker {
             loop {
                 let offset = scan.next;
                 let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
-                    let asked = [FetchPosition { partition: 0, offset }];
-                    fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &asked);
+                    let requested = [FetchPosition { partition: 0, offset }];
+                    fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &requested);
                 });
                 self.client.send(&frame);
                 let payload = self.client.receive().unwrap();

@@ -49,11 +49,11 @@ impl Transactional for Client {
                 transaction_timeout_ms: 10_000,
                 ..Default::default()
             };
-            let answer: InitProducerIdResponse = self.call(&request, 5);
-            match ErrorCode::from_code(answer.error_code) {
+            let response: InitProducerIdResponse = self.call(&request, 5);
+            match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => {
-                    let id = ProducerId(answer.producer_id);
-                    return Ok(Producer { id, epoch: answer.producer_epoch });
+                    let id = ProducerId(response.producer_id);
+                    return Ok(Producer { id, epoch: response.producer_epoch });
                 }
                 ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorLoadInProgress => {
                     std::thread::sleep(Duration::from_millis(20));
@@ -100,9 +100,9 @@ impl Transactional for Client {
             partition_max_bytes: 4 << 20,
             read_committed: true,
         };
-        let ask = [FetchPosition { partition, offset: 0 }];
+        let request = [FetchPosition { partition, offset: 0 }];
         let frame = self.frame(ApiKey::Fetch, 12, |out| {
-            fetch::put_request(out, 12, limits, "t", model::TopicId::ZERO, &ask);
+            fetch::put_request(out, 12, limits, "t", model::TopicId::ZERO, &request);
         });
         self.send(&frame);
         let payload = self.receive().expect("the broker responds");
@@ -140,13 +140,13 @@ impl Transactional for Client {
             isolation_level: i8::from(read_committed),
             ..Default::default()
         };
-        let answer: ListOffsetsResponse = self.call(&request, 6);
-        answer.topics[0].partitions[0].offset
+        let response: ListOffsetsResponse = self.call(&request, 6);
+        response.topics[0].partitions[0].offset
     }
 }
 
-fn error(answer: &EndTxnResponse) -> ErrorCode {
-    ErrorCode::from_code(answer.error_code)
+fn error(response: &EndTxnResponse) -> ErrorCode {
+    ErrorCode::from_code(response.error_code)
 }
 
 #[test]
@@ -277,8 +277,8 @@ fn open_transaction_and_its_pending_offsets_survive_sigkill() {
         };
         let request =
             OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
-        let answer: OffsetFetchResponse = client.call(&request, 8);
-        let found = &answer.groups[0].topics[0].partitions[0];
+        let response: OffsetFetchResponse = client.call(&request, 8);
+        let found = &response.groups[0].topics[0].partitions[0];
         (ErrorCode::from_code(found.error_code), found.committed_offset.unwrap_or(-1))
     };
     assert_eq!(committed(&mut client), (ErrorCode::UnstableOffsetCommit, -1));
@@ -428,15 +428,15 @@ fn transaction_commands_list_describe_and_abort() {
         let place = ["--topic", "t", "--partition", "0", "--start-offset", offset.as_str()];
         let abort: &[&str] = &["transaction", "abort"];
         let args = [abort, if hangs { &place[..] } else { &["x"] }].concat();
-        let (done, said) = weir(&args);
-        assert!(done, "{said}");
-        assert_eq!(client.end_offset(0, true), end + 4, "{said}");
+        let (done, message) = weir(&args);
+        assert!(done, "{message}");
+        assert_eq!(client.end_offset(0, true), end + 4, "{message}");
         assert_eq!(client.visible(0), 0);
     }
-    let (done, said) = weir(&["transaction", "abort", "nobody"]);
-    assert!(!done && said.contains("TRANSACTIONAL_ID_NOT_FOUND"), "{said}");
-    let (done, said) = weir(&["transaction", "describe", "nobody"]);
-    assert!(!done && said.contains("TRANSACTIONAL_ID_NOT_FOUND"), "{said}");
+    let (done, message) = weir(&["transaction", "abort", "nobody"]);
+    assert!(!done && message.contains("TRANSACTIONAL_ID_NOT_FOUND"), "{message}");
+    let (done, message) = weir(&["transaction", "describe", "nobody"]);
+    assert!(!done && message.contains("TRANSACTIONAL_ID_NOT_FOUND"), "{message}");
 }
 
 #[test]
@@ -454,8 +454,8 @@ fn compacted_topic_keeps_latest_value_of_each_key_across_sigkill() {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let made: CreateTopicsResponse = client.call(&request, 7);
-    assert_eq!(made.topics[0].error_code, 0, "{made:?}");
+    let created: CreateTopicsResponse = client.call(&request, 7);
+    assert_eq!(created.topics[0].error_code, 0, "{created:?}");
     let mut next = 0u64;
     let mut round = |client: &mut Client| {
         for _ in 0..60 {

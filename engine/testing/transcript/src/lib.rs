@@ -59,7 +59,7 @@ impl Command {
     /// Whether `word` is one of the positional words.
     #[must_use]
     pub fn has_word(&self, word: &str) -> bool {
-        self.words.iter().any(|said| said == word)
+        self.words.iter().any(|message| message == word)
     }
 
     /// Returns the value of the option `name`, if present.
@@ -153,8 +153,8 @@ mod tests {
         let now = replay(text, &mut 0, &sums);
         assert_eq!(now, "# Sums.\n> add now\nnow 1\n\n> add then by=4\nthen 5\n");
         assert_eq!(replay(&now, &mut 0, &sums), now);
-        let told = difference(text, &now).unwrap();
-        assert!(told.starts_with("3:") && told.contains("now 1"), "{told}");
+        let message = difference(text, &now).unwrap();
+        assert!(message.starts_with("3:") && message.contains("now 1"), "{message}");
         assert_eq!(difference(&now, &now), None);
     }
 }

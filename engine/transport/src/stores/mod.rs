@@ -1,6 +1,7 @@
 //! Readers of keystores and truststores in the PEM, JKS and PKCS12 formats.
 //!
-//! In: bytes and passwords. Out: keys and certificates. Never: input bytes or a password in an error.
+//! In: bytes and passwords. Out: keys and certificates. Never: input bytes or a password in an
+//! error.
 
 mod encryption;
 mod jks;

@@ -165,7 +165,8 @@ fn a_jks_store_is_read_whole_or_rejected() {
     }
 }
 
-/// Runs the target on mutations of the corpus. Keys differ between runs, so a failure prints its input.
+/// Runs the target on mutations of the corpus. Keys differ between runs, so a failure prints its
+/// input.
 fn fuzz(corpus: &[Vec<u8>], target: fn(&[u8])) {
     let mut random = seeded();
     for _ in 0..number("WEIR_FUZZ_RUNS", 1000) {

@@ -96,7 +96,8 @@ impl Certificate {
     /// Whether the certificate may sign other certificates if a truststore has it.
     ///
     /// Version 1 has no CA flag. Java accepts every trusted version 1 certificate as a CA. Weir
-    /// accepts only self-issued ones, because the others almost always belong to brokers or clients.
+    /// accepts only self-issued ones, because the others almost always belong to brokers or
+    /// clients.
     pub(super) fn may_be_anchor(&self) -> bool {
         if self.is_version_3 { self.is_ca() } else { self.is_self_issued() }
     }

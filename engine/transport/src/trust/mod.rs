@@ -1,7 +1,7 @@
 //! Verification of a peer's certificate chain by RFC 5280, with the choices that Java makes.
 //!
-//! In: a truststore and a peer's chain. Out: acceptance, or a reason with a remedy. Never: signature
-//! arithmetic, which belongs to aws-lc, or a network request.
+//! In: a truststore and a peer's chain. Out: acceptance, or a reason with a remedy. Never:
+//! signature arithmetic, which belongs to aws-lc, or a network request.
 
 pub(crate) mod certificate;
 pub(crate) mod der;

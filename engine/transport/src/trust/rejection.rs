@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-/// The command that signs an existing certificate again. Append `copy` or `none` for its extensions.
+/// The command that signs an existing certificate again. Append `copy` or `none` for its
+/// extensions.
 pub(super) const REISSUE: &str = "openssl x509 -x509toreq -in OLD.crt -key OLD.key -copy_extensions copy | \
     openssl x509 -req -CA CA.crt -CAkey CA.key -days 365 -out NEW.crt -copy_extensions";
 const EXAMINE: &str = "examine it: openssl verify -CAfile CA.crt -untrusted CHAIN.crt CHAIN.crt";

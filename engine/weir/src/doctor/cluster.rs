@@ -1,4 +1,5 @@
-//! Queries a cluster as a client. Every request has a deadline, and a broker that hangs delays no other.
+//! Queries a cluster as a client. Every request has a deadline, and a broker that hangs delays no
+//! other.
 
 use super::bundle;
 use super::check::{Check, Findings, count};
@@ -173,7 +174,8 @@ impl Probe<'_> {
         (checks, Some(BrokerSettings { id, values }))
     }
 
-    /// Adds a broker's metrics to the bundle. Only the host that the broker advertises is contacted.
+    /// Adds a broker's metrics to the bundle. Only the host that the broker advertises is
+    /// contacted.
     async fn metrics(&self, id: i32, host: &str, listen: Option<&String>) -> Option<Check> {
         let is_loopback = |host: &str| {
             let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -207,7 +209,8 @@ impl Probe<'_> {
         }
     }
 
-    /// The `min.insync.replicas` of each topic with an under-replicated partition, where it is known.
+    /// The `min.insync.replicas` of each topic with an under-replicated partition, where it is
+    /// known.
     async fn min_isr(
         &self,
         address: &str,

@@ -1,4 +1,5 @@
-//! `weir doctor`: checks whether a node can run well with its settings, and whether a cluster is healthy.
+//! `weir doctor`: checks whether a node can run well with its settings, and whether a cluster is
+//! healthy.
 //!
 //! In: the arguments of `weir serve`, and optionally a cluster. Out: one line per check, and
 //! optionally a bundle. Never: a change to the node or the cluster, a secret, or an unbounded wait.

@@ -20,7 +20,8 @@ fn mounted_type<'m>(mounts: &'m str, path: &Path) -> Option<&'m str> {
     above.max_by_key(|(depth, _)| *depth).map(|(_, kind)| kind)
 }
 
-/// The process that holds a lock on a file. Trying the lock instead could make a starting broker fail.
+/// The process that holds a lock on a file. Trying the lock instead could make a starting broker
+/// fail.
 pub(super) fn lock_holder(file: &Path) -> Option<u32> {
     let inode = fs::metadata(file).ok()?.ino();
     // On btrfs and overlayfs the device in /proc/locks differs from the one that stat(2) reports.
@@ -32,7 +33,8 @@ pub(super) fn lock_holder(file: &Path) -> Option<u32> {
     fs::read_to_string("/proc/locks").ok()?.lines().find_map(holder)
 }
 
-/// Whether a process listens on a TCP port. Returns `None` if this user may not inspect the process.
+/// Whether a process listens on a TCP port. Returns `None` if this user may not inspect the
+/// process.
 pub(super) fn listens_on(pid: u32, port: u16) -> Option<bool> {
     const LISTEN: &str = "0A";
     let read =

@@ -140,9 +140,9 @@ impl CpuModel {
         if predicted > 0.0 && observed > 0.0 { observed / predicted } else { 1.0 }
     }
 
-    /// The work per second of a load. A load above the reference rate counts as several
-    /// independent loads at that rate, because more traffic comes from more producers. So does a load
-    /// with more clients than were measured, because each of them fills its own requests.
+    /// The work per second of a load. A load above the reference rate counts as several independent
+    /// loads at that rate, because more traffic comes from more producers. So does a load with more
+    /// clients than were measured, because each of them fills its own requests.
     pub(super) fn work(&self, load: &Load) -> [f64; 6] {
         let rate = load.equivalent_rate(self.measured.wire_bytes);
         let parts = (rate / self.reference_rate).max(1.0);

@@ -348,7 +348,8 @@ fn about(run: &Args, baseline: &RunResult) -> Vec<(String, String)> {
     .into()
 }
 
-/// The acknowledged records per second of producers with one request in flight each, up to `max_rate`.
+/// The acknowledged records per second of producers with one request in flight each, up to
+/// `max_rate`.
 async fn measure_scaling(
     runner: &Runner<'_>,
     max_rate: Option<f64>,

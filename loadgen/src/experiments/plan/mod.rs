@@ -1,8 +1,8 @@
 //! `loadgen plan`: the brokers, partitions and monthly cost that a workload needs.
 //!
 //! In: a forecast, a broker size, and measurements from runs, a stored plan.json or Prometheus.
-//! Out: a plan whose first screen has the recommendation, the cost, the confidence and all warnings.
-//! Never: fits the CPU model to its validation runs, or ignores an option.
+//! Out: a plan whose first screen has the recommendation, the cost, the confidence and all
+//! warnings. Never: fits the CPU model to its validation runs, or ignores an option.
 
 mod applicability;
 mod args;

@@ -1,4 +1,5 @@
-//! Measures the recommended partitions and clients, scaled down to a rate that this cluster carries.
+//! Measures the recommended partitions and clients, scaled down to a rate that this cluster
+//! carries.
 //!
 //! The size of batches, requests and disk writes follows from the rate of each partition and each
 //! connection. A model that keeps those rates has the costs per record of the planned cluster.

@@ -22,7 +22,8 @@ impl Usl {
         self.lambda * n / (1.0 + self.sigma * (n - 1.0) + self.kappa * n * (n - 1.0))
     }
 
-    /// Fits n / X(n), which is linear in the coefficients. Three unknowns need at least four points.
+    /// Fits n / X(n), which is linear in the coefficients. Three unknowns need at least four
+    /// points.
     pub(super) fn fit(points: &[(f64, f64)]) -> Option<Self> {
         if points.len() < 4 || points.iter().any(|(_, rate)| *rate <= 0.0) {
             return None;

@@ -11,7 +11,8 @@ use std::fmt::Write as _;
 
 /// The metric whose charts are always visible.
 const MAIN_METRIC: &str = "Broker CPU";
-/// As in the tables of the manual, medians differ only by more than this factor and above this value.
+/// As in the tables of the manual, medians differ only by more than this factor and above this
+/// value.
 const DIFFERENCE_MIN: f64 = 1.05;
 const MEDIAN_MIN: f64 = 0.005;
 

@@ -60,10 +60,10 @@ fn asked(options: &BTreeMap<String, Value>) -> String {
         Value::Array(values) => values.is_empty(),
         _ => false,
     };
-    let told = options
+    let reported = options
         .iter()
         .filter(|(name, value)| !NOT_THE_LOAD.contains(&name.as_str()) && !unset(value));
-    told.map(|(name, value)| format!("{name}={value} ")).collect()
+    reported.map(|(name, value)| format!("{name}={value} ")).collect()
 }
 
 /// The index at which the values change, if any. It is the split with the lowest p-value in a rank
@@ -96,9 +96,9 @@ mod tests {
 
     #[test]
     fn runs_that_asked_for_something_else_share_no_trend() {
-        let asked = |options: &str| asked(&serde_json::from_str(options).unwrap());
-        let first = asked(r#"{"acks":"all","seed":1,"tag":[],"verify":false}"#);
-        assert_eq!(first, asked(r#"{"acks":"all","output":"b","seed":2,"topic":"t"}"#));
-        assert_ne!(first, asked(r#"{"acks":"all","broker-config":["durability=fsync"]}"#));
+        let requested = |options: &str| asked(&serde_json::from_str(options).unwrap());
+        let first = requested(r#"{"acks":"all","seed":1,"tag":[],"verify":false}"#);
+        assert_eq!(first, requested(r#"{"acks":"all","output":"b","seed":2,"topic":"t"}"#));
+        assert_ne!(first, requested(r#"{"acks":"all","broker-config":["durability=fsync"]}"#));
     }
 }

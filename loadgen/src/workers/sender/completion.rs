@@ -50,17 +50,20 @@ impl BatchSender {
     /// Records how long a completed batch waited. An outage is the longest wait of any partition.
     fn note_stall(&self, batch: &SealedBatch, now: Nanos, is_acknowledged: bool) {
         let mut all = self.stall_trackers.borrow_mut();
-        let Some(owed) = all.get_mut(batch.slot) else { return };
+        let Some(pending) = all.get_mut(batch.slot) else { return };
         let start = self.producer.progress.window().start();
         let seconds = |at: Nanos| (at.0 as f64 - start.0 as f64) / 1e9;
-        // The scheduled time counts, because a producer opens no batch while it waits for its coordinator.
+        // The scheduled time counts, because a producer opens no batch while it waits for its
+        // coordinator.
         let first = batch.planned.first().copied().unwrap_or(batch.opened);
         let due_s = seconds(first) + self.producer.args.linger_ms / 1e3;
         match is_acknowledged {
-            true => {
-                self.outcome.borrow_mut().stalls.extend(owed.on_acknowledged(due_s, seconds(now)))
-            }
-            false => owed.on_failed(due_s, seconds(now)),
+            true => self
+                .outcome
+                .borrow_mut()
+                .stalls
+                .extend(pending.on_acknowledged(due_s, seconds(now))),
+            false => pending.on_failed(due_s, seconds(now)),
         }
     }
 

@@ -161,7 +161,7 @@ impl BatchSender {
         let mut outcome = self.outcome.take();
         outcome
             .stalls
-            .extend(self.stall_trackers.borrow().iter().filter_map(|owed| owed.open_stall()));
+            .extend(self.stall_trackers.borrow().iter().filter_map(|pending| pending.open_stall()));
         outcome
     }
 

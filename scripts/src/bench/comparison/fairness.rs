@@ -1,7 +1,7 @@
 //! Decides which windows to run so that a comparison is fair. This file does no I/O.
 //!
-//! A window is a few seconds of one load on one side. Each side warms up until its CPU per record is
-//! level, the rate is halved until both sides sustain it, and the measured rounds alternate.
+//! A window is a few seconds of one load on one side. Each side warms up until its CPU per record
+//! is level, the rate is halved until both sides sustain it, and the measured rounds alternate.
 
 /// Two consecutive windows are level if their CPU per record differs by at most this fraction.
 const LEVEL_TOLERANCE: f64 = 0.05;

@@ -292,7 +292,8 @@ impl Run<'_> {
             });
             match outcome {
                 Ok(outcome) => {
-                    // The Java client needs more CPU than loadgen, so it cannot reach a higher rate.
+                    // The Java client needs more CPU than loadgen, so it cannot reach a higher
+                    // rate.
                     rate = outcome.rate;
                     let label = format!("{}, {} records/s", load.title, thousands(rate));
                     self.comparison.add(&label, driver.name(), &outcome);

@@ -15,7 +15,8 @@ const LOAD: &str = "--partitions 12 --producers 2 --consumers 2 --linger-ms 10 -
 const RATES: &str = "--rate 20k --duration 4s --warmup 1s";
 const TRIAL_RATES: &str = "--rate 1k --max-rate 4k --duration 1s --warmup 500ms";
 
-/// The name of each workload, and its inputs. The bandwidths are those that cloud instances sustain.
+/// The name of each workload, and its inputs. The bandwidths are those that cloud instances
+/// sustain.
 const WORKLOADS: [(&str, &str); 3] = [
     (
         "small",

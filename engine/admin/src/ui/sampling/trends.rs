@@ -80,7 +80,8 @@ impl Trends {
     }
 }
 
-/// Gives the group exactly the partitions of the existing topics that it reads, with their consumers.
+/// Gives the group exactly the partitions of the existing topics that it reads, with their
+/// consumers.
 fn add_consumers(group: &mut Group, topics: &BTreeMap<String, Topic>) {
     let members = group.members.as_deref().unwrap_or_default();
     let is_known = group.members.is_some() && members.iter().all(|one| one.assignment.is_some());

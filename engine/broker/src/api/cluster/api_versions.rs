@@ -44,7 +44,8 @@ fn range_of(topics: Topics<'_>, api: &Api) -> Option<ApiVersion> {
     (min_version <= max_version).then_some(ApiVersion { api_key, min_version, max_version })
 }
 
-/// KIP-511 allows letters and digits, with dots and hyphens between them. Unlike Kafka, Weir also accepts an empty text.
+/// KIP-511 allows letters and digits, with dots and hyphens between them. Unlike Kafka, Weir also
+/// accepts an empty text.
 fn is_valid_software(text: &str) -> bool {
     let is_separator = |c: char| c == '.' || c == '-';
     text.trim_matches(is_separator) == text

@@ -22,7 +22,7 @@ pub(crate) async fn handle(
     let body = read::<DescribeQuorumRequest>(request)?;
     let is_metadata = |topic: &QuorumTopic| {
         topic.topic_name == METADATA.0
-            && topic.partitions.iter().map(|asked| asked.partition_index).eq([METADATA.1])
+            && topic.partitions.iter().map(|requested| requested.partition_index).eq([METADATA.1])
     };
     // As in Kafka, every partition gets an error unless the request lists only the metadata
     // partition.
@@ -45,9 +45,9 @@ pub(crate) async fn handle(
     for topic in body.topics {
         let mut partitions = Vec::new();
         size.add(20 + topic.topic_name.len()).await?;
-        for asked in topic.partitions {
+        for requested in topic.partitions {
             size.add(60).await?;
-            partitions.push(one(asked.partition_index));
+            partitions.push(one(requested.partition_index));
         }
         topics.push(DescribedQuorumTopic { topic_name: topic.topic_name, partitions });
     }

@@ -82,7 +82,7 @@ pub(crate) async fn alter(
     }
     if let Some(level) = wanted.filter(|_| !body.validate_only) {
         let principal =
-            request.principal.as_ref().map_or(ANONYMOUS, |asker| &asker.identity.principal);
+            request.principal.as_ref().map_or(ANONYMOUS, |requester| &requester.identity.principal);
         let peer = request.peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
         change_log_level(level, &format!("{principal} at {peer}"));
         audit_admin_change(request, logging::event!("Changed the log level.", to = level.name()));

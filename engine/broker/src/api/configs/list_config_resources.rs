@@ -26,7 +26,7 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<ListConfigResourcesResponse, WireError> {
     let body = read::<ListConfigResourcesRequest>(request)?;
-    if body.resource_types.iter().any(|asked| !RESOURCES.contains(asked)) {
+    if body.resource_types.iter().any(|requested| !RESOURCES.contains(requested)) {
         let error_code = ErrorCode::UnsupportedVersion.code();
         let response = ListConfigResourcesResponse { error_code, ..Default::default() };
         return Ok(response);

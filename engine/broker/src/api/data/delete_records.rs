@@ -22,7 +22,8 @@ use wire::messages::{
 /// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// Whether a tiered partition has lost the records below an offset, and consumers cannot get past them.
+/// Whether a tiered partition has lost the records below an offset, and consumers cannot get past
+/// them.
 async fn is_lost(held: Partitions<'_>, id: TopicPartition, offset: i64) -> bool {
     let lost_below = held.inspect_replica(id, |hosted| hosted.tier.lost_below.get()).await;
     lost_below.is_ok_and(|below| (1..=below.0).contains(&offset))
@@ -55,11 +56,11 @@ pub(crate) async fn handle(
     let (timeout, mut checked) = (Duration::from_millis(body.timeout_ms.max(0) as u64), Vec::new());
     for topic in dedup_keeping_last(body.topics).await {
         let (may, mut targets) = (authorizer.topic(Operation::Delete, &topic.name), Vec::new());
-        for asked in &topic.partitions {
+        for requested in &topic.partitions {
             let named = image.topic(&topic.name).map(|topic| &**topic);
             let target = async {
                 may?;
-                check(held, named, asked).await
+                check(held, named, requested).await
             }
             .await;
             if let Ok((id, offset)) = target {
@@ -73,7 +74,7 @@ pub(crate) async fn handle(
     let mut topics = Vec::new();
     for (topic, targets) in checked {
         let mut partitions = Vec::new();
-        for (asked, target) in topic.partitions.iter().zip(targets) {
+        for (requested, target) in topic.partitions.iter().zip(targets) {
             let deleted = async {
                 let (id, offset) = target?;
                 held.upload_below(id, offset, started + UPLOAD_TIMEOUT).await;
@@ -83,14 +84,14 @@ pub(crate) async fn handle(
             let has_deleted = deleted.as_ref().is_ok_and(|offsets| !offsets.is_empty());
             let deleted = deleted.map(|offsets| offsets.end);
             if let (Ok(start), true) = (deleted, has_deleted) {
-                let name = format!("{}-{}", topic.name, asked.partition_index);
+                let name = format!("{}-{}", topic.name, requested.partition_index);
                 admin_change(
                     request,
                     event!("Deleted records.", partition = name, before_offset = start),
                 );
             }
             partitions.push(DeleteRecordsPartitionResult {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 low_watermark: deleted.map_or(-1, |start| start.0),
                 error_code: deleted.err().unwrap_or(ErrorCode::None).code(),
             });
@@ -113,10 +114,10 @@ pub(crate) async fn handle(
 }
 
 /// Keeps only the last entry for each partition, and drops topics without partitions.
-async fn dedup_keeping_last(asked: Vec<DeleteRecordsTopic>) -> Vec<DeleteRecordsTopic> {
+async fn dedup_keeping_last(requested: Vec<DeleteRecordsTopic>) -> Vec<DeleteRecordsTopic> {
     let mut offsets: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
     let mut slice = Slice::begin();
-    for topic in asked {
+    for topic in requested {
         slice.yield_if_over().await;
         for partition in topic.partitions {
             let of_topic = offsets.entry(topic.name.clone()).or_default();

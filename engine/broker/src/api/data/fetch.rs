@@ -249,17 +249,23 @@ async fn gather(
     let all = shard.image();
     // `handle` has already authorized a replica fetch, with ClusterAction.
     let authorizer = Authorizer::of(request, || Arc::clone(&all));
-    let topics = fetch.partitions().filter(|_| fetch.replica_id < 0).map(|asked| asked.topic);
+    let topics =
+        fetch.partitions().filter(|_| fetch.replica_id < 0).map(|requested| requested.topic);
     let image =
         shard.routed(authorizer.authorized_image(Arc::clone(&all), Operation::Read, topics));
     let mut owners = 0u64;
-    for (index, asked) in fetch.partitions().enumerate() {
-        match image.resolve(asked.topic, asked.partition) {
+    for (index, requested) in fetch.partitions().enumerate() {
+        match image.resolve(requested.topic, requested.partition) {
             Ok((topic, id)) => owners |= 1 << (image.owner(topic, id) % 64),
             Err(error) => {
                 let why = match fetch.replica_id {
                     0.. => error,
-                    _ => authorizer.missing_topic_error(&all, Operation::Read, asked.topic, error),
+                    _ => authorizer.missing_topic_error(
+                        &all,
+                        Operation::Read,
+                        requested.topic,
+                        error,
+                    ),
                 };
                 share.push(index as u32, FetchResult::refused(why), 0);
             }
@@ -454,8 +460,8 @@ fn count(
         shard.node.apis.on_failure(ApiKey::Fetch);
     }
     if fetch.replica_id < 0 {
-        let transfers = fetch.partitions().zip(results).map(|(asked, result)| Transfer {
-            topic: asked.topic,
+        let transfers = fetch.partitions().zip(results).map(|(requested, result)| Transfer {
+            topic: requested.topic,
             bytes: result.records_bytes,
             records: 0,
             has_failed: result.error != ErrorCode::None,
@@ -497,10 +503,10 @@ fn respond(
             put_response(out, request.version, fetch, top, results.clone(), aborted, leaders, cut);
             header::finish_frame(out, 0, records_bytes);
         });
-        let is_included = |index: usize| top.included.is_none_or(|told| told[index]);
+        let is_included = |index: usize| top.included.is_none_or(|reported| reported[index]);
         let mut from = 0;
-        let told = order.iter().enumerate().filter(|(index, _)| is_included(*index));
-        for ((_, place), cut) in told.zip(cuts_of.iter()) {
+        let reported = order.iter().enumerate().filter(|(index, _)| is_included(*index));
+        for ((_, place), cut) in reported.zip(cuts_of.iter()) {
             let Some((entry, records, _)) = read.at(*place) else { continue };
             if entry.result.records_bytes > 0 {
                 pieces.push(head.slice(from..*cut));
@@ -515,12 +521,13 @@ fn respond(
     match part {
         Some(part @ (SessionRole::Consumer(id) | SessionRole::Replica(id))) => {
             let of_session = FetchHead { session_id: id, ..top };
-            let told = |told: &[bool]| write(FetchHead { included: Some(told), ..of_session });
+            let reported =
+                |reported: &[bool]| write(FetchHead { included: Some(reported), ..of_session });
             let has_session = match part {
                 SessionRole::Replica(_) => {
-                    shard.fetches.replica_sessions.filter_response(id, results.clone(), told)
+                    shard.fetches.replica_sessions.filter_response(id, results.clone(), reported)
                 }
-                _ => shard.fetches.sessions.filter_response(id, results.clone(), told),
+                _ => shard.fetches.sessions.filter_response(id, results.clone(), reported),
             };
             if !has_session {
                 // The session was evicted meanwhile. The response lists all partitions, and the

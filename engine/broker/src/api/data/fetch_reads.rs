@@ -47,12 +47,12 @@ impl ReadParams {
 
 /// An upper bound on the bytes that this shard could return without an allowance.
 fn demand(shard: &Shard, image: &RoutedImage, fetch: &FetchRequest<'_>) -> usize {
-    let has_records = |asked: &FetchPartition<'_>| {
-        let hosted = owned(shard, image, fetch, asked).and_then(|(_, hosted)| hosted);
-        hosted.is_some_and(|hosted| Offset(asked.fetch_offset) < hosted.log.log_end())
+    let has_records = |requested: &FetchPartition<'_>| {
+        let hosted = owned(shard, image, fetch, requested).and_then(|(_, hosted)| hosted);
+        hosted.is_some_and(|hosted| Offset(requested.fetch_offset) < hosted.log.log_end())
     };
     let behind = fetch.partitions().filter(has_records);
-    behind.map(|asked| usize::try_from(asked.partition_max_bytes).unwrap_or(0)).sum()
+    behind.map(|requested| usize::try_from(requested.partition_max_bytes).unwrap_or(0)).sum()
 }
 
 /// Leaves the read to the second round if a provisional allowance is below this shard's demand.
@@ -78,9 +78,9 @@ pub(super) fn read_cached(
     share: &mut ShardPart,
 ) -> bool {
     let (before, reading) = (share.mark(), reading.within_memory(shard));
-    for (index, asked) in fetch.partitions().enumerate() {
+    for (index, requested) in fetch.partitions().enumerate() {
         let first_piece = share.pieces.len();
-        match start_read(shard, image, (fetch, &asked, index), reading, share) {
+        match start_read(shard, image, (fetch, &requested, index), reading, share) {
             Started::Finished => {}
             Started::Cached(read, bytes)
                 if bytes == 0
@@ -116,11 +116,13 @@ enum Started {
 fn start_read(
     shard: &Shard,
     image: &RoutedImage,
-    (fetch, asked, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
+    (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
     reading: ReadParams,
     share: &mut ShardPart,
 ) -> Started {
-    let Some((id, hosted)) = owned(shard, image, fetch, asked) else { return Started::Finished };
+    let Some((id, hosted)) = owned(shard, image, fetch, requested) else {
+        return Started::Finished;
+    };
     let Some(hosted) = hosted else {
         share.push(
             index as u32,
@@ -129,16 +131,16 @@ fn start_read(
         );
         return Started::Finished;
     };
-    let (result, below) = check_partition(shard, &hosted, asked, fetch, reading, share);
-    let offset = Offset(asked.fetch_offset);
+    let (result, below) = check_partition(shard, &hosted, requested, fetch, reading, share);
+    let offset = Offset(requested.fetch_offset);
     if hosted.is_remote(offset) {
         if reading.is_provisional {
             return Started::Deferred;
         }
-        read_remote(shard, &hosted, (fetch, asked, index), (result, below), reading, share);
+        read_remote(shard, &hosted, (fetch, requested, index), (result, below), reading, share);
         return Started::Finished;
     }
-    let budget = budget(asked, reading, share).filter(|_| result.may_have_records());
+    let budget = budget(requested, reading, share).filter(|_| result.may_have_records());
     let cached = budget.map(|max| hosted.log.read_cached(offset, max, below, &mut share.pieces));
     let (index, bytes_max) = (index as u32, budget.unwrap_or(0));
     let (pieces, found) = (Vec::new(), FetchRead::default());
@@ -153,14 +155,15 @@ fn start_read(
 fn read_remote(
     shard: &Shard,
     hosted: &Hosted,
-    (fetch, asked, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
+    (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
     (mut result, below): (FetchResult, Offset),
     reading: ReadParams,
     share: &mut ShardPart,
 ) {
-    let (first_piece, offset) = (share.pieces.len(), Offset(asked.fetch_offset));
+    let (first_piece, offset) = (share.pieces.len(), Offset(requested.fetch_offset));
     let mut aborted = Vec::new();
-    if let Some(bytes_max) = budget(asked, reading, share).filter(|_| result.may_have_records()) {
+    if let Some(bytes_max) = budget(requested, reading, share).filter(|_| result.may_have_records())
+    {
         match reads::read_cached(shard, hosted.id, (offset, below), bytes_max, &mut share.pieces) {
             Ok(found) => aborted = found,
             Err(error) => result = FetchResult::refused(error),
@@ -226,8 +229,8 @@ impl PartitionRead {
         first_piece: usize,
     ) {
         if self.hosted.is_remote(self.offset) {
-            // An eviction during the read has dropped the aborted transactions of these records. The
-            // response goes out at once, and the next fetch reads from the bucket.
+            // An eviction during the read has dropped the aborted transactions of these records.
+            // The response goes out at once, and the next fetch reads from the bucket.
             share.pieces.truncate(first_piece);
             self.found.file = None;
             share.respond_now = true;
@@ -262,8 +265,8 @@ pub(super) async fn read_with_disk(
     // Even a few records pin the whole buffer that was read to find them.
     let mut may_hold = 2 * reading.bytes_max + EXTRA_BUFFER_BYTES;
     let mut queued: Vec<PartitionRead> = Vec::new();
-    for (index, asked) in fetch.partitions().enumerate() {
-        let wanted = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
+    for (index, requested) in fetch.partitions().enumerate() {
+        let wanted = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
         let reserved: usize = queued.iter().map(|read| read.bytes_max).sum();
         // The first partition with records is read alone, because its first batch may exceed the
         // limits. Later ones are queued while all of them would fit.
@@ -272,7 +275,7 @@ pub(super) async fn read_with_disk(
             read_queued(&mut queued, (fetch, is_encrypted), reading, share, &mut may_hold).await;
         }
         let first_piece = share.pieces.len();
-        match start_read(shard, image, (fetch, &asked, index), reading, share) {
+        match start_read(shard, image, (fetch, &requested, index), reading, share) {
             Started::Finished | Started::Deferred => {}
             Started::NeedsDisk(read) if may_hold > 0 => queued.push(read),
             Started::NeedsDisk(read) | Started::Cached(read, _) => {
@@ -308,9 +311,9 @@ fn owned(
     shard: &Shard,
     image: &RoutedImage,
     fetch: &FetchRequest<'_>,
-    asked: &FetchPartition<'_>,
+    requested: &FetchPartition<'_>,
 ) -> Option<(TopicPartition, Option<Hosted>)> {
-    let (topic, id) = image.resolve(asked.topic, asked.partition).ok()?;
+    let (topic, id) = image.resolve(requested.topic, requested.partition).ok()?;
     let hosted = || match fetch.may_read_followers() {
         true => shard.replica(id),
         false => shard.hosted(id),
@@ -323,13 +326,13 @@ fn owned(
 fn check_partition(
     shard: &Shard,
     hosted: &Hosted,
-    asked: &FetchPartition<'_>,
+    requested: &FetchPartition<'_>,
     fetch: &FetchRequest<'_>,
     reading: ReadParams,
     share: &mut ShardPart,
 ) -> (FetchResult, Offset) {
-    let replica_check =
-        (fetch.replica_id >= 0).then(|| check_replica_fetch(shard, hosted, asked, fetch, reading));
+    let replica_check = (fetch.replica_id >= 0)
+        .then(|| check_replica_fetch(shard, hosted, requested, fetch, reading));
     if let Some(Err(error)) = replica_check {
         return (FetchResult::refused(error), Offset::ZERO);
     }
@@ -343,7 +346,7 @@ fn check_partition(
     share.respond_now |= replica_check.is_some()
         && !reading.is_refresh
         && hosted.report_high_watermark(shard, BrokerId(fetch.replica_id));
-    let (from, epoch) = (Offset(asked.fetch_offset), asked.current_leader_epoch);
+    let (from, epoch) = (Offset(requested.fetch_offset), requested.current_leader_epoch);
     let sure_end = match fetch.isolation_level {
         READ_COMMITTED => hosted.producers.borrow().read_committed_end(from, stable),
         _ => Ok(leader.high_watermark()),
@@ -380,7 +383,7 @@ fn check_partition(
             .flatten(),
         records_bytes: 0,
     };
-    if replica_sessions::is_full_scan(fetch) && replica_sessions::is_idle(asked, &result) {
+    if replica_sessions::is_full_scan(fetch) && replica_sessions::is_idle(requested, &result) {
         let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
         let follower = IdleFollower { broker, shard: reading.token.shard, session_id };
         hosted.wait_idle(shard, follower, from);
@@ -414,14 +417,14 @@ fn may_be_from_newer_leader(
 fn check_replica_fetch(
     shard: &Shard,
     hosted: &Hosted,
-    asked: &FetchPartition<'_>,
+    requested: &FetchPartition<'_>,
     fetch: &FetchRequest<'_>,
     reading: ReadParams,
 ) -> Result<Option<EpochEnd>, ErrorCode> {
-    let from = Offset(asked.fetch_offset);
-    let known = hosted.leader.borrow().check_epoch(asked.current_leader_epoch);
+    let from = Offset(requested.fetch_offset);
+    let known = hosted.leader.borrow().check_epoch(requested.current_leader_epoch);
     known.map_err(partition::FetchError::error_code)?;
-    if let Some(last) = asked.last_fetched_epoch {
+    if let Some(last) = requested.last_fetched_epoch {
         let (epoch, end) = hosted.end_of_epoch(last);
         if epoch < last || end < from {
             return Ok(Some(EpochEnd { epoch: epoch.0, end_offset: end.0 }));
@@ -434,17 +437,17 @@ fn check_replica_fetch(
     if !reading.is_refresh {
         // A refresh carries no new follower position, and an update would wake parked fetches while
         // one of them is borrowed.
-        let has = Offset(asked.log_start_offset)..from;
+        let has = Offset(requested.log_start_offset)..from;
         hosted.on_fetched(shard, replica, reading.token.number(), has)?;
     }
     Ok(None)
 }
 
 /// The number of bytes that this partition may add, or `None` once the response is full.
-fn budget(asked: &FetchPartition<'_>, reading: ReadParams, share: &ShardPart) -> Option<usize> {
+fn budget(requested: &FetchPartition<'_>, reading: ReadParams, share: &ShardPart) -> Option<usize> {
     let left = reading.bytes_max.saturating_sub(share.bytes);
     (left > 0 || share.bytes == 0)
-        .then(|| left.min(usize::try_from(asked.partition_max_bytes).unwrap_or(0)))
+        .then(|| left.min(usize::try_from(requested.partition_max_bytes).unwrap_or(0)))
 }
 
 fn finish(

@@ -45,7 +45,7 @@ pub(crate) async fn handle(
     let asks_any_replica = body.replica_id == crate::cluster::peers::ANY_REPLICA;
     let numbers = topic_numbers(&body.topics);
     let named = body.topics.iter().zip(&numbers).flat_map(|(topic, number)| {
-        topic.partitions.iter().map(|asked| (*number, asked.partition_index))
+        topic.partitions.iter().map(|requested| (*number, requested.partition_index))
     });
     let (repeated, mut reported) = (repeated(named).await, BTreeSet::new());
     let mut topics = Vec::new();
@@ -55,38 +55,39 @@ pub(crate) async fn handle(
             continue;
         }
         let mut partitions = Vec::new();
-        for asked in topic.partitions {
-            let key = (number, asked.partition_index);
+        for requested in topic.partitions {
+            let key = (number, requested.partition_index);
             if repeated.contains(&key) {
                 if reported.insert(key) {
                     let refused = refused(ErrorCode::InvalidRequest);
-                    let partition_index = asked.partition_index;
+                    let partition_index = requested.partition_index;
                     partitions.push(ListOffsetsPartitionResponse { partition_index, ..refused });
                 }
                 continue;
             }
-            if asked.timestamp < oldest_sentinel(request.version) {
-                let partition_index = asked.partition_index;
+            if requested.timestamp < oldest_sentinel(request.version) {
+                let partition_index = requested.partition_index;
                 let refused = refused(ErrorCode::UnsupportedVersion);
                 partitions.push(ListOffsetsPartitionResponse { partition_index, ..refused });
                 continue;
             }
-            let known = image.topic(&topic.name).and_then(|t| t.partition(asked.partition_index));
-            let index = asked.partition_index;
-            let mut answer = match known {
-                Some(id) if asks_any_replica && asked.timestamp == EARLIEST_LOCAL => {
+            let known =
+                image.topic(&topic.name).and_then(|t| t.partition(requested.partition_index));
+            let index = requested.partition_index;
+            let mut response = match known {
+                Some(id) if asks_any_replica && requested.timestamp == EARLIEST_LOCAL => {
                     held.inspect_replica(id, local_start).await.unwrap_or_else(refused)
                 }
                 Some(id) => {
                     let found = held.at_owner(id, move |tiers, hosted| async move {
-                        look_up_until(&tiers, &hosted, asked, reader, deadline).await
+                        look_up_until(&tiers, &hosted, requested, reader, deadline).await
                     });
                     found.await.unwrap_or_else(refused)
                 }
                 None => refused(ErrorCode::UnknownTopicOrPartition),
             };
-            answer.partition_index = index;
-            partitions.push(downgrade_error(request.version, answer));
+            response.partition_index = index;
+            partitions.push(downgrade_error(request.version, response));
         }
         // A topic is omitted if it lists no partitions, or only duplicates that were already
         // reported.
@@ -116,18 +117,19 @@ fn local_start(hosted: &HostedPartition) -> ListOffsetsPartitionResponse {
 /// Replaces an error code that clients of this version do not understand.
 fn downgrade_error(
     version: i16,
-    mut answer: ListOffsetsPartitionResponse,
+    mut response: ListOffsetsPartitionResponse,
 ) -> ListOffsetsPartitionResponse {
-    if answer.error_code == ErrorCode::OffsetNotAvailable.code() && version < NOT_AVAILABLE_SINCE {
-        answer.error_code = ErrorCode::LeaderNotAvailable.code();
+    if response.error_code == ErrorCode::OffsetNotAvailable.code() && version < NOT_AVAILABLE_SINCE
+    {
+        response.error_code = ErrorCode::LeaderNotAvailable.code();
     }
-    answer
+    response
 }
 
 /// A response with the same error for every requested partition of a topic.
 fn topic_refused(topic: ListOffsetsTopic, error: ErrorCode) -> ListOffsetsTopicResponse {
-    let partition = |asked: &ListOffsetsPartition| ListOffsetsPartitionResponse {
-        partition_index: asked.partition_index,
+    let partition = |requested: &ListOffsetsPartition| ListOffsetsPartitionResponse {
+        partition_index: requested.partition_index,
         ..refused(error)
     };
     let partitions = topic.partitions.iter().map(partition).collect();
@@ -153,22 +155,23 @@ fn refused(error: ErrorCode) -> ListOffsetsPartitionResponse {
 async fn look_up_until(
     tiers: &Tiers,
     hosted: &HostedPartition,
-    asked: ListOffsetsPartition,
+    requested: ListOffsetsPartition,
     reader: (bool, bool),
     deadline: Nanos,
 ) -> ListOffsetsPartitionResponse {
     let may_wait = hosted.tier.start().is_some() || tiers.is_tiered(hosted);
-    let found = timer::before(may_wait.then_some(deadline), look_up(tiers, hosted, asked, reader));
+    let found =
+        timer::before(may_wait.then_some(deadline), look_up(tiers, hosted, requested, reader));
     found.await.unwrap_or_else(|| refused(ErrorCode::RequestTimedOut))
 }
 
 async fn look_up(
     tiers: &Tiers,
     hosted: &HostedPartition,
-    asked: ListOffsetsPartition,
+    requested: ListOffsetsPartition,
     (read_committed, is_replica): (bool, bool),
 ) -> ListOffsetsPartitionResponse {
-    if let Err(error) = hosted.leader.borrow().check_epoch(asked.current_leader_epoch) {
+    if let Err(error) = hosted.leader.borrow().check_epoch(requested.current_leader_epoch) {
         return refused(error.error_code());
     }
     let (log_start, epoch) = {
@@ -183,17 +186,17 @@ async fn look_up(
         leader_epoch: Some(hosted.log.epoch_of(offset).unwrap_or(epoch)),
         ..Default::default()
     };
-    if is_replica && asked.timestamp == LATEST {
+    if is_replica && requested.timestamp == LATEST {
         // A follower sends this after OFFSET_OUT_OF_RANGE. It must get a result even from a new
         // leader, whose high watermark may be waiting for that follower.
         return at(hosted.leader.borrow().written(), None);
     }
-    if hosted.is_catching_up() && asked.timestamp != EARLIEST {
+    if hosted.is_catching_up() && requested.timestamp != EARLIEST {
         // The previous leader may have returned a higher offset, and offsets must not go backwards
         // (KIP-207).
         return refused(ErrorCode::OffsetNotAvailable);
     }
-    let wanted = match asked.timestamp {
+    let wanted = match requested.timestamp {
         LATEST => return at(visible_end, None),
         EARLIEST => return at(log_start, None),
         // A Kafka follower would look for the earlier records in its own remote storage.
@@ -203,7 +206,9 @@ async fn look_up(
         EARLIEST_LOCAL => return at(hosted.log.log_start().max(log_start), None),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             return match tiers.tiered_end(hosted).await {
-                Ok(Some(end)) => at(end.plus(-i64::from(asked.timestamp == LATEST_TIERED)), None),
+                Ok(Some(end)) => {
+                    at(end.plus(-i64::from(requested.timestamp == LATEST_TIERED)), None)
+                }
                 Ok(None) => ListOffsetsPartitionResponse::default(),
                 Err(error) => failed(&hosted.name, &error),
             };

@@ -34,21 +34,21 @@ pub(crate) async fn handle(
         // Unknown topics never wait for another shard, so the loop must yield here.
         slice.yield_if_over().await;
         let mut partitions = Vec::new();
-        for asked in topic.partitions {
-            let known = image.topic(&topic.topic).and_then(|t| t.partition(asked.partition));
-            let index = asked.partition;
-            let mut answer = match known {
+        for requested in topic.partitions {
+            let known = image.topic(&topic.topic).and_then(|t| t.partition(requested.partition));
+            let index = requested.partition;
+            let mut response = match known {
                 _ if may.is_err() => refused(may.unwrap_err()),
                 Some(id) => {
                     let found = held.at(id, move |hosted, _| async move {
-                        Ok(look_up(&hosted, asked, is_session_expired))
+                        Ok(look_up(&hosted, requested, is_session_expired))
                     });
                     found.await.unwrap_or_else(refused)
                 }
                 None => refused(ErrorCode::UnknownTopicOrPartition),
             };
-            answer.partition = index;
-            partitions.push(answer);
+            response.partition = index;
+            partitions.push(response);
         }
         topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions });
     }
@@ -61,24 +61,27 @@ fn refused(error: ErrorCode) -> EpochEndOffset {
 
 fn look_up(
     hosted: &HostedPartition,
-    asked: OffsetForLeaderPartition,
+    requested: OffsetForLeaderPartition,
     is_session_expired: bool,
 ) -> EpochEndOffset {
-    if let Err(error) = hosted.leader.borrow().check_epoch(asked.current_leader_epoch) {
+    if let Err(error) = hosted.leader.borrow().check_epoch(requested.current_leader_epoch) {
         return refused(error.error_code());
     }
     let current = hosted.leader.borrow().epoch();
-    if is_session_expired && hosted.has_followers() && asked.leader_epoch > Some(current) {
+    if is_session_expired && hosted.has_followers() && requested.leader_epoch > Some(current) {
         // The epoch may belong to a newer leader. If this broker reported it as unknown, the
         // consumer would reset its position.
         return refused(ErrorCode::NotLeaderOrFollower);
     }
     let known = |epoch: &LeaderEpoch| (LeaderEpoch(0)..=current).contains(epoch);
-    let Some(asked) = asked.leader_epoch.filter(known) else {
+    let Some(requested) = requested.leader_epoch.filter(known) else {
         return EpochEndOffset::default();
     };
     // The current epoch ends at the log end offset, even if it has no records yet.
-    let (epoch, end) =
-        if asked == current { (current, hosted.log.log_end()) } else { hosted.end_of_epoch(asked) };
+    let (epoch, end) = if requested == current {
+        (current, hosted.log.log_end())
+    } else {
+        hosted.end_of_epoch(requested)
+    };
     EpochEndOffset { leader_epoch: Some(epoch), end_offset: end.0, ..Default::default() }
 }

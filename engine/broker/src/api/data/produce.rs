@@ -120,8 +120,8 @@ fn check_transactional(
     authorizer: &Authorizer,
     produce: &ProduceRequest<'_>,
 ) -> Result<(), ErrorCode> {
-    let is_transactional = |asked: ProducePartition<'_>| {
-        let first = RecordBatch::split_first(asked.records.unwrap_or_default());
+    let is_transactional = |requested: ProducePartition<'_>| {
+        let first = RecordBatch::split_first(requested.records.unwrap_or_default());
         first.is_ok_and(|(batch, _)| batch.is_transactional())
     };
     match produce.transactional_id() {
@@ -186,11 +186,16 @@ fn count(
     produce: &ProduceRequest<'_>,
     results: &[ProduceResult],
 ) {
-    let transfers = produce.partitions().zip(results).map(|(asked, result)| {
+    let transfers = produce.partitions().zip(results).map(|(requested, result)| {
         let has_failed = shard.node.apis.on_code(ApiKey::Produce, result.error.code());
-        let accepted = asked.records.filter(|_| !has_failed).unwrap_or_default();
+        let accepted = requested.records.filter(|_| !has_failed).unwrap_or_default();
         let records = RecordBatch::split_first(accepted).map_or(0, |(one, _)| one.record_count());
-        Transfer { topic: asked.topic, bytes: accepted.len(), records: records as u64, has_failed }
+        Transfer {
+            topic: requested.topic,
+            bytes: accepted.len(),
+            records: records as u64,
+            has_failed,
+        }
     });
     shard.traffic.on_request(image, Direction::Produce, transfers);
 }
@@ -344,21 +349,21 @@ impl Appending<'_> {
     async fn one(
         &self,
         index: usize,
-        asked: ProducePartition<'_>,
+        requested: ProducePartition<'_>,
         rewriter: &mut BatchRewriter,
         rest: &mut impl AsyncFnMut(),
     ) {
         let (index, is_here) = (index as u32, usize::from(self.token.shard) == self.shard.id());
-        let result = match resolve(self.image, &asked) {
+        let result = match resolve(self.image, &requested) {
             Err(error) if is_here => {
                 let why = |(authorizer, all): (&Authorizer, &MetadataImage)| {
-                    authorizer.missing_topic_error(all, Operation::Write, asked.topic, error)
+                    authorizer.missing_topic_error(all, Operation::Write, requested.topic, error)
                 };
                 Some(ProduceResult::refused(self.authorizer.map_or(error, why), None))
             }
             Ok((topic, id)) => match self.image.owner(topic, id) {
                 owner if owner == self.shard.id() => {
-                    self.append(index, topic, id, asked, rewriter, rest).await
+                    self.append(index, topic, id, requested, rewriter, rest).await
                 }
                 owner => {
                     self.others.set(self.others.get() | 1 << (owner % 64));
@@ -376,10 +381,10 @@ impl Appending<'_> {
     fn note_rejection(
         &self,
         id: TopicPartition,
-        asked: ProducePartition<'_>,
+        requested: ProducePartition<'_>,
         refused: ProduceResult,
     ) -> ProduceResult {
-        let first = RecordBatch::split_first(asked.records.unwrap_or_default()).ok();
+        let first = RecordBatch::split_first(requested.records.unwrap_or_default()).ok();
         let producer = first.and_then(|(batch, _)| batch.producer());
         if let Some((hosted, producer)) = self.shard.hosted(id).zip(producer) {
             hosted.rejections.note(Some(producer.id), refused.error);
@@ -392,7 +397,7 @@ impl Appending<'_> {
         index: u32,
         topic: &TopicImage,
         id: TopicPartition,
-        asked: ProducePartition<'_>,
+        requested: ProducePartition<'_>,
         rewriter: &mut BatchRewriter,
         rest: &mut impl AsyncFnMut(),
     ) -> Option<ProduceResult> {
@@ -402,16 +407,20 @@ impl Appending<'_> {
                 return Some(ProduceResult::refused(ErrorCode::TransactionAbortable, None));
             }
             Err(error) => {
-                return Some(self.note_rejection(id, asked, ProduceResult::refused(error, None)));
+                return Some(self.note_rejection(
+                    id,
+                    requested,
+                    ProduceResult::refused(error, None),
+                ));
             }
         };
         if self.shard.hosted(id).is_none() {
             return Some(ProduceResult::refused(self.shard.unavailable_error(id), None));
         }
         let (acks, version) = (Acks::from_code(self.produce.acks), self.request.version);
-        let batch = match checked(topic, asked, acks, version, rewriter, rest).await {
+        let batch = match checked(topic, requested, acks, version, rewriter, rest).await {
             Ok(batch) => batch,
-            Err(refused) => return Some(self.note_rejection(id, asked, refused)),
+            Err(refused) => return Some(self.note_rejection(id, requested, refused)),
         };
         // The partition may have been removed while the validation yielded.
         let Some(hosted) = self.shard.hosted(id) else {
@@ -452,11 +461,11 @@ async fn verify_all(
     let mut unknown = Vec::new();
     let targets: Vec<Target> = {
         let image = shard.image();
-        let target = |(index, asked): (usize, ProducePartition<'_>)| {
-            let resolved = resolve(&image, &asked);
+        let target = |(index, requested): (usize, ProducePartition<'_>)| {
+            let resolved = resolve(&image, &requested);
             let (topic, id) = resolved.map_err(|error| unknown.push((index as u32, error))).ok()?;
             authorizer.topic(Operation::Write, &topic.name).ok()?;
-            let (batch, _) = RecordBatch::split_first(asked.records?).ok()?;
+            let (batch, _) = RecordBatch::split_first(requested.records?).ok()?;
             let producer = batch.producer().filter(|_| batch.is_transactional())?;
             Some(Target { index: index as u32, id, producer })
         };
@@ -472,9 +481,9 @@ async fn verify_all(
 /// Resolves a partition, and rejects internal topics because only the broker writes to them.
 fn resolve<'i>(
     image: &'i MetadataImage,
-    asked: &ProducePartition<'_>,
+    requested: &ProducePartition<'_>,
 ) -> Result<(&'i TopicImage, TopicPartition), ErrorCode> {
-    match image.resolve(asked.topic, asked.partition) {
+    match image.resolve(requested.topic, requested.partition) {
         Ok((topic, _)) if topic.is_internal() => Err(ErrorCode::InvalidTopicException),
         resolved => resolved,
     }

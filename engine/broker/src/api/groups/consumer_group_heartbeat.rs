@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat 0-1 (KIP-848): v1 regular expressions, and members choose their own ids (KIP-1082).
+//! ConsumerGroupHeartbeat 0-1 (KIP-848): v1 regular expressions, and members choose their own ids
+//! (KIP-1082).
 
 use crate::api::context::Groups;
 use crate::coordinators::groups::KnownTopics;

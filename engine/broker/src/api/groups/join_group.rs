@@ -1,5 +1,5 @@
-//! JoinGroup 0-9: v1 rebalance timeout, v4 two-step member ids (KIP-394), v5 static members (KIP-345),
-//! v6 flexible, v7 protocol type, v8 reason, v9 skip assignment (KIP-814).
+//! JoinGroup 0-9: v1 rebalance timeout, v4 two-step member ids (KIP-394), v5 static members
+//! (KIP-345), v6 flexible, v7 protocol type, v8 reason, v9 skip assignment (KIP-814).
 
 use crate::api::context::Groups;
 use crate::network::request::Request;

@@ -37,7 +37,7 @@ pub(crate) async fn handle(
         any_is_there |= is_there(topic);
         slice.yield_if_over().await; // A request may name very many unknown topics.
     }
-    let made = match body.group_id.as_str() {
+    let created = match body.group_id.as_str() {
         "" => Err(ErrorCode::InvalidGroupId),
         group if any_is_there => shares.ensure_empty_group(group).await,
         // No requested partition exists, so the group is not created.
@@ -46,7 +46,7 @@ pub(crate) async fn handle(
             other => other,
         },
     };
-    if let Err(error) = made {
+    if let Err(error) = created {
         response.error_code = error.code();
         response.error_message = Some(error.meaning().to_owned());
         return Ok(response);

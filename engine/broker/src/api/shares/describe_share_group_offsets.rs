@@ -46,7 +46,7 @@ pub(crate) async fn handle(
 
 async fn add_counts(shares: Shares<'_>, group: &mut ShareOffsetsGroupResponse) {
     for ShareOffsetsTopicResponse { topic_id, partitions, .. } in &mut group.topics {
-        for result in partitions.iter_mut().filter(|told| told.start_offset >= 0) {
+        for result in partitions.iter_mut().filter(|reported| reported.start_offset >= 0) {
             let partition = PartitionIndex(result.partition_index);
             let id = TopicPartition { topic_id: *topic_id, partition };
             if let Some((in_flight, counts)) = shares.counts(&group.group_id, id).await {

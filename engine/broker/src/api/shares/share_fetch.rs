@@ -271,10 +271,11 @@ impl RequestedPartitions {
                     continue;
                 }
                 named.added.push(id);
-                let said = batches.iter().map(decode_acknowledgements).collect::<Option<Vec<_>>>();
-                match said {
-                    Some(said) if said.is_empty() => {}
-                    Some(said) => drop(named.acknowledgements.insert(id, said)),
+                let reported =
+                    batches.iter().map(decode_acknowledgements).collect::<Option<Vec<_>>>();
+                match reported {
+                    Some(reported) if reported.is_empty() => {}
+                    Some(reported) => drop(named.acknowledgements.insert(id, reported)),
                     None => {
                         let acknowledged = Some(ErrorCode::InvalidRequest);
                         let nothing = SharePartitionResult::nothing(id, ErrorCode::None);

@@ -135,9 +135,9 @@ pub(crate) async fn handle(
         };
         (index, error)
     };
-    let asked = body.topics.into_iter().map(|topic| (topic.name, topic.partitions));
+    let requested = body.topics.into_iter().map(|topic| (topic.name, topic.partitions));
     let mut results = Vec::new();
-    for (topic, partitions) in distinct_partitions(asked.collect()).await {
+    for (topic, partitions) in distinct_partitions(requested.collect()).await {
         if !partitions.is_empty() {
             let errors = partitions.iter().map(|index| one(&topic, *index));
             results.push(TopicErrors::new(&topic, errors));

@@ -28,8 +28,8 @@ pub(crate) async fn handle(
     let mut markers: Vec<_> = body.markers.iter().map(unanswered).collect();
     let (mut begun, mut slice) = (Vec::new(), Slice::begin());
     for (marker, results) in body.markers.iter().zip(&mut markers) {
-        for (topic, told) in marker.topics.iter().zip(results) {
-            begun.push(async move { *told = mark(partitions, image, marker, topic).await });
+        for (topic, reported) in marker.topics.iter().zip(results) {
+            begun.push(async move { *reported = mark(partitions, image, marker, topic).await });
             if begun.len() == CONCURRENT_TOPICS {
                 runtime::all(std::mem::take(&mut begun)).await;
                 slice.yield_if_over().await;

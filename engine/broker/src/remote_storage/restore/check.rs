@@ -1,7 +1,7 @@
 //! Verifies a cluster's objects without writing to the bucket.
 //!
-//! A running cluster deletes objects after their head has dropped them, so an object counts as faulty
-//! only if the head still names it after the failed read.
+//! A running cluster deletes objects after their head has dropped them, so an object counts as
+//! faulty only if the head still names it after the failed read.
 
 use crate::remote_storage::restore::report::{CheckReport, Finding, Severity};
 use crate::remote_storage::restore::source::{Snapshot, Source, for_each, open_bucket};

@@ -1,8 +1,8 @@
 //! Takes a directory of the bucket away from its cluster: the `owner`, the snapshots and the heads.
 //!
 //! Each of them gets the next generation by compare-and-swap, after which every write of the source
-//! cluster to it fails, including one that is in flight. A rehearsal writes the same objects to a store
-//! of its own instead.
+//! cluster to it fails, including one that is in flight. A rehearsal writes the same objects to a
+//! store of its own instead.
 
 use crate::partitions::remote_log;
 use crate::remote_storage::restore::cut::Cut;
@@ -55,8 +55,8 @@ fn overtaken(by: &str) -> Failure {
 }
 
 impl<'a> Takeover<'a> {
-    /// Raises the generation in the source's `owner`, and points the new cluster id to that directory.
-    /// With the store of a rehearsal, all writes go there.
+    /// Raises the generation in the source's `owner`, and points the new cluster id to that
+    /// directory. With the store of a rehearsal, all writes go there.
     pub(super) async fn start(
         source: &'a Source,
         (cluster_id, epoch): (&str, LeaderEpoch),
@@ -117,7 +117,8 @@ impl<'a> Takeover<'a> {
         .await
     }
 
-    /// Replaces a snapshot with one that the restored cluster may overwrite, and the source may not.
+    /// Replaces a snapshot with one that the restored cluster may overwrite, and the source may
+    /// not.
     pub(super) async fn replace_snapshot(
         &self,
         key: &str,
@@ -147,8 +148,8 @@ impl<'a> Takeover<'a> {
         .await
     }
 
-    /// Claims a partition's head, or creates it, ends it at the cut, and lists the open transactions in
-    /// it as aborted.
+    /// Claims a partition's head, or creates it, ends it at the cut, and lists the open
+    /// transactions in it as aborted.
     pub(super) async fn claim(
         &self,
         id: TopicPartition,

@@ -1,8 +1,8 @@
 //! Asks through the bucket whether the source cluster still runs.
 //!
 //! The restore may run where it cannot reach the brokers, and a heartbeat cannot tell a broker that
-//! has just been killed from one that is about to write again. So it writes a random question, which
-//! every running broker copies into its progress object.
+//! has just been killed from one that is about to write again. So it writes a random question,
+//! which every running broker copies into its progress object.
 
 use crate::remote_storage::restore::source::Source;
 use remote_storage::Identity;
@@ -38,7 +38,7 @@ pub(super) async fn check_stopped(source: &Source) -> Result<(), Failure> {
         clock::now() + (Duration::from_millis(poll_ms.saturating_mul(2)).min(WAIT_MAX) + MARGIN);
     while clock::now() < deadline {
         timer::sleep(POLL).await;
-        if brokers(source).await?.iter().any(|(_, answer)| *answer == question) {
+        if brokers(source).await?.iter().any(|(_, response)| *response == question) {
             return Err(Failure::Mismatch(format!(
                 "cluster {} is still running, and a restore would fence it permanently; stop it, try \
                  the restore with --rehearse, or pass --force",

@@ -1,7 +1,8 @@
 //! `weir remote restore`, `check` and `repair`: the work on a bucket without a running broker.
 //!
-//! In: a node's configuration. Out: a report, and for a restore a data directory and a fenced source
-//! cluster. Never: the deletion of a data object, or a directory that starts before it is complete.
+//! In: a node's configuration. Out: a report, and for a restore a data directory and a fenced
+//! source cluster. Never: the deletion of a data object, or a directory that starts before it is
+//! complete.
 
 mod check;
 mod cut;

@@ -17,11 +17,13 @@ use storage::directory::catalog::Catalog;
 use wire::metadata_records::MetadataRecord;
 
 /// The source cluster may have had elections or restarts that the bucket does not show, and its
-/// clients ignore a leader with a lower epoch than they have seen. A restore skips this many epochs.
+/// clients ignore a leader with a lower epoch than they have seen. A restore skips this many
+/// epochs.
 const SKIPPED_EPOCHS: i64 = 1000;
 /// A standalone broker's producer ids start at its epoch times 2^40, and must fit 63 bits.
 const EPOCH_MAX: i64 = 1 << 22;
-/// A client can put any producer id into a batch. Those of higher epochs were not issued by a broker.
+/// A client can put any producer id into a batch. Those of higher epochs were not issued by a
+/// broker.
 const ISSUED_EPOCH_MAX: i64 = 1 << 18;
 /// The settings whose defaults decide which records a broker deletes from the bucket.
 const PINNED: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];

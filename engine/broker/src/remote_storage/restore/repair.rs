@@ -227,7 +227,8 @@ impl Partition<'_> {
         Ok(for_each(listed, CONCURRENCY, entry).await?.into_iter().flatten().collect())
     }
 
-    /// Replaces a faulty object in the head, and uploads the replacement if the step is carried out.
+    /// Replaces a faulty object in the head, and uploads the replacement if the step is carried
+    /// out.
     async fn replace(
         &self,
         head: &mut Head,

@@ -27,8 +27,8 @@ pub struct RestoreReport {
     pub metadata_age_ms: i64,
     /// The time since any snapshot of group offsets was last changed.
     pub offsets_age_ms: Option<i64>,
-    /// The time as of which transactions are restored, in milliseconds since the Unix epoch. Without
-    /// it, each partition ends at its last upload.
+    /// The time as of which transactions are restored, in milliseconds since the Unix epoch.
+    /// Without it, each partition ends at its last upload.
     pub cut_ms: Option<i64>,
     /// The number of topics, without the internal ones.
     pub topics: usize,
@@ -159,6 +159,7 @@ pub struct RepairStep {
     pub key: String,
     /// What the step does, as a lower-case clause.
     pub action: String,
-    /// The step skips lost records, and `--skip-lost` does not allow that. Its partition stays as it is.
+    /// The step skips lost records, and `--skip-lost` does not allow that. Its partition stays as
+    /// it is.
     pub refused: bool,
 }

@@ -178,7 +178,8 @@ impl Source {
         Ok(indexes.into_iter().map(id).collect())
     }
 
-    /// Reads a head. Returns `None` if the head is lost, which means that the partition has or had objects.
+    /// Reads a head. Returns `None` if the head is lost, which means that the partition has or had
+    /// objects.
     pub(super) async fn head(&self, id: TopicPartition) -> Result<Option<StoredHead>, Failure> {
         let Archive { bucket, layout, .. } = &self.archive;
         let stored = self.archive.head(id).await?;

@@ -69,7 +69,8 @@ pub(super) struct Survey {
 
 impl Extent {
     /// Summarizes a head, and returns the producer state at its end. Without readable state, the
-    /// partition starts with none: its transactions were all decided, and the footers list the aborted.
+    /// partition starts with none: its transactions were all decided, and the footers list the
+    /// aborted.
     pub(super) async fn read(
         archive: &Archive,
         id: TopicPartition,

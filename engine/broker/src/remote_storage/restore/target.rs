@@ -1,7 +1,8 @@
 //! The data directory that a restore writes.
 //!
-//! The files are built in a subdirectory, and then moved up with the superblock last. A broker refuses
-//! a directory that has this subdirectory and no superblock, so it never serves a partial restore.
+//! The files are built in a subdirectory, and then moved up with the superblock last. A broker
+//! refuses a directory that has this subdirectory and no superblock, so it never serves a partial
+//! restore.
 
 use crate::partitions::remote_log;
 use crate::shard::remote_storage::REHEARSAL;
@@ -26,7 +27,8 @@ use storage::directory::notes::{self, CLUSTER_ID};
 use storage::{Log, LogDir, StorageError, TailCache};
 
 const LOCK: &str = "lock";
-/// The files that are moved up, in this order. The directory starts once it has the first superblock.
+/// The files that are moved up, in this order. The directory starts once it has the first
+/// superblock.
 const CONTENT: [&str; 6] = ["partitions", "catalog.0", "catalog.1", CLUSTER_ID, NOTE, REHEARSAL];
 const SUPERBLOCKS: [&str; 2] = ["superblock.0", "superblock.1"];
 const CACHE_BYTES: usize = 8 << 20;
@@ -166,7 +168,8 @@ impl Target {
         log.close().await
     }
 
-    /// Creates the remaining partitions empty, and makes the directory one that a broker starts from.
+    /// Creates the remaining partitions empty, and makes the directory one that a broker starts
+    /// from.
     pub(super) async fn finish(
         self,
         mut catalog: Catalog,

@@ -119,7 +119,8 @@ pub(super) async fn offsets(shard: Rc<Shard>, id: TopicPartition) -> Option<Capt
         }
         slice.yield_if_over().await;
     }
-    // The coordinator's state includes commits that are not durable yet. An empty step waits for them.
+    // The coordinator's state includes commits that are not durable yet. An empty step waits for
+    // them.
     log.run(&shard, |_, _, _| ()).await.ok()?;
     (log.hosted().failures() == failures).then_some(Captured { stamp, content })
 }

@@ -1,4 +1,5 @@
-//! Follows a led partition of `__consumer_offsets`, and uploads the history of its transactional commits.
+//! Follows a led partition of `__consumer_offsets`, and uploads the history of its transactional
+//! commits.
 
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::Shard;
@@ -30,7 +31,8 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// Reads new commits and uploads them, each if it is due. Returns false unless this broker leads.
+    /// Reads new commits and uploads them, each if it is due. Returns false unless this broker
+    /// leads.
     pub(super) async fn upload(
         &mut self,
         shard: &Rc<Shard>,

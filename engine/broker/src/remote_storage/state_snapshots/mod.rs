@@ -1,7 +1,7 @@
 //! Snapshots of the cluster metadata and the committed offsets in the bucket, for a restore.
 //!
-//! In: the metadata image and the group coordinators. Out: the objects below `state/` and `cut/`. Never: a
-//! change to the running cluster, or a write over a more recent snapshot.
+//! In: the metadata image and the group coordinators. Out: the objects below `state/` and `cut/`.
+//! Never: a change to the running cluster, or a write over a more recent snapshot.
 
 mod capture;
 mod commits;

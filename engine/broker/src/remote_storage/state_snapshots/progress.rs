@@ -34,7 +34,8 @@ type StoredCommits = BTreeMap<TopicPartition, (Offset, i64)>;
 #[derive(Default)]
 struct Publisher {
     slot: Slot,
-    /// What it has published. Partitions that it no longer leads stay until the cut has passed them.
+    /// What it has published. Partitions that it no longer leads stay until the cut has passed
+    /// them.
     published: Option<Partitions>,
     answer: String,
     ask_at: Nanos,
@@ -232,8 +233,8 @@ fn uploaded_end(hosted: &HostedPartition) -> Option<Offset> {
     Some(head.end.max(hosted.log.log_start()).min(hosted.log.log_end()))
 }
 
-/// The earliest time at which a transaction can be decided that is open, or whose commit marker is at
-/// or above `from`. Returns `None` if this leader cannot tell.
+/// The earliest time at which a transaction can be decided that is open, or whose commit marker is
+/// at or above `from`. Returns `None` if this leader cannot tell.
 async fn earliest_decision(shard: &Shard, hosted: &HostedPartition, from: Offset) -> Option<i64> {
     let (tier, epoch, log_end) =
         (&hosted.tier, hosted.leader.borrow().epoch(), hosted.log.log_end());

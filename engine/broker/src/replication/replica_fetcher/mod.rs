@@ -96,9 +96,9 @@ impl ReplicaFetcher {
         view: Rc<View>,
         settings: Settings,
         broker: i32,
-        manner: FetchMode,
+        mode: FetchMode,
     ) {
-        Self::run_lane(shard, Rc::clone(&view), settings, broker, manner, Lane::default()).await;
+        Self::run_lane(shard, Rc::clone(&view), settings, broker, mode, Lane::default()).await;
         view.fetchers.borrow_mut().remove(&broker);
     }
 
@@ -107,7 +107,7 @@ impl ReplicaFetcher {
         view: Rc<View>,
         settings: Settings,
         broker: i32,
-        manner: FetchMode,
+        mode: FetchMode,
         lane: Lane,
     ) {
         let mut log_at = Nanos(0);
@@ -126,7 +126,7 @@ impl ReplicaFetcher {
                         shard,
                         view,
                         broker,
-                        manner,
+                        manner: mode,
                         lane: lane.clone(),
                         connection,
                         address,
@@ -134,7 +134,7 @@ impl ReplicaFetcher {
                         session: Session::default(),
                         quiet: 0,
                         cancelled_at: Nanos(0),
-                        follower: Follower::new(manner),
+                        follower: Follower::new(mode),
                         unsynced: Vec::new(),
                         last: None,
                     };
@@ -159,7 +159,7 @@ impl ReplicaFetcher {
                     reason = why
                 );
             }
-            timer::sleep(Duration::from_millis(manner.backoff_ms())).await;
+            timer::sleep(Duration::from_millis(mode.backoff_ms())).await;
         }
         lane.on_end();
     }
@@ -281,7 +281,8 @@ impl ReplicaFetcher {
             self.session.on_response(fetch::read_session_id(body, version).map_err(malformed)?);
         }
         let by_name = changes.updated.iter().filter(|_| version < BY_ID);
-        let names = by_name.map(|asked| (&*asked.topic, asked.at.id.topic_id)).collect();
+        let names =
+            by_name.map(|requested| (&*requested.topic, requested.at.id.topic_id)).collect();
         let shard = Rc::clone(&self.shard);
         let body = frame.slice(frame.len() - body_bytes..frame.len());
         let _route = shard.routes.enter(Traffic::Fetch, Scope::FetchResponse(body, version)).await;
@@ -305,7 +306,8 @@ impl ReplicaFetcher {
             partition = one.name(),
             offset = self.follower.fetch_offset(one.position())
         );
-        // When the partition returns, it continues at its log end, and is synced before the next fetch.
+        // When the partition returns, it continues at its log end, and is synced before the next
+        // fetch.
         self.follower.on_records(one.id);
         self.follower.retain_behind(|id, _| id != one.id);
         self.back_off(one.id);

@@ -36,23 +36,23 @@ const LIMITS: FetchLimits = FetchLimits {
 /// The default of `replica.fetch.wait.max.ms`.
 const REPLICA_WAIT_MS: i32 = 500;
 
-/// After so many answers without records a replica's fetch waits longer.
+/// After this number of responses without records, a follower asks for a longer wait.
 const QUIET_AFTER: u32 = 10;
 
 const QUIET_WAIT_MS: i32 = 2500;
 
-/// A fetch that waits is given up for partitions that it does not name, but not sooner than so after the last one.
+/// A waiting fetch is cancelled when the leader gains partitions, at most once in this interval.
 const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// A new session lists all its partitions again, so a large one first waits for the leader's response.
-/// A Weir leader responds at once when it gains partitions.
+/// A new session lists all its partitions again, so a large one first waits for the leader's
+/// response. A Weir leader responds at once when it gains partitions.
 const GRACE_PER_PARTITION: Duration = Duration::from_micros(200);
 
 const GRACE_MAX: Duration = Duration::from_millis(550);
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A leader answers a replica sooner: as long as it does not the replica is not in sync.
+/// The response timeout of a follower. It is shorter, because the follower falls out of the ISR.
 const REPLICA_RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `max_wait_ms` of an idle replica fetch. It stays well below `replica.lag.time.max.ms`, or
@@ -68,7 +68,7 @@ fn leads_more(now: &Rc<Source>, before: &Rc<Source>, broker: i32) -> bool {
 }
 
 impl ReplicaFetcher {
-    /// What the next request is to name.
+    /// Computes the partitions that the next request adds to the fetch session or removes from it.
     pub(super) async fn changes(&mut self) -> Result<Changes, ClientError> {
         let is_replica = self.manner == FetchMode::Replica;
         let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
@@ -191,7 +191,7 @@ impl ReplicaFetcher {
         finish_frame(&mut out, 0, 0);
         let sent = self.connection.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await;
         sent.map_err(|error| ErrorKind::Network.with(format!("sending a fetch failed: {error}")))?;
-        let patience = if is_replica { REPLICA_RECEIVE_TIMEOUT } else { RECEIVE_TIMEOUT };
+        let timeout = if is_replica { REPLICA_RECEIVE_TIMEOUT } else { RECEIVE_TIMEOUT };
         let (view, broker, may_at) = (Rc::clone(&self.view), self.broker, self.cancelled_at);
         let grace = (GRACE_PER_PARTITION * self.session.partitions.len() as u32).min(GRACE_MAX);
         let more = async {
@@ -203,29 +203,29 @@ impl ReplicaFetcher {
             timer::sleep_until((may_at + CANCEL_INTERVAL_MIN).max(clock::now() + grace)).await;
             Ok(FetchOutcome::Cancelled)
         };
-        let answer = async {
+        let response = async {
             let socket = Rc::clone(self.connection.socket.socket());
             let mut received = pin!(self.connection.receive());
             // A large response on a slow link can take arbitrarily long, so the timeout applies
             // only while no bytes arrive.
             loop {
                 let before = socket.receives();
-                match timer::before(Some(clock::now() + patience), &mut received).await {
-                    Some(answer) => return answer.map(FetchOutcome::Response),
+                match timer::before(Some(clock::now() + timeout), &mut received).await {
+                    Some(result) => return result.map(FetchOutcome::Response),
                     None if socket.receives() != before => {}
                     None => {
                         return Err(
-                            ErrorKind::TimedOut.with(format!("no response within {patience:?}"))
+                            ErrorKind::TimedOut.with(format!("no response within {timeout:?}"))
                         );
                     }
                 }
             }
         };
-        let answer = runtime::race(answer, more).await;
-        if matches!(answer, Ok(FetchOutcome::Cancelled)) {
+        let result = runtime::race(response, more).await;
+        if matches!(result, Ok(FetchOutcome::Cancelled)) {
             (self.cancelled_at, self.quiet) = (clock::now(), 0);
         }
-        answer
+        result
     }
 
     /// The limits of the next fetch, and the bytes that it requests for each partition.

@@ -53,10 +53,12 @@ impl ReplicaFetcher {
                 topic_id,
                 partition: PartitionIndex(part.partition),
             });
-            let asked = id.and_then(|id| self.session.partitions.get(&id)).cloned();
-            let Some(asked @ SessionPartition { at, .. }) = asked.as_deref() else { continue };
+            let requested = id.and_then(|id| self.session.partitions.get(&id)).cloned();
+            let Some(requested @ SessionPartition { at, .. }) = requested.as_deref() else {
+                continue;
+            };
             self.session.touched.insert(at.id);
-            let Some(one) = &asked.target() else { continue };
+            let Some(one) = &requested.target() else { continue };
             let is_following = one.hosted.role() != Role::Leader && !one.hosted.is_closing();
             let now = one.position();
             if !is_following || !self.follower.is_response_current(*at, now, self.is_still_led(one))

@@ -31,7 +31,7 @@ async fn delete_all_records(hosted: &HostedPartition) -> bool {
 }
 
 impl ReplicaFetcher {
-    /// Makes sure that the source has what the copy has (KIP-101): where it does not, the copy's end goes.
+    /// Compares leader epochs with the source, and truncates each log that diverges (KIP-101).
     pub(super) async fn validate_epochs(
         &mut self,
         wanted: &[FetchTarget],
@@ -89,17 +89,17 @@ impl ReplicaFetcher {
         }
     }
 
-    pub(super) async fn correct_log(&mut self, one: &FetchTarget, mend: Correction) {
+    pub(super) async fn correct_log(&mut self, one: &FetchTarget, correction: Correction) {
         let (name, Position { start, end, .. }) = (one.name(), one.position());
         self.view.on_lag_unknown(&self.shard, one.id);
-        let done = match mend {
+        let done = match correction {
             Correction::Cut(common) => self.truncate(one, common).await,
             Correction::Keep(common) => Err(BrokerError::Corrupt(format!(
                 "the source has no records from offset {common} on, but the shadow has records up \
                  to {end} and keeps them; to replicate from scratch, give the broker an empty \
                  directory"
             ))),
-            Correction::BeginAnew => {
+            Correction::Recreate => {
                 warning!(
                     "The leader has none of this replica's records; replicating from scratch.",
                     partition = name,
@@ -116,7 +116,7 @@ impl ReplicaFetcher {
         if let Err(why) = &done {
             error!("Replication of the partition is paused.", partition = name, error = why);
         }
-        self.follower.on_corrected(one.id, mend, done.is_err(), now_ms());
+        self.follower.on_corrected(one.id, correction, done.is_err(), now_ms());
     }
 
     /// Truncates the log to `common`, where it diverges from the source. If that lowers a replica's
@@ -169,7 +169,7 @@ impl ReplicaFetcher {
         // The start offset is checked first, because a new leader reports no end offset until its
         // followers have caught up.
         match self.follower.on_source_start(one.position(), start).zip(start) {
-            Some((SkipAhead::BeginAnew, _)) => self.correct_log(one, Correction::BeginAnew).await,
+            Some((SkipAhead::Recreate, _)) => self.correct_log(one, Correction::Recreate).await,
             Some((SkipAhead::AfterDeleting, _)) if !delete_all_records(&one.hosted).await => {
                 self.back_off(one.id)
             }

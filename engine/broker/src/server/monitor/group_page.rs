@@ -1,7 +1,7 @@
 //! The `/metrics/groups` page: partitions, groups and their lag.
 //!
-//! A group's coordinator reports the lag of all its partitions, and a partition's leader reports that
-//! of share groups. Each series therefore exists on exactly one broker.
+//! A group's coordinator reports the lag of all its partitions, and a partition's leader reports
+//! that of share groups. Each series therefore exists on exactly one broker.
 
 use crate::observe::metrics::{label, put_header, put_metric};
 use crate::server::monitor::group_snapshot::Snapshot;
@@ -111,8 +111,8 @@ impl GroupPage {
         let first = runtime::random::seed() as usize % wanted.len().max(1);
         wanted.rotate_left(first);
         wanted.truncate(LOOKUPS_MAX);
-        let asked = wanted.clone();
-        let found = self.link.call(0, |shard| remote_offsets::timestamps(shard, asked)).await;
+        let requested = wanted.clone();
+        let found = self.link.call(0, |shard| remote_offsets::timestamps(shard, requested)).await;
         for ((id, offset), timestamp_ms) in wanted.into_iter().zip(found) {
             histories.entry(id).or_default().on_timestamp(offset, timestamp_ms, now_ms);
         }

@@ -1,7 +1,8 @@
 //! Estimates when a record was appended, from the high watermarks that earlier scrapes saw.
 //!
-//! This costs no read, and works for a partition on any broker. Where the samples are too far apart,
-//! the caller reads the record's timestamp once and adds it as an exact point. This file does no I/O.
+//! This costs no read, and works for a partition on any broker. Where the samples are too far
+//! apart, the caller reads the record's timestamp once and adds it as an exact point. This file
+//! does no I/O.
 
 /// The number of points kept for a partition. Old points become sparser.
 const POINTS_MAX: usize = 24;
@@ -54,8 +55,9 @@ impl History {
         }
     }
 
-    /// Notes the timestamp of a record below the high watermark. A producer may set any timestamp, so
-    /// the samples bound it. Without one, the estimate becomes final, so the read is not repeated.
+    /// Notes the timestamp of a record below the high watermark. A producer may set any timestamp,
+    /// so the samples bound it. Without one, the estimate becomes final, so the read is not
+    /// repeated.
     pub(super) fn on_timestamp(&mut self, offset: i64, timestamp_ms: Option<i64>, now_ms: i64) {
         let after = self.points.partition_point(|point| point.offset <= offset);
         let (Some(estimate), Some(next)) = (self.estimate(offset, now_ms), self.points.get(after))

@@ -1,4 +1,5 @@
-//! Runs a few seeds of the compaction simulation; `cargo xtask sim --simulation compaction` runs more.
+//! Runs a few seeds of the compaction simulation; `cargo xtask sim --simulation compaction` runs
+//! more.
 
 use sim::compaction_simulation::{Outcome, run};
 use sim::seeds::run_seeds;

@@ -154,16 +154,16 @@ impl Member {
     async fn heartbeat(&mut self) -> Option<()> {
         self.shared.set_activity(self.process, format!("is in {}", self.group.name()));
         let sent_at = tick();
-        let told = match self.group.protocol {
+        let reported = match self.group.protocol {
             Protocol::Consumer => self.consumer_heartbeat().await,
             Protocol::Streams => self.streams_heartbeat().await,
         };
-        let Some(told) = told else {
+        let Some(reported) = reported else {
             // The coordinator may or may not have received the heartbeat.
             self.reports_owned = true;
             return None;
         };
-        match told.error {
+        match reported.error {
             ErrorCode::None => {}
             ErrorCode::UnknownMemberId
             | ErrorCode::FencedMemberEpoch
@@ -180,9 +180,9 @@ impl Member {
                 return None;
             }
         }
-        (self.epoch, self.reports_owned) = (told.epoch, false);
+        (self.epoch, self.reports_owned) = (reported.epoch, false);
         self.group.on_heartbeat(&self.id, sent_at);
-        if let Some(assigned) = told.assigned {
+        if let Some(assigned) = reported.assigned {
             self.apply_assignment(&assigned, sent_at).await;
         }
         Some(())
@@ -236,7 +236,7 @@ impl Member {
         let has =
             TaskIds { subtopology_id: SUBTOPOLOGY.to_owned(), partitions: self.owned_partitions() };
         let has = if has.partitions.is_empty() { Vec::new() } else { vec![has] };
-        let says = joins || self.reports_owned;
+        let reports = joins || self.reports_owned;
         let request = StreamsGroupHeartbeatRequest {
             group_id: self.group.name().to_owned(),
             member_id: self.id.clone(),
@@ -244,9 +244,9 @@ impl Member {
             rebalance_timeout_ms: joins.then_some(5_000),
             topology: joins.then(topology),
             process_id: joins.then(|| format!("process-{}", self.process)),
-            active_tasks: says.then_some(has),
-            standby_tasks: says.then(Vec::new),
-            warmup_tasks: says.then(Vec::new),
+            active_tasks: reports.then_some(has),
+            standby_tasks: reports.then(Vec::new),
+            warmup_tasks: reports.then(Vec::new),
             ..Default::default()
         };
         let response: StreamsGroupHeartbeatResponse = self.peer.request(&request, 1).await?;

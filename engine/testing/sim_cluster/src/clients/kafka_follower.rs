@@ -122,7 +122,7 @@ impl Follower {
     }
 
     async fn fetch(&self, peer: &mut Peer, id: TopicId, epoch: LeaderEpoch) -> Option<()> {
-        let asked = FetchPartition {
+        let requested = FetchPartition {
             topic: TopicRef::Id(id),
             partition: 0,
             current_leader_epoch: Some(epoch),
@@ -139,7 +139,13 @@ impl Follower {
             forgotten: &[],
         };
         let put = |out: &mut Vec<u8>| {
-            fetch::put_partitions_request(out, VERSION, LIMITS, Some(replica), [asked].into_iter());
+            fetch::put_partitions_request(
+                out,
+                VERSION,
+                LIMITS,
+                Some(replica),
+                [requested].into_iter(),
+            );
         };
         let frame = peer.exchange(ApiKey::Fetch, VERSION, put).await?;
         let (_, body) = read_response_header(&frame, ApiKey::Fetch, VERSION).expect("well formed");

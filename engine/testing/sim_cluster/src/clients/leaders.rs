@@ -78,11 +78,11 @@ impl Leaders {
         acks: i16,
         batch: &[u8],
     ) -> Option<i64> {
-        let answer = match self.of(topic, partition).await {
+        let response = match self.of(topic, partition).await {
             Some(peer) => peer.produce(9, None, acks, (topic, partition), batch).await,
             None => None,
         };
-        match answer {
+        match response {
             Some((ErrorCode::None, base)) => Some(base),
             other => {
                 if let Some((error, _)) = other {
@@ -123,9 +123,9 @@ impl Leaders {
     }
 
     async fn list_offset(&mut self, topic: &str, partition: i32, timestamp: i64) -> i64 {
-        let asked =
+        let requested =
             ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
-        let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions: vec![asked] }];
+        let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions: vec![requested] }];
         let request = ListOffsetsRequest { topics, ..Default::default() };
         loop {
             let told: Option<ListOffsetsResponse> = match self.of(topic, partition).await {
@@ -293,11 +293,11 @@ impl Leaders {
         self.shared.count(|outcome| outcome.sent += 1);
         loop {
             self.shared.set_activity(process, format!("sends to {topic}-{partition} in {id}"));
-            let answer = match self.of(topic, partition).await {
+            let response = match self.of(topic, partition).await {
                 Some(peer) => peer.produce(VERSION, Some(id), -1, (topic, partition), batch).await,
                 None => None,
             };
-            match answer.and_then(|(error, base)| Some((classify_error(error)?, base))) {
+            match response.and_then(|(error, base)| Some((classify_error(error)?, base))) {
                 Some((true, base)) => {
                     self.shared.count(|outcome| outcome.acknowledged += 1);
                     return Some(base);

@@ -73,17 +73,17 @@ impl Operator {
             Peer::at(&self.shared, (address_of(any), PORT).into())
         });
         let (name, start) = (format!("brief-{number}"), tick());
-        let told = match change {
+        let reported = match change {
             Some(false) => Some(delete(&mut peer, &name).await),
             Some(true) | None => create(&mut peer, &name, change.is_none()).await,
         };
-        let Some(told) = told else { return false };
-        self.calls.borrow_mut()[number].push(Call { start, end: tick(), result: told });
+        let Some(reported) = reported else { return false };
+        self.calls.borrow_mut()[number].push(Call { start, end: tick(), result: reported });
         self.shared.count(|outcome| {
-            outcome.topics_made += u64::from(told == CallResult::Changed(true));
-            outcome.topics_deleted += u64::from(told == CallResult::Changed(false));
+            outcome.topics_made += u64::from(reported == CallResult::Changed(true));
+            outcome.topics_deleted += u64::from(reported == CallResult::Changed(false));
         });
-        self.active = (!matches!(told, CallResult::Unknown(_))).then_some(peer);
+        self.active = (!matches!(reported, CallResult::Unknown(_))).then_some(peer);
         self.active.is_some()
     }
 

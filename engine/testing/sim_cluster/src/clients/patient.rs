@@ -101,11 +101,11 @@ impl Patient {
     async fn retry<T>(
         &mut self,
         what: &str,
-        ask: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
+        send: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
     ) -> T {
         loop {
             self.shared.set_activity(PROCESS, what);
-            match ask(self).await {
+            match send(self).await {
                 Some((ErrorCode::None, granted)) => return granted,
                 Some((error, _)) => assert!(
                     error.is_retriable() || error == ErrorCode::ConcurrentTransactions,
@@ -142,12 +142,12 @@ impl Patient {
             topics: vec![joins],
             ..Default::default()
         };
-        let ask = async |me: &mut Self| {
+        let send = async |me: &mut Self| {
             let peer = me.leaders.coordinator_of(TRANSACTION_KEY, &me.id).await?;
             let response: AddPartitionsToTxnResponse = peer.request(&request, 3).await?;
             Some((ErrorCode::from_code(response.results[0].partitions[0].error_code), ()))
         };
-        self.retry(&format!("announces {topic}-{partition}"), ask).await;
+        self.retry(&format!("announces {topic}-{partition}"), send).await;
     }
 
     async fn send(&mut self, place: PartitionKey) -> Send {
@@ -156,18 +156,18 @@ impl Patient {
         let batch = batch_of(&self.shared.bytes_of(value), Some((self.producer, *sequence, true)));
         *sequence += 1;
         let version = if self.protocol == Protocol::V2 { 12 } else { 11 };
-        let ask = async |me: &mut Self| {
-            let told = match me.leaders.of(place.0, place.1).await {
+        let send = async |me: &mut Self| {
+            let reported = match me.leaders.of(place.0, place.1).await {
                 Some(peer) => peer.produce(version, Some(&me.id), -1, place, &batch).await,
                 None => None,
             };
-            if told.is_none_or(|(error, _)| error != ErrorCode::None) {
+            if reported.is_none_or(|(error, _)| error != ErrorCode::None) {
                 me.leaders.forget(place.0, place.1);
             }
-            told
+            reported
         };
         let partition = name_of(place.0, place.1);
-        let offset = self.retry(&format!("sends {value} to {partition}"), ask).await;
+        let offset = self.retry(&format!("sends {value} to {partition}"), send).await;
         self.shared.count(|outcome| {
             outcome.sent += 1;
             outcome.acknowledged += 1;
@@ -183,14 +183,14 @@ impl Patient {
             committed,
         };
         let version = if self.protocol == Protocol::V2 { 5 } else { 3 };
-        let ask = async |me: &mut Self| {
+        let send = async |me: &mut Self| {
             let peer = me.leaders.coordinator_of(TRANSACTION_KEY, &me.id).await?;
             let response: EndTxnResponse = peer.request(&request, version).await?;
             let next =
                 Producer { id: ProducerId(response.producer_id), epoch: response.producer_epoch };
             Some((ErrorCode::from_code(response.error_code), next))
         };
-        let next = self.retry(if committed { "commits" } else { "aborts" }, ask).await;
+        let next = self.retry(if committed { "commits" } else { "aborts" }, send).await;
         if self.protocol == Protocol::V2 {
             self.producer = next;
             self.sequences.clear();

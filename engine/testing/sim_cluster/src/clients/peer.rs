@@ -288,9 +288,9 @@ impl Peer {
         bytes: i32,
         max_wait_ms: i32,
     ) -> Option<Vec<FetchedRecords>> {
-        let asks = from.iter().map(|(partition, offset)| {
-            let ask = FetchPosition { partition: *partition, offset: *offset };
-            let of_consumer = FetchPartition::of_consumer(TopicRef::Name(topic), ask, bytes);
+        let requests = from.iter().map(|(partition, offset)| {
+            let request = FetchPosition { partition: *partition, offset: *offset };
+            let of_consumer = FetchPartition::of_consumer(TopicRef::Name(topic), request, bytes);
             FetchPartition { current_leader_epoch, ..of_consumer }
         });
         let limits = FetchLimits {
@@ -301,7 +301,7 @@ impl Peer {
             read_committed: committed,
         };
         let body = |out: &mut Vec<u8>| {
-            fetch::put_partitions_request(out, FETCH_VERSION, limits, None, asks);
+            fetch::put_partitions_request(out, FETCH_VERSION, limits, None, requests);
         };
         let frame = match max_wait_ms as u128 > REQUEST_TIMEOUT.as_millis() {
             false => self.exchange(ApiKey::Fetch, FETCH_VERSION, body).await?,

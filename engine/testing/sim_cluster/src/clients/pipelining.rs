@@ -90,9 +90,10 @@ async fn take(shared: &Shared, peer: &mut Peer, process: u64, oldest: InFlight) 
             let Some(frame) = frame else { return false };
             let header = read_response_header(&frame, ApiKey::Metadata, METADATA_VERSION);
             let (_, mut body) = header.expect("well formed");
-            let told = MetadataResponse::decode(&mut body, METADATA_VERSION).expect("well formed");
+            let response =
+                MetadataResponse::decode(&mut body, METADATA_VERSION).expect("well formed");
             let is_ours = |name: &str| TOPICS.iter().any(|(topic, _)| *topic == name);
-            let ours = told.topics.iter().filter(|t| t.name.as_deref().is_some_and(is_ours));
+            let ours = response.topics.iter().filter(|t| t.name.as_deref().is_some_and(is_ours));
             assert_eq!(ours.count(), TOPICS.len(), "the initial topics exist");
             true
         }
@@ -119,8 +120,8 @@ async fn take(shared: &Shared, peer: &mut Peer, process: u64, oldest: InFlight) 
 
 /// Records a Produce request in the history. `base_of` returns a partition's acknowledged offset,
 /// if there is one.
-fn keep(shared: &Shared, process: u64, asked: &InFlight, base_of: impl Fn(i32) -> Option<i64>) {
-    let InFlight::Produce { values, .. } = asked else { return };
+fn keep(shared: &Shared, process: u64, requested: &InFlight, base_of: impl Fn(i32) -> Option<i64>) {
+    let InFlight::Produce { values, .. } = requested else { return };
     let mut operations = Vec::new();
     for (partition, value) in values {
         let offset = base_of(*partition);
@@ -149,7 +150,7 @@ pub(crate) async fn send_without_reading(shared: Rc<Shared>, process: u64) {
     while shared.in_fault_phase() {
         shared.set_activity(process, "does not read");
         for _ in 0..shared.below(40) {
-            let asks: Vec<FetchPosition> =
+            let requests: Vec<FetchPosition> =
                 (0..TOPICS[0].1).map(|partition| FetchPosition { partition, offset: 0 }).collect();
             let limits = FetchLimits {
                 max_wait_ms: shared.below(100) as i32,
@@ -159,7 +160,7 @@ pub(crate) async fn send_without_reading(shared: Rc<Shared>, process: u64) {
                 read_committed: true,
             };
             let id = model::TopicId::ZERO;
-            let body = |out: &mut Vec<u8>| fetch::put_request(out, 12, limits, IN, id, &asks);
+            let body = |out: &mut Vec<u8>| fetch::put_request(out, 12, limits, IN, id, &requests);
             let is_sent = match shared.one_in(3) {
                 true => {
                     let request = MetadataRequest { topics: None, ..Default::default() };

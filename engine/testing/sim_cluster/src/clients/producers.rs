@@ -96,7 +96,7 @@ impl Client {
     async fn retry<T>(
         &mut self,
         what: &str,
-        ask: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
+        send: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
     ) -> ProducerResult<T> {
         loop {
             self.shared.set_activity(self.process, what);
@@ -104,8 +104,8 @@ impl Client {
             if self.shared.in_fault_phase() && self.shared.one_in(400) {
                 return Err(StopReason::Crashed);
             }
-            let answer = ask(self).await;
-            if let Some((error, value)) = answer {
+            let response = send(self).await;
+            if let Some((error, value)) = response {
                 match classify_error(error) {
                     Some(Ok(())) => return Ok(value),
                     Some(Err(StopReason::Fenced)) => {
@@ -126,13 +126,13 @@ impl Client {
             transaction_timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
-        let ask = async |client: &mut Self| {
+        let send = async |client: &mut Self| {
             let response: InitProducerIdResponse = client.peer.request(&request, 4).await?;
             let id = ProducerId(response.producer_id);
             let producer = Producer { id, epoch: response.producer_epoch };
             Some((ErrorCode::from_code(response.error_code), producer))
         };
-        self.producer = self.retry("asks for its producer id", ask).await?;
+        self.producer = self.retry("asks for its producer id", send).await?;
         self.sequences.clear();
         Ok(())
     }
@@ -189,11 +189,11 @@ impl Client {
             topics: vec![joins],
             ..Default::default()
         };
-        let ask = async |client: &mut Self| {
+        let send = async |client: &mut Self| {
             let response: AddPartitionsToTxnResponse = client.peer.request(&request, 3).await?;
             Some((ErrorCode::from_code(response.results[0].partitions[0].error_code), ()))
         };
-        self.retry("announces a partition", ask).await
+        self.retry("announces a partition", send).await
     }
 
     async fn end(&mut self, commit: bool) -> ProducerResult<()> {
@@ -206,13 +206,13 @@ impl Client {
             committed: commit,
         };
         let version = if self.is_v2() { 5 } else { 3 };
-        let ask = async |client: &mut Self| {
+        let send = async |client: &mut Self| {
             let response: EndTxnResponse = client.peer.request(&request, version).await?;
             let id = ProducerId(response.producer_id);
             let next = Producer { id, epoch: response.producer_epoch };
             Some((ErrorCode::from_code(response.error_code), next))
         };
-        let next = self.retry("ends its transaction", ask).await?;
+        let next = self.retry("ends its transaction", send).await?;
         if self.is_v2() {
             self.producer = next;
             self.sequences.clear();
@@ -299,9 +299,9 @@ impl Client {
 
     /// Transforms the records of an input partition until each has an output. With `rests`, the
     /// worker stops when the fault phase ends.
-    pub(crate) async fn work_on(mut self, input: i32, rests: bool) {
+    pub(crate) async fn work_on(mut self, input: i32, backoffs: bool) {
         loop {
-            let ended = self.work_until_fenced(input, rests).await;
+            let ended = self.work_until_fenced(input, backoffs).await;
             self.finish_step(None);
             match ended {
                 Ok(()) => return,
@@ -311,8 +311,8 @@ impl Client {
         }
     }
 
-    async fn work_until_fenced(&mut self, input: i32, rests: bool) -> ProducerResult<()> {
-        let is_over = |shared: &Shared| rests && !shared.in_fault_phase();
+    async fn work_until_fenced(&mut self, input: i32, backoffs: bool) -> ProducerResult<()> {
+        let is_over = |shared: &Shared| backoffs && !shared.in_fault_phase();
         if is_over(&self.shared) {
             return Ok(());
         }
@@ -363,8 +363,8 @@ impl Client {
 
     /// The group's committed offset for an input partition.
     async fn committed(&mut self, input: i32) -> ProducerResult<i64> {
-        let ask = async |client: &mut Self| client.peer.committed(WORKERS, IN, input).await;
-        self.retry("asks where its group is", ask).await
+        let send = async |client: &mut Self| client.peer.committed(WORKERS, IN, input).await;
+        self.retry("asks where its group is", send).await
     }
 
     async fn commit_offset(&mut self, input: i32, offset: i64) -> ProducerResult<()> {
@@ -376,11 +376,11 @@ impl Client {
                 producer_epoch,
                 group_id: WORKERS.to_owned(),
             };
-            let ask = async |client: &mut Self| {
+            let send = async |client: &mut Self| {
                 let response: AddOffsetsToTxnResponse = client.peer.request(&request, 3).await?;
                 Some((ErrorCode::from_code(response.error_code), ()))
             };
-            self.retry("announces offsets", ask).await?;
+            self.retry("announces offsets", send).await?;
         }
         let partition = TxnOffsetCommitPartition {
             partition_index: input,
@@ -396,11 +396,11 @@ impl Client {
             ..Default::default()
         };
         let version = if self.is_v2() { 5 } else { 3 };
-        let ask = async |client: &mut Self| {
+        let send = async |client: &mut Self| {
             let response: TxnOffsetCommitResponse = client.peer.request(&request, version).await?;
             Some((ErrorCode::from_code(response.topics[0].partitions[0].error_code), ()))
         };
-        self.retry("commits offsets", ask).await
+        self.retry("commits offsets", send).await
     }
 }
 
@@ -412,8 +412,8 @@ pub(crate) async fn send_plainly(shared: Rc<Shared>, process: u64, acks: i16) {
         let partition = shared.below(TOPICS[2].1 as u64) as i32;
         let batch = one_record(value);
         shared.set_activity(process, "sends plainly");
-        let answer = peer.produce(9, None, acks, (PLAIN, partition), &batch).await;
-        let acknowledged = answer.filter(|(error, _)| *error == ErrorCode::None);
+        let response = peer.produce(9, None, acks, (PLAIN, partition), &batch).await;
+        let acknowledged = response.filter(|(error, _)| *error == ErrorCode::None);
         shared.count(|outcome| {
             outcome.sent += 1;
             outcome.acknowledged += u64::from(acknowledged.is_some());

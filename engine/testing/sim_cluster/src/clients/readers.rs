@@ -66,8 +66,8 @@ pub(crate) async fn read_all(shared: Rc<Shared>) {
         for partition in 0..partitions {
             let (mut records, mut position) = (Vec::new(), 0);
             loop {
-                let asked = [(partition, position)];
-                let Some(got) = peer.fetch(topic, &asked, true, 1 << 20).await else {
+                let requested = [(partition, position)];
+                let Some(got) = peer.fetch(topic, &requested, true, 1 << 20).await else {
                     shared.sleep_up_to(20).await;
                     continue;
                 };

@@ -178,12 +178,12 @@ pub(crate) async fn ends_of(
     peer: &mut Peer,
     (topic, partitions): (&str, i32),
 ) -> Option<BTreeMap<i32, i64>> {
-    let asked = |partition_index| ListOffsetsPartition {
+    let requested = |partition_index| ListOffsetsPartition {
         partition_index,
         timestamp: LATEST,
         ..Default::default()
     };
-    let partitions = (0..partitions).map(asked).collect();
+    let partitions = (0..partitions).map(requested).collect();
     let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
     let request = ListOffsetsRequest { isolation_level: 1, topics, ..Default::default() };
     let response: ListOffsetsResponse = peer.request(&request, 5).await?;

@@ -64,9 +64,13 @@ impl Queue {
                 assert_eq!(found, Some(value), "{name} at {offset}: the delivered value differs");
             }
         }
-        for (place, (_, said)) in &*self.done.borrow() {
+        for (place, (_, reported)) in &*self.done.borrow() {
             let is_there = self.letters.borrow().contains(&given[place]);
-            assert_eq!(is_there, *said == REJECT, "{place:?} is a dead letter exactly if rejected");
+            assert_eq!(
+                is_there,
+                *reported == REJECT,
+                "{place:?} is a dead letter exactly if rejected"
+            );
         }
     }
 }
@@ -237,11 +241,11 @@ impl Member {
                 return Some(());
             }
         }
-        let said = self.pending_acks.clone();
+        let reported = self.pending_acks.clone();
         let assigned = self.assigned.clone();
         // A partition with pending acknowledgements is fetched once more, and forgotten in the next
         // request.
-        let has_acks = |index: &i32| said.iter().any(|(partition, _)| partition == index);
+        let has_acks = |index: &i32| reported.iter().any(|(partition, _)| partition == index);
         let gone: Vec<i32> = self
             .fetched
             .iter()
@@ -264,23 +268,23 @@ impl Member {
         };
         self.fetched = request.topics[0].partitions.iter().map(|one| one.partition_index).collect();
         let began = tick();
-        let Some(answer) = self.peer.request::<_, ShareFetchResponse>(&request, 2).await else {
+        let Some(response) = self.peer.request::<_, ShareFetchResponse>(&request, 2).await else {
             // The session ends with its connection.
             self.session_epoch = 0;
             return None;
         };
-        if answer.error_code != 0 {
-            let error = ErrorCode::from_code(answer.error_code);
+        if response.error_code != 0 {
+            let error = ErrorCode::from_code(response.error_code);
             assert!(is_transient_error(error), "a share fetch is refused: {error:?}");
             self.session_epoch = 0;
             return None;
         }
         self.session_epoch += 1;
-        for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
             self.on_acknowledged(
                 partition.partition_index,
                 partition.acknowledge_error_code,
-                &said,
+                &reported,
             );
             let error = ErrorCode::from_code(partition.error_code);
             // The broker may not have loaded the group's state yet.
@@ -296,9 +300,10 @@ impl Member {
 
     /// Records a partition's acknowledgements as durable, unless the broker returned an error for
     /// them.
-    fn on_acknowledged(&self, index: i32, error: i16, said: &[(i32, AcknowledgementBatch)]) {
+    fn on_acknowledged(&self, index: i32, error: i16, reported: &[(i32, AcknowledgementBatch)]) {
         let mut done = self.queue.done.borrow_mut();
-        for (_, batch) in said.iter().filter(|(partition, _)| *partition == index && error == 0) {
+        for (_, batch) in reported.iter().filter(|(partition, _)| *partition == index && error == 0)
+        {
             if batch.acknowledge_types != [RELEASE] {
                 for offset in batch.first_offset..=batch.last_offset {
                     done.insert((index, offset), (tick(), batch.acknowledge_types[0]));
@@ -333,7 +338,7 @@ impl Member {
                     "{place:?} changed its value"
                 );
             }
-            let said = match self.shared.below(20) {
+            let reported = match self.shared.below(20) {
                 // The member keeps the records without acknowledging them.
                 0 if self.shared.in_fault_phase() => continue,
                 1 => RELEASE,
@@ -343,14 +348,14 @@ impl Member {
             let batch = AcknowledgementBatch {
                 first_offset: *first_offset,
                 last_offset: *last_offset,
-                acknowledge_types: vec![said],
+                acknowledge_types: vec![reported],
             };
             self.pending_acks.push((index, batch));
         }
     }
 
     async fn acknowledge(&mut self) -> Option<()> {
-        let said = self.pending_acks.clone();
+        let reported = self.pending_acks.clone();
         let request = ShareAcknowledgeRequest {
             group_id: Some(GROUP.to_owned()),
             member_id: Some(self.id.clone()),
@@ -358,14 +363,14 @@ impl Member {
             topics: self.topics(&[]),
             ..Default::default()
         };
-        let answer = self.peer.request::<_, ShareAcknowledgeResponse>(&request, 2).await;
-        let Some(answer) = answer.filter(|answer| answer.error_code == 0) else {
+        let response = self.peer.request::<_, ShareAcknowledgeResponse>(&request, 2).await;
+        let Some(response) = response.filter(|response| response.error_code == 0) else {
             self.session_epoch = 0;
             return None;
         };
         self.session_epoch += 1;
-        for partition in answer.responses.iter().flat_map(|topic| &topic.partitions) {
-            self.on_acknowledged(partition.partition_index, partition.error_code, &said);
+        for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+            self.on_acknowledged(partition.partition_index, partition.error_code, &reported);
         }
         Some(())
     }

@@ -69,7 +69,7 @@ pub(crate) async fn change(shared: Rc<Shared>, process: u64) {
     let mut peer = Peer::new(&shared);
     let mut topics: BTreeMap<String, KnownState> = BTreeMap::new();
     // The topics whose creation was acknowledged. An unacknowledged request may still be in flight.
-    let mut made: BTreeSet<String> = BTreeSet::new();
+    let mut created: BTreeSet<String> = BTreeSet::new();
     let mut next = 0;
     loop {
         let drains = shared.phase.get() == Phase::Reading;
@@ -82,7 +82,7 @@ pub(crate) async fn change(shared: Rc<Shared>, process: u64) {
                 let name = format!("topic-{process}-{next}");
                 topics.insert(name.clone(), KnownState::Unknown);
                 if create(&mut peer, &name, 1 + shared.below(3) as i32).await == Some(true) {
-                    made.insert(name.clone());
+                    created.insert(name.clone());
                     topics.insert(name, KnownState::Exists(0));
                     shared.count(|outcome| outcome.topics_made += 1);
                 }
@@ -90,7 +90,7 @@ pub(crate) async fn change(shared: Rc<Shared>, process: u64) {
             (1, Some(name)) if shared.in_fault_phase() && topics[name] != KnownState::Deleted => {
                 topics.insert(name.clone(), KnownState::Unknown);
                 let was_there = delete(&mut peer, name).await;
-                if was_there.is_some_and(|was_there| was_there || made.contains(name)) {
+                if was_there.is_some_and(|was_there| was_there || created.contains(name)) {
                     topics.insert(name.clone(), KnownState::Deleted);
                     shared.count(|outcome| outcome.topics_deleted += 1);
                 }

@@ -55,8 +55,8 @@ pub(crate) async fn check_long_polls(shared: Rc<Shared>) {
 async fn send_one(shared: Rc<Shared>, partition: i32, value: u64) {
     shared.sleep_up_to(60).await;
     let batch = one_record(value);
-    let answer = Peer::new(&shared).produce(9, None, -1, (PLAIN, partition), &batch).await;
-    let (error, base) = answer.expect("the broker responds without faults");
+    let response = Peer::new(&shared).produce(9, None, -1, (PLAIN, partition), &batch).await;
+    let (error, base) = response.expect("the broker responds without faults");
     assert_eq!(error, ErrorCode::None);
     let partition = name_of(PLAIN, partition);
     let send = Send { partition, value, offset: Some(base), acknowledged: true, input: None };

@@ -313,9 +313,9 @@ impl Controller {
     ) -> BrokerRegistrationResponse {
         self.previous_epoch = request.previous_broker_epoch;
         let id = BrokerId(request.broker_id);
-        if let Some((heard, incarnation)) = self.last_contact.get(&id)
+        if let Some((received, incarnation)) = self.last_contact.get(&id)
             && *incarnation != request.incarnation_id
-            && now_ms < heard + SESSION_MS
+            && now_ms < received + SESSION_MS
         {
             let error_code = ErrorCode::DuplicateBrokerRegistration.code();
             return BrokerRegistrationResponse { error_code, ..Default::default() };
@@ -390,7 +390,7 @@ impl Controller {
     /// Fences the brokers whose sessions have expired.
     pub(crate) fn fence_expired(&mut self, now_ms: u64) {
         let is_silent =
-            |(_, (heard, _)): &(&BrokerId, &(u64, TopicId))| now_ms >= heard + SESSION_MS;
+            |(_, (received, _)): &(&BrokerId, &(u64, TopicId))| now_ms >= received + SESSION_MS;
         let silent: Vec<BrokerId> =
             self.last_contact.iter().filter(is_silent).map(|(id, _)| *id).collect();
         for id in silent {
@@ -424,9 +424,9 @@ impl Controller {
         &mut self,
         broker: i32,
         id: TopicId,
-        asked: &AlterPartitionData,
+        requested: &AlterPartitionData,
     ) -> AlteredPartition {
-        let partition_index = asked.partition_index;
+        let partition_index = requested.partition_index;
         let refused = |error: ErrorCode| AlteredPartition {
             partition_index,
             error_code: error.code(),
@@ -437,12 +437,12 @@ impl Controller {
             return refused(ErrorCode::UnknownTopicId);
         };
         let in_sync: Vec<BrokerId> =
-            asked.new_isr_with_epochs.iter().map(|one| BrokerId(one.broker_id)).collect();
-        if asked.leader_epoch < partition.leader_epoch.0 {
+            requested.new_isr_with_epochs.iter().map(|one| BrokerId(one.broker_id)).collect();
+        if requested.leader_epoch < partition.leader_epoch.0 {
             return refused(ErrorCode::FencedLeaderEpoch);
         }
-        if asked.leader_epoch > partition.leader_epoch.0
-            || asked.partition_epoch > partition.partition_epoch
+        if requested.leader_epoch > partition.leader_epoch.0
+            || requested.partition_epoch > partition.partition_epoch
         {
             return refused(ErrorCode::NotController);
         }
@@ -450,10 +450,10 @@ impl Controller {
         {
             return refused(ErrorCode::InvalidRequest);
         }
-        if asked.partition_epoch < partition.partition_epoch {
+        if requested.partition_epoch < partition.partition_epoch {
             return refused(ErrorCode::InvalidUpdateVersion);
         }
-        for one in &asked.new_isr_with_epochs {
+        for one in &requested.new_isr_with_epochs {
             let id = BrokerId(one.broker_id);
             let epoch = self.cluster.brokers.get(&id).map_or(-1, |known| known.epoch);
             if !self.is_active(id) || (one.broker_epoch >= 0 && one.broker_epoch != epoch) {
@@ -466,7 +466,7 @@ impl Controller {
             self.write(vec![MetadataRecord::PartitionChangeRecord(PartitionChangeRecord {
                 partition_id,
                 topic_id,
-                leader_recovery_state: asked.leader_recovery_state,
+                leader_recovery_state: requested.leader_recovery_state,
                 ..Default::default()
             })]);
         }

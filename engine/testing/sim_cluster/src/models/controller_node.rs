@@ -147,20 +147,20 @@ async fn handle_request(node: &Node, frame: &[u8]) -> Vec<u8> {
             response.encode(&mut out, version);
         }
         ApiKey::BrokerRegistration => {
-            let asked = read(body, version);
-            controller.borrow_mut().register(&asked, now_ms()).encode(&mut out, version);
+            let request = read(body, version);
+            controller.borrow_mut().register(&request, now_ms()).encode(&mut out, version);
         }
         ApiKey::BrokerHeartbeat => {
-            let asked = read(body, version);
-            controller.borrow_mut().heartbeat(&asked, now_ms()).encode(&mut out, version);
+            let requested = read(body, version);
+            controller.borrow_mut().heartbeat(&requested, now_ms()).encode(&mut out, version);
         }
         ApiKey::AlterPartition => {
-            let asked = read(body, version);
-            controller.borrow_mut().alter(&asked).encode(&mut out, version);
+            let request = read(body, version);
+            controller.borrow_mut().alter(&request).encode(&mut out, version);
         }
         ApiKey::AssignReplicasToDirs => {
-            let asked = read(body, version);
-            controller.borrow_mut().assign(&asked).encode(&mut out, version);
+            let request = read(body, version);
+            controller.borrow_mut().assign(&request).encode(&mut out, version);
         }
         ApiKey::AllocateProducerIds => {
             let producer_id_start = controller.borrow_mut().producer_ids();
@@ -172,8 +172,8 @@ async fn handle_request(node: &Node, frame: &[u8]) -> Vec<u8> {
             response.encode(&mut out, version);
         }
         ApiKey::CreateTopics => {
-            let asked: CreateTopicsRequest = read(body, version);
-            create(&mut controller.borrow_mut(), &asked).encode(&mut out, version);
+            let request: CreateTopicsRequest = read(body, version);
+            create(&mut controller.borrow_mut(), &request).encode(&mut out, version);
         }
         ApiKey::Fetch => fetch(node, &read(body, version)).await.encode(&mut out, version),
         other => panic!("{other:?} is not for this controller"),

@@ -61,7 +61,11 @@ mod tests {
     use super::*;
 
     fn fits(calls: &[(u64, u64, CallResult)]) -> bool {
-        let call = |&(start, end, told): &(u64, u64, CallResult)| Call { start, end, result: told };
+        let call = |&(start, end, reported): &(u64, u64, CallResult)| Call {
+            start,
+            end,
+            result: reported,
+        };
         is_linearizable(&calls.iter().map(call).collect::<Vec<_>>())
     }
 

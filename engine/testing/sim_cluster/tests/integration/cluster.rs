@@ -1,4 +1,5 @@
-//! A short budget of whole brokers in a simulated world; `cargo xtask sim --simulation cluster` runs a longer one.
+//! A short budget of whole brokers in a simulated world; `cargo xtask sim --simulation cluster`
+//! runs a longer one.
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run};

@@ -1,4 +1,5 @@
-//! A short budget of clusters that are their own controllers; `cargo xtask sim --simulation quorum` runs a longer one.
+//! A short budget of clusters that are their own controllers; `cargo xtask sim --simulation quorum`
+//! runs a longer one.
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run_quorum};

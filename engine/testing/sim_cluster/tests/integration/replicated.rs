@@ -1,4 +1,5 @@
-//! A short budget of clusters in a simulated world; `cargo xtask sim --simulation replicated` runs a longer one.
+//! A short budget of clusters in a simulated world; `cargo xtask sim --simulation replicated` runs
+//! a longer one.
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, USUAL_SEEDS, run_replicated};

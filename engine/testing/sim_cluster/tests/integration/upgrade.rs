@@ -203,7 +203,8 @@ fn upgrade(seed: u64, files: &Files, moves_groups: bool) -> u64 {
         upgrade.disk.set_capacity(None);
     }
     if seed % 3 == 1 {
-        // Only `__consumer_offsets` has partitions 5 and 6. One of them is missing during the first start.
+        // Only `__consumer_offsets` has partitions 5 and 6. One of them is missing during the first
+        // start.
         let suffix = format!("-{}/", 5 + seed / 6 % 2);
         let is_it = |path: &&PathBuf| path.to_string_lossy().ends_with(&suffix);
         let dir: PathBuf = files.iter().map(|(path, _)| path).find(is_it).unwrap().iter().collect();

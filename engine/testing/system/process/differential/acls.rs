@@ -65,7 +65,7 @@ pub(crate) fn replace_acls(random: &mut Random, sides: [&mut Client; 2]) {
         let gone: DeleteAclsResponse =
             client.call(&DeleteAclsRequest { filters: vec![all.clone()] }, 3);
         assert_eq!(gone.filter_results[0].error_code, 0);
-        let made: CreateAclsResponse = client.call(&create, 3);
-        assert!(made.results.iter().all(|result| result.error_code == 0), "{made:?}");
+        let created: CreateAclsResponse = client.call(&create, 3);
+        assert!(created.results.iter().all(|result| result.error_code == 0), "{created:?}");
     }
 }

@@ -124,9 +124,9 @@ fn flatten(node: &Node, path: &str, out: &mut BTreeMap<String, String>) {
             let mut items: Vec<&Node> = items.iter().collect();
             if UNORDERED.iter().any(|name| path.ends_with(name)) {
                 items.sort_by_cached_key(|item| {
-                    let mut says = BTreeMap::new();
-                    flatten(item, "", &mut says);
-                    says.into_iter().collect::<Vec<_>>()
+                    let mut reports = BTreeMap::new();
+                    flatten(item, "", &mut reports);
+                    reports.into_iter().collect::<Vec<_>>()
                 });
             }
             for (number, item) in items.into_iter().enumerate() {

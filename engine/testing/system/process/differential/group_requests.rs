@@ -176,9 +176,9 @@ impl Generator {
                 let mut generation = 0;
                 resolve_member(&request.group_id, &mut request.member_id, &mut generation, side);
             },
-            |answer, request, side| {
-                if matches!(answer.error_code, 0 | 79) {
-                    let member = (answer.member_id.clone(), answer.generation_id);
+            |response, request, side| {
+                if matches!(response.error_code, 0 | 79) {
+                    let member = (response.member_id.clone(), response.generation_id);
                     side.members.insert(request.group_id.clone(), member);
                 }
             },
@@ -281,9 +281,10 @@ impl Generator {
             request,
             true,
             |_, _| {},
-            |answer, request, side| {
-                if let (0, Some(id)) = (answer.error_code, &request.transactional_id) {
-                    side.producers.insert(id.clone(), (answer.producer_id, answer.producer_epoch));
+            |response, request, side| {
+                if let (0, Some(id)) = (response.error_code, &request.transactional_id) {
+                    side.producers
+                        .insert(id.clone(), (response.producer_id, response.producer_epoch));
                 }
             },
         )
@@ -400,9 +401,9 @@ impl Generator {
                     side,
                 )
             },
-            |answer, request, side| {
-                if answer.error_code == 0 && answer.producer_id >= 0 {
-                    let producer = (answer.producer_id, answer.producer_epoch);
+            |response, request, side| {
+                if response.error_code == 0 && response.producer_id >= 0 {
+                    let producer = (response.producer_id, response.producer_epoch);
                     side.producers.insert(request.transactional_id.clone(), producer);
                 }
             },

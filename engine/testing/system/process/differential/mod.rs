@@ -91,9 +91,9 @@ impl Side {
                 continue;
             };
             let mut body = crate::common::body(&payload, wire::ApiKey::Metadata, 9);
-            let answer =
+            let response =
                 <MetadataResponse as wire::messages::Message>::decode(&mut body, 9).unwrap();
-            if answer.controller_id >= 0 && !answer.brokers.is_empty() {
+            if response.controller_id >= 0 && !response.brokers.is_empty() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(200));
@@ -253,8 +253,8 @@ fn responses_match_apache_kafka() {
     let mut theirs = Side::new(&kafka, 0);
     let mut ours = Side::new(&broker.address, 1);
     let served = |side: &mut Side| -> BTreeMap<i16, (i16, i16)> {
-        let answer: ApiVersionsResponse = side.client.call(&ApiVersionsRequest::default(), 0);
-        answer.api_keys.iter().map(|a| (a.api_key, (a.min_version, a.max_version))).collect()
+        let response: ApiVersionsResponse = side.client.call(&ApiVersionsRequest::default(), 0);
+        response.api_keys.iter().map(|a| (a.api_key, (a.min_version, a.max_version))).collect()
     };
     theirs.wait_until_ready();
     let (their_apis, our_apis) = (served(&mut theirs), served(&mut ours));
@@ -271,7 +271,7 @@ fn responses_match_apache_kafka() {
     let mut generator = Generator::new(seed, &their_apis, &our_apis);
     // For each API and difference, the number of occurrences and the first request that showed it.
     let mut found: BTreeMap<(String, String), (u64, String)> = BTreeMap::new();
-    let mut asked: BTreeMap<String, u64> = BTreeMap::new();
+    let mut requested: BTreeMap<String, u64> = BTreeMap::new();
     let mut requests: Vec<TestRequest> = (0..runs).map(|_| generator.next()).collect();
     // The sequences come last, so they do not change which random requests a seed produces.
     for number in (0..SEQUENCES).filter(|_| their_some.is_none()) {
@@ -284,23 +284,23 @@ fn responses_match_apache_kafka() {
             acls::replace_acls(&mut random, [theirs.admin(), ours.admin()]);
             std::thread::sleep(Duration::from_millis(300));
         }
-        *asked.entry(api.clone()).or_default() += 1;
-        let mut answers = [ask(&mut theirs), ask(&mut ours)];
+        *requested.entry(api.clone()).or_default() += 1;
+        let mut responses = [ask(&mut theirs), ask(&mut ours)];
         if story.as_ref().is_some_and(|part| shown.contains(part)) {
-            let [theirs, ours] = answers.each_ref().map(|a| a.replace(['\n', ' '], ""));
+            let [theirs, ours] = responses.each_ref().map(|a| a.replace(['\n', ' '], ""));
             println!("run {run}: {api} {shown}\n  Kafka {theirs}\n  Weir  {ours}");
         }
-        let mut differ = compare(&answers, &theirs, &ours);
+        let mut differ = compare(&responses, &theirs, &ours);
         // Kafka's broker applies metadata shortly after the controller responds, so retry read-only
         // requests that differ.
         for _ in 0..6 {
             // A request that Kafka never responds to would cost the whole timeout again.
-            if differ.is_empty() || changes || answers[0] == "closed" {
+            if differ.is_empty() || changes || responses[0] == "closed" {
                 break;
             }
             std::thread::sleep(Duration::from_millis(50));
-            answers = [ask(&mut theirs), ask(&mut ours)];
-            differ = compare(&answers, &theirs, &ours);
+            responses = [ask(&mut theirs), ask(&mut ours)];
+            differ = compare(&responses, &theirs, &ours);
         }
         if changes {
             for _ in 0..40 {
@@ -333,7 +333,7 @@ fn responses_match_apache_kafka() {
             }
         }
     }
-    println!("asked: {asked:?}");
+    println!("asked: {requested:?}");
     for ((api, line), (count, first)) in &found {
         println!("{api}: {line}: {count} times, first in {first}");
     }
@@ -344,8 +344,8 @@ fn free_address() -> String {
     format!("127.0.0.1:{}", crate::common::free_port())
 }
 
-fn compare(answers: &[String; 2], theirs: &Side, ours: &Side) -> Vec<String> {
-    let [a, b] = answers;
+fn compare(responses: &[String; 2], theirs: &Side, ours: &Side) -> Vec<String> {
+    let [a, b] = responses;
     differences(
         &answer::normalize(a, &theirs.specifics()),
         &answer::normalize(b, &ours.specifics()),

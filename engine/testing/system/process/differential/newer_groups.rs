@@ -29,10 +29,10 @@ pub(crate) struct MemberState {
 }
 
 fn resolve_epoch(group: &str, member: &str, epoch: &mut i32, side: &Side) {
-    let told = side.member_states.get(&(group.to_owned(), member.to_owned()));
+    let reported = side.member_states.get(&(group.to_owned(), member.to_owned()));
     match *epoch {
-        CURRENT_EPOCH => *epoch = told.map_or(0, |told| told.epoch),
-        PREVIOUS_EPOCH => *epoch = told.map_or(-1, |told| told.previous_epoch),
+        CURRENT_EPOCH => *epoch = reported.map_or(0, |reported| reported.epoch),
+        PREVIOUS_EPOCH => *epoch = reported.map_or(-1, |reported| reported.previous_epoch),
         _ => {}
     }
 }
@@ -50,11 +50,11 @@ fn record_epoch<'s>(
         side.member_states.remove(&key);
         return None;
     }
-    let told = side.member_states.entry(key).or_default();
-    if told.epoch != epoch {
-        (told.previous_epoch, told.epoch) = (told.epoch, epoch);
+    let reported = side.member_states.entry(key).or_default();
+    if reported.epoch != epoch {
+        (reported.previous_epoch, reported.epoch) = (reported.epoch, epoch);
     }
-    Some(told)
+    Some(reported)
 }
 
 impl Generator {
@@ -130,16 +130,17 @@ impl Generator {
                     all.first().is_some_and(|first| first.topic_id == OWN_PARTITIONS)
                 };
                 if request.topic_partitions.as_ref().is_some_and(is_own) {
-                    let told = side.member_states.get(&(group.clone(), member.clone()));
-                    request.topic_partitions = told.map(|told| told.partitions.clone());
+                    let reported = side.member_states.get(&(group.clone(), member.clone()));
+                    request.topic_partitions = reported.map(|reported| reported.partitions.clone());
                 }
             },
-            |answer, request, side| {
-                if answer.error_code == 0 {
-                    let member = answer.member_id.as_ref().unwrap_or(&request.member_id);
-                    let told = record_epoch(&request.group_id, member, answer.member_epoch, side);
-                    if let (Some(told), Some(assigned)) = (told, &answer.assignment) {
-                        told.partitions.clone_from(&assigned.topic_partitions);
+            |response, request, side| {
+                if response.error_code == 0 {
+                    let member = response.member_id.as_ref().unwrap_or(&request.member_id);
+                    let reported =
+                        record_epoch(&request.group_id, member, response.member_epoch, side);
+                    if let (Some(reported), Some(assigned)) = (reported, &response.assignment) {
+                        reported.partitions.clone_from(&assigned.topic_partitions);
                     }
                 }
             },
@@ -167,9 +168,14 @@ impl Generator {
                 let (group, member) = (&request.group_id, &request.member_id);
                 resolve_epoch(group, member, &mut request.member_epoch, side);
             },
-            |answer, request, side| {
-                if answer.error_code == 0 {
-                    record_epoch(&request.group_id, &request.member_id, answer.member_epoch, side);
+            |response, request, side| {
+                if response.error_code == 0 {
+                    record_epoch(
+                        &request.group_id,
+                        &request.member_id,
+                        response.member_epoch,
+                        side,
+                    );
                 }
             },
         )
@@ -204,19 +210,19 @@ impl Generator {
             |request, side| {
                 let (group, member) = (&request.group_id, &request.member_id);
                 resolve_epoch(group, member, &mut request.member_epoch, side);
-                let told = side.member_states.get(&(group.clone(), member.clone()));
-                if let (Some(told), true, Some(tasks)) =
-                    (told, request.member_epoch > 0, &mut request.active_tasks)
+                let reported = side.member_states.get(&(group.clone(), member.clone()));
+                if let (Some(reported), true, Some(tasks)) =
+                    (reported, request.member_epoch > 0, &mut request.active_tasks)
                 {
-                    tasks.clone_from(&told.tasks);
+                    tasks.clone_from(&reported.tasks);
                 }
             },
-            |answer, request, side| {
-                if answer.error_code == 0 {
+            |response, request, side| {
+                if response.error_code == 0 {
                     let (group, member) = (&request.group_id, &request.member_id);
-                    let told = record_epoch(group, member, answer.member_epoch, side);
-                    if let (Some(told), Some(tasks)) = (told, &answer.active_tasks) {
-                        told.tasks.clone_from(tasks);
+                    let reported = record_epoch(group, member, response.member_epoch, side);
+                    if let (Some(reported), Some(tasks)) = (reported, &response.active_tasks) {
+                        reported.tasks.clone_from(tasks);
                     }
                 }
             },
@@ -354,7 +360,7 @@ impl Generator {
     pub(crate) fn share_session(&mut self) -> TestRequest {
         let (group_id, member_id) = (Some(self.group_of(SHARERS)), Some(self.member()));
         let share_session_epoch = self.pick(&[0, 0, 1, 2, -1, -2, 7]);
-        let said = |g: &mut Self| AcknowledgementBatch {
+        let describe = |g: &mut Self| AcknowledgementBatch {
             first_offset: g.pick(&[0, 3, -1]),
             last_offset: g.pick(&[0, 3, 900]),
             acknowledge_types: g.pick(&[&[1][..], &[2], &[9], &[], &[1, 1]]).to_vec(),
@@ -362,7 +368,7 @@ impl Generator {
         let has_said = self.one_in(2);
         let partition = ShareFetchPartition {
             partition_index: self.partition(),
-            acknowledgement_batches: if has_said { vec![said(self)] } else { Vec::new() },
+            acknowledgement_batches: if has_said { vec![describe(self)] } else { Vec::new() },
         };
         let topic = self.topic();
         let topics = vec![ShareFetchTopic {

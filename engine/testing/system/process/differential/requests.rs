@@ -168,8 +168,8 @@ impl Generator {
     ) -> Vec<T> {
         let mut found: BTreeMap<String, T> = BTreeMap::new();
         for _ in 0..1 + self.below(most) {
-            let made = make(self);
-            found.insert(name(&made), made);
+            let created = make(self);
+            found.insert(name(&created), created);
         }
         found.into_values().collect()
     }
@@ -272,13 +272,13 @@ impl Generator {
                 let (_, mut body) =
                     header::read_response_header(&payload, Q::KEY, version).unwrap();
                 match A::decode(&mut body, version) {
-                    Ok(answer) => {
-                        let text = format!("{answer:#?}");
+                    Ok(response) => {
+                        let text = format!("{response:#?}");
                         // Retry as clients do on NOT_LEADER_OR_FOLLOWER,
                         // COORDINATOR_LOAD_IN_PROGRESS and CONCURRENT_TRANSACTIONS.
                         if [6, 14, 51].iter().all(|e| !text.contains(&format!("error_code: {e},")))
                         {
-                            after(&answer, &request, side);
+                            after(&response, &request, side);
                             return text;
                         }
                         std::thread::sleep(std::time::Duration::from_millis(50));

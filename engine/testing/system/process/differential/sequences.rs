@@ -1,13 +1,16 @@
-//! Sequences of requests on a fresh topic and group, for behaviour that only shows after several steps.
+//! Sequences of requests on a fresh topic and group, for behaviour that only shows after several
+//! steps.
 
 use super::requests::{Generator, NOT_UTF8, TestRequest, placeholder, resolve_topic_id};
 use wire::messages::*;
 
-/// Marks a request of a sequence. Only an entry of differences.toml that names its request can excuse it.
+/// Marks a request of a sequence. Only an entry of differences.toml that names its request can
+/// excuse it.
 pub(crate) const IN_SEQUENCE: &str = "in a sequence: ";
 
 impl Generator {
-    /// Creates a topic, commits an offset, removes the offset in one of three ways, and then examines the group.
+    /// Creates a topic, commits an offset, removes the offset in one of three ways, and then
+    /// examines the group.
     pub(crate) fn sequence(&mut self, number: u64) -> Vec<TestRequest> {
         let topic = format!("sequence-{number}");
         let group = format!("{topic}{}", self.pick(&["", NOT_UTF8]));
@@ -83,7 +86,8 @@ impl Generator {
             ("cleanup.policy", &policies[..]),
             ("leader.replication.throttled.replicas", &replicas),
         ]);
-        // The last value repeats an element. Kafka hides the repetition but stores it, which would affect a later subtraction.
+        // The last value repeats an element. Kafka hides the repetition but stores it, which would
+        // affect a later subtraction.
         let values = &values[..values.len() - usize::from(!may_repeat)];
         let (name, value) = (name.to_owned(), Some(self.pick(values).to_owned()));
         let change = IncrementalConfig {

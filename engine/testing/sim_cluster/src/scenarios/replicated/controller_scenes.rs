@@ -37,8 +37,9 @@ impl Run {
         let mut peer = self.controller_of(node);
         let response: Option<VoteResponse> =
             self.run_client(async move |_| peer.request(&request, 2).await);
-        response
-            .is_some_and(|told| told.topics.iter().any(|topic| topic.partitions[0].vote_granted))
+        response.is_some_and(|reported| {
+            reported.topics.iter().any(|topic| topic.partitions[0].vote_granted)
+        })
     }
 
     /// Creates the topic "late" at a controller, or only validates the request.
@@ -346,11 +347,11 @@ fn controller_failover_is_hidden_from_forwarded_request() {
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
         connection.request::<_, CreateTopicsResponse>(&request).await.unwrap().topics[0].error_code
     };
-    let told = run.run_client_while(create, |run| {
+    let reported = run.run_client_while(create, |run| {
         run.world.run_for(Duration::from_secs(1));
         run.heal(active as usize - 1);
     });
-    assert_eq!(ErrorCode::from_code(told), ErrorCode::None);
+    assert_eq!(ErrorCode::from_code(reported), ErrorCode::None);
 }
 
 #[test]

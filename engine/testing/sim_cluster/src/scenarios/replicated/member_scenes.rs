@@ -51,11 +51,11 @@ fn marker_below_min_isr_is_rejected_immediately() {
     (1..3).for_each(|number| run.world.kill(run.members[number].machine));
     run.world.run_for(Duration::from_secs(1));
     let producer = Producer { id: ProducerId(7), epoch: 0 };
-    let told = run.run_client(async move |mut leaders| {
+    let reported = run.run_client(async move |mut leaders| {
         while leaders.of(WIDE, 0).await.is_none() {}
         commit_by_hand(&mut leaders, producer, 0, 0).await
     });
-    assert_eq!(told, ErrorCode::NotEnoughReplicas);
+    assert_eq!(reported, ErrorCode::NotEnoughReplicas);
 }
 
 #[test]
@@ -207,10 +207,10 @@ fn describe_configs_reports_remote_storage_enable() {
     let (resource_name, configuration_keys) = (WIDE.to_owned(), Some(vec![TIERED.to_owned()]));
     let resources =
         vec![DescribeConfigsResource { resource_type: 2, resource_name, configuration_keys }];
-    let (mut peer, asked) =
+    let (mut peer, request) =
         (run.peer_of(1), DescribeConfigsRequest { resources, ..Default::default() });
     let response: DescribeConfigsResponse =
-        run.run_client(async move |_| peer.request(&asked, 4).await.unwrap());
+        run.run_client(async move |_| peer.request(&request, 4).await.unwrap());
     assert_eq!(response.results[0].configs[0].value.as_deref(), Some("true"));
 }
 
@@ -233,10 +233,11 @@ fn markers_of_one_producer_have_one_result() {
         }],
         ..Default::default()
     };
-    let (mut run, asked) = (calm(), WriteTxnMarkersRequest { markers: vec![marker(1), marker(0)] });
+    let (mut run, request) =
+        (calm(), WriteTxnMarkersRequest { markers: vec![marker(1), marker(0)] });
     let mut peer = run.peer_of(1);
     let response: WriteTxnMarkersResponse =
-        run.run_client(async move |_| peer.request(&asked, 1).await.unwrap());
+        run.run_client(async move |_| peer.request(&request, 1).await.unwrap());
     let [only] = &response.markers[..] else { panic!("{response:?}") };
     let errors: Vec<_> = only.topics.iter().map(|topic| topic.partitions[0].error_code).collect();
     assert_eq!(errors, [ErrorCode::NotLeaderOrFollower.code(), 0]);
@@ -376,9 +377,9 @@ fn resigned_leader_rejects_produce_while_its_catalog_write_hangs() {
     );
     assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(2)));
     let mut old = run.peer_of(1);
-    let told =
+    let reported =
         run.run_client(async move |_| old.produce(9, None, 1, (WIDE, 0), &one_record(3)).await);
-    assert_eq!(told.map(|(error, _)| error), Some(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(reported.map(|(error, _)| error), Some(ErrorCode::NotLeaderOrFollower));
 }
 
 #[test]
@@ -387,9 +388,9 @@ fn leader_with_hung_disk_at_min_isr_keeps_leadership_and_isr() {
     run.model().set(WIDE, "min.insync.replicas", "3");
     run.world.run_for(Duration::from_millis(50));
     run.members[0].disk.set_slowness(HANGS);
-    let told =
+    let reported =
         run.run_client(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await);
-    assert_eq!(told, None);
+    assert_eq!(reported, None);
     for _ in 0..40 {
         run.world.run_for(Duration::from_millis(50));
         assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(1)));
@@ -624,9 +625,9 @@ fn batches_after_one_dropped_by_full_disk_get_the_same_error() {
             peer.produce(9, None, -1, ("alone", 0), &batch).await.unwrap().0
         })
     };
-    let told = [send(0, Some(0)), send(1, None), send(0, None), send(1, None)];
+    let reported = [send(0, Some(0)), send(1, None), send(0, None), send(1, None)];
     let full = ErrorCode::KafkaStorageError;
-    assert_eq!(told, [full, full, ErrorCode::None, ErrorCode::None]);
+    assert_eq!(reported, [full, full, ErrorCode::None, ErrorCode::None]);
 }
 
 #[test]

@@ -304,11 +304,11 @@ fn pending_join_gets_retriable_error_when_coordinator_moves() {
             .expect("a response")
             .error_code
     };
-    let told = run.run_client_while(joins, |run| {
+    let reported = run.run_client_while(joins, |run| {
         run.world.run_for(Duration::from_millis(20));
         run.model().begin_move("__consumer_offsets", 0, &[BrokerId(2)]);
     });
-    assert!(ErrorCode::from_code(told).is_retriable(), "{told}");
+    assert!(ErrorCode::from_code(reported).is_retriable(), "{reported}");
 }
 
 /// The number of record ranges that a new share group member acquires from a partition.
@@ -577,8 +577,9 @@ fn follower_ending_inside_compacted_gap_gets_rest_of_gap() {
     let mut peer = run.peer_of(2);
     run.run_client(async move |_| {
         for offset in [0, 1] {
-            let told = fetch_as(&mut peer, 3, TopicId::from_random([1; 16]), (offset, None)).await;
-            let (_, records) = told.unwrap();
+            let reported =
+                fetch_as(&mut peer, 3, TopicId::from_random([1; 16]), (offset, None)).await;
+            let (_, records) = reported.unwrap();
             let (gap, _) = model::RecordBatch::split_first(&records).unwrap();
             assert!(gap.crc_matches() && gap.last_offset().0 > 1, "{records:?}");
             assert_eq!((gap.base_offset().0, gap.record_count()), (offset, 0));
@@ -737,13 +738,13 @@ fn coordinator_below_min_isr_returns_coordinator_not_available() {
     run.wait_until_stable(Duration::from_millis(100));
     (1..3).for_each(|number| run.world.kill(run.members[number].machine));
     let mut peer = run.peer_of(1);
-    let told = run.run_client(async move |_| {
+    let reported = run.run_client(async move |_| {
         assert_eq!(peer.commit(("g", "", -1), (WIDE, 0), 5, 8).await, None);
         let beat = HeartbeatRequest { group_id: "g".to_owned(), ..Default::default() };
         assert!(peer.send(ApiKey::Heartbeat, 0, |out| beat.encode(out, 0)).await);
         peer.receive(Duration::from_secs(6), ApiKey::Heartbeat, 0, peer.last_correlation_id()).await
     });
-    assert!(told.unwrap().ends_with(&ErrorCode::CoordinatorNotAvailable.code().to_be_bytes()));
+    assert!(reported.unwrap().ends_with(&ErrorCode::CoordinatorNotAvailable.code().to_be_bytes()));
 }
 
 #[test]
@@ -775,13 +776,13 @@ pub(super) async fn fetch_as(
 ) -> Option<(ErrorCode, Vec<u8>)> {
     const VERSION: i16 = 15;
     let from = fetch::FetchPosition { partition: 0, offset };
-    let asked = fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100);
-    let asked = [fetch::FetchPartition { last_fetched_epoch, ..asked }].into_iter();
+    let requested = fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100);
+    let requested = [fetch::FetchPartition { last_fetched_epoch, ..requested }].into_iter();
     let epoch = i64::MAX;
     let replica = fetch::Replica { id, epoch, session_id: 0, session_epoch: -1, forgotten: &[] };
     let limits = fetch::FetchLimits { max_wait_ms: 0, ..kafka_follower::LIMITS };
     let put =
-        |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(replica), asked);
+        |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(replica), requested);
     let frame = peer.exchange(ApiKey::Fetch, VERSION, put).await?;
     let (_, body) = read_response_header(&frame, ApiKey::Fetch, VERSION).unwrap();
     let mut result = None;
@@ -800,13 +801,13 @@ fn follower_fetch_on_client_listener_closes_connection() {
     run.restart_with(1, |_| ());
     for (port, is_answered) in [(9092, true), (9094, false)] {
         let mut peer = Peer::at(&run.shared, (at, port).into());
-        let told = run.run_client(async move |_| {
+        let reported = run.run_client(async move |_| {
             peer.request::<_, ApiVersionsResponse>(&ApiVersionsRequest::default(), 0)
                 .await
                 .unwrap();
             fetch_as_follower(&mut peer, TopicId::from_random([1; 16])).await
         });
-        assert_eq!(told.is_some(), is_answered);
+        assert_eq!(reported.is_some(), is_answered);
     }
 }
 
@@ -817,8 +818,8 @@ fn fetch_with_old_id_of_recreated_topic_gets_unknown_topic_id() {
     assert!(run.model().create(WIDE, 1, 3, 2));
     run.wait_until_stable(Duration::from_millis(100));
     let mut peer = run.peer_of(1);
-    let told = run.run_client(async move |_| fetch_as_follower(&mut peer, old).await);
-    assert_eq!(told, Some(ErrorCode::UnknownTopicId));
+    let reported = run.run_client(async move |_| fetch_as_follower(&mut peer, old).await);
+    assert_eq!(reported, Some(ErrorCode::UnknownTopicId));
 }
 
 #[test]
@@ -854,7 +855,7 @@ fn groups_are_served_while_their_feature_is_on() {
         }
         run.wait_until_stable(Duration::from_millis(100));
         let mut peer = run.peer_of(1);
-        let told = run.run_client(async move |_| {
+        let reported = run.run_client(async move |_| {
             let consumer: ConsumerGroupHeartbeatResponse =
                 peer.request(&ConsumerGroupHeartbeatRequest::default(), 1).await.unwrap();
             let share: ShareGroupHeartbeatResponse =
@@ -865,7 +866,10 @@ fn groups_are_served_while_their_feature_is_on() {
                 peer.request(&ShareFetchRequest::default(), 2).await.unwrap();
             [consumer.error_code, share.error_code, streams.error_code, fetch.error_code]
         });
-        assert_eq!(told.map(|code| code == ErrorCode::UnsupportedVersion.code()), [level == 0; 4]);
+        assert_eq!(
+            reported.map(|code| code == ErrorCode::UnsupportedVersion.code()),
+            [level == 0; 4]
+        );
     }
 }
 

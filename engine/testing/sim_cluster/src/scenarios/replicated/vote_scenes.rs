@@ -107,11 +107,11 @@ fn add_voter_fails_unless_controller_stays_active() {
     assert_eq!(run.run_client(at_second), ErrorCode::NotLeaderOrFollower);
     let at_active =
         async move |_| add_voter_at(active, add_voter_request(9, FAKE_DIRECTORY, third)).await;
-    let told = run.run_client_while(at_active, |run| {
+    let reported = run.run_client_while(at_active, |run| {
         run.world.run_for(Duration::from_millis(100));
         run.world.pause(run.machine_of(active), Duration::from_secs(1));
     });
-    assert_eq!(told, ErrorCode::NotLeaderOrFollower);
+    assert_eq!(reported, ErrorCode::NotLeaderOrFollower);
 }
 
 #[test]
@@ -126,16 +126,16 @@ fn delayed_add_voter_does_not_replace_live_voter() {
         timer::sleep(Duration::from_secs(2)).await;
         follow_as(away, peer).await
     };
-    let asked = add_voter_at(active, add_voter_request(away, FAKE_DIRECTORY, third));
-    let told = run.run_client_while(
-        async move |_| runtime::race(asked, late).await,
+    let sending = add_voter_at(active, add_voter_request(away, FAKE_DIRECTORY, third));
+    let reported = run.run_client_while(
+        async move |_| runtime::race(sending, late).await,
         |run| {
             run.world.run_for(Duration::from_millis(100));
             run.start(away);
         },
     );
     run.world.run_for(Duration::from_millis(50));
-    assert_eq!((told, run.vote_of(away)), (ErrorCode::DuplicateVoter, before));
+    assert_eq!((reported, run.vote_of(away)), (ErrorCode::DuplicateVoter, before));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn caught_up_observer_that_stopped_fetching_is_not_added_as_voter() {
     let mut run = calmed(Run::new(0, true));
     let [active, _, third] = run.roles();
     let peer = run.controller_of(active);
-    let told = run.run_client(async move |_| {
+    let reported = run.run_client(async move |_| {
         runtime::race(timer::sleep(Duration::from_millis(100)), follow_as(9, peer)).await;
         add_voter_at(
             active,
@@ -218,7 +218,7 @@ fn caught_up_observer_that_stopped_fetching_is_not_added_as_voter() {
         )
         .await
     });
-    assert_eq!((told, run.vote_of(9)), (ErrorCode::RequestTimedOut, None));
+    assert_eq!((reported, run.vote_of(9)), (ErrorCode::RequestTimedOut, None));
 }
 
 #[test]

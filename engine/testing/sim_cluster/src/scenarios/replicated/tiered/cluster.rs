@@ -62,7 +62,8 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Adds a store to a run whose brokers have not started. The run's own settings take precedence.
+    /// Adds a store to a run whose brokers have not started. The run's own settings take
+    /// precedence.
     pub(super) fn around(mut run: Run, store: FakeStore) -> Self {
         run.settings.splice(..0, settings_for(STORE));
         let store_machine = run.world.add_machine(STORE.ip(), Disk::default());
@@ -114,7 +115,8 @@ impl Cluster {
     }
 }
 
-/// Where a replica's files say that its local log starts. With a journal they may lag or be missing.
+/// Where a replica's files say that its local log starts. With a journal they may lag or be
+/// missing.
 pub(super) fn local_start(run: &Run, broker: i32, id: TopicPartition) -> Option<Offset> {
     let (disk, directory) = (&run.members[broker as usize - 1].disk, id.to_string());
     let mut files = disk.files();

@@ -1,7 +1,8 @@
-//! A random operator acts on a cluster with exactly-once workers, and restores it at random moments.
+//! A random operator acts on a cluster with exactly-once workers, and restores it at random
+//! moments.
 //!
-//! Each worker copies its partition of `in` to both partitions of `out`, and to the compacted `table`.
-//! Every restore must show the same progress in all three and in the worker's offset.
+//! Each worker copies its partition of `in` to both partitions of `out`, and to the compacted
+//! `table`. Every restore must show the same progress in all three and in the worker's offset.
 
 use crate::clients::leaders::Leaders;
 use crate::clients::peer::batch_of;

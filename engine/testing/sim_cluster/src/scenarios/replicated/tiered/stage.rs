@@ -239,7 +239,8 @@ impl Stage {
         self.run.run_client(fetch).expect("the broker responds").remove(0)
     }
 
-    /// Checks that the partition starts at this offset, and has exactly the written records from there.
+    /// Checks that the partition starts at this offset, and has exactly the written records from
+    /// there.
     pub(super) fn check_records(&mut self, start: i64) {
         assert_eq!(self.offsets().0, start);
         self.written.retain(|(offset, _)| *offset >= start);
