@@ -13,7 +13,7 @@ use std::hint::black_box;
 enum Args {
     /// The names of the steps
     List,
-    /// One step so many times, for callgrind
+    /// Runs one step repeatedly, for callgrind
     Step {
         name: String,
         #[arg(default_value_t = 100)]

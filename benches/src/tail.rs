@@ -30,7 +30,7 @@ struct Args {
 
 #[derive(Subcommand)]
 enum What {
-    /// Answers each request with the next so many bytes of its memory
+    /// Responds to each request with the next bytes of its memory
     Serve {
         #[arg(long)]
         partitions: usize,

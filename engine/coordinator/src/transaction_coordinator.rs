@@ -281,8 +281,7 @@ impl TransactionCoordinator {
         }
         let current = transaction.producer;
         match expected {
-            // This is a retry whose response was lost. Return the current producer without another
-            // bump.
+            // A retry whose response was lost gets the current producer without another bump.
             Some(expected)
                 if expected != current
                     && (expected.id == current.id

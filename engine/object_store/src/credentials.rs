@@ -49,7 +49,7 @@ pub(crate) struct Renewal {
 
 impl Credentials {
     pub(crate) fn new(source: &Source, store: &Store, proxies: &Proxies) -> Self {
-        // The agents of a container and of an instance issue credentials to whoever connects.
+        // The agents of a container and of an instance issue credentials to any caller.
         let is_remote = matches!(source, Source::Role(_, Role::WebIdentity { .. }));
         let proxies = if is_remote { proxies } else { &Proxies::default() };
         match source {

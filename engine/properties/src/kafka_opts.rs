@@ -137,8 +137,8 @@ impl JvmOptions {
         self.system.get(name).map(String::as_str)
     }
 
-    /// The values of a security property. Java ignores one that is given with `-D`, but whoever
-    /// wrote it there meant it as a restriction.
+    /// The values of a security property. Java ignores one that is given with `-D`, but the
+    /// operator who wrote it there meant it as a restriction.
     pub fn security(&self, name: &str) -> impl Iterator<Item = &str> {
         self.security.get(name).map(|value| value.trim()).into_iter().chain(self.system(name))
     }

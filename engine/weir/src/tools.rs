@@ -153,8 +153,7 @@ async fn repair_dir(
             if is_corrupt(found.partition) {
                 say!("  skipped: the partition is also corrupt; run --truncate first");
             } else if !in_memory.of(found.partition).is_empty() || is_hidden(dir, &in_memory) {
-                // The records in the tail cache would no longer continue a segment that has become
-                // shorter.
+                // The records in the tail cache would not continue a shorter segment.
                 say!(
                     "  the tail cache may hold records of the partition, so nothing was removed; \
                      start and stop the broker, then repair as the broker's user"

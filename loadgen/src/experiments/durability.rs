@@ -290,23 +290,7 @@ fn cell(
 }
 
 fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), Failure> {
-    let head = [
-        "acks",
-        "durability level",
-        "keys",
-        "acked/s",
-        "met %",
-        "produce p50",
-        "produce p99",
-        "e2e p99",
-        "broker CPU s/M",
-        "lost by kill -9",
-        "outage s",
-        "lost by power loss",
-        "outage s",
-        "duplicated, reordered or corrupt",
-        "verdict without a fault",
-    ];
+    let head = REPORT_COLUMNS;
     let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
     let keys =
         if is_typed("key") { redacted(&args.run.key.to_string()) } else { "zipf".to_owned() };
@@ -363,6 +347,24 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
     crate::report::output::show(&text, output.dir());
     Ok(())
 }
+
+const REPORT_COLUMNS: [&str; 15] = [
+    "acks",
+    "durability level",
+    "keys",
+    "acked/s",
+    "met %",
+    "produce p50",
+    "produce p99",
+    "e2e p99",
+    "broker CPU s/M",
+    "lost by kill -9",
+    "outage s",
+    "lost by power loss",
+    "outage s",
+    "duplicated, reordered or corrupt",
+    "verdict without a fault",
+];
 
 #[cfg(test)]
 mod tests {

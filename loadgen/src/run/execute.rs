@@ -142,15 +142,14 @@ impl Ready {
         let views = topics_of(&mut connection, args, run, created).await?;
         cold_reads::require_tiered(&mut connection, args, &views).await?;
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
-        let keeping = Retention::of_all(&mut connection, args, &views).await;
+        let retention = Retention::of_all(&mut connection, args, &views).await;
         let cluster = cluster::identify(&mut connection, target, &views).await;
         let mut layout = Layout::new(views.clone());
         layout.racks = racks(&mut connection, args, &views, &layout).await?;
         // A coordinator of agents connects to the leaders only to sample lag.
         if args.agents.is_none() || args.consumer_count() > 0 {
-            let may_fail_over = cluster.replication_factor != Some(1);
-            layout =
-                with_reachable_leaders(layout, &servers, &args.client(), may_fail_over).await?;
+            let can_move = cluster.replication_factor != Some(1);
+            layout = with_reachable_leaders(layout, &servers, &args.client(), can_move).await?;
         }
         let layout = Arc::new(layout);
         let schema_id = registry::register(args, &layout.topics).await?;
@@ -190,7 +189,7 @@ impl Ready {
             environment,
             cluster,
             topic_settings,
-            retention: keeping,
+            retention,
             created_topics: created.clone(),
             job,
             intervals,

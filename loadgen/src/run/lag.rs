@@ -280,8 +280,7 @@ impl LagSampler {
             sample.max_partition.push(max);
             sample.max_time_ms.push(max_ms);
         }
-        // During an automatic warm-up, the start of the measurement, from which the times count, is
-        // still unknown.
+        // The times count from the start of the measurement, which an automatic warm-up delays.
         if let Some(csv) = self.csv.as_mut().filter(|_| !self.progress.is_settling()) {
             csv.append(lines.as_bytes());
         }

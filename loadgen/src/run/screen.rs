@@ -141,6 +141,10 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &DashboardData<'_>) {
     let table = Table::new(rows, [Constraint::Length(11); 3]).header(head);
     frame.render_widget(table.block(Block::bordered().title("lag")), lag);
 
+    draw_errors(frame, seen, errors);
+}
+
+fn draw_errors(frame: &mut Frame<'_>, seen: &DashboardData<'_>, errors: ratatui::layout::Rect) {
     let mut worst: Vec<(&String, &u64)> = seen.errors.iter().collect();
     worst.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
     let line = |why, count: u64| format!("{:>10}  {}", thousands(count as f64), printable(why));

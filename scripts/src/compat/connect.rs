@@ -394,8 +394,7 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
             "key.converter": text, "value.converter": text
         });
         run.connector("sink", "org.apache.kafka.connect.file.FileStreamSinkConnector", &sink)?;
-        // Wait for Debezium's initial snapshot, because it would not report earlier changes
-        // separately.
+        // Debezium would merge earlier changes into its initial snapshot.
         if run.settled(CHANGES, ROWS_BEFORE)?.len() != ROWS_BEFORE {
             return Err("Debezium has not read the table as it was".to_owned());
         }
@@ -416,8 +415,7 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
             }
         }
         let right = run.lines_are_right()? & run.changes_are_right()? & run.sink_is_right()?;
-        let workers = std::mem::take(&mut run.workers);
-        drop(workers);
+        run.workers.clear();
         broker.stop()?;
         Ok(right)
     })

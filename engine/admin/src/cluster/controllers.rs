@@ -132,8 +132,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     let response: AddRaftVoterResponse = cluster.request_controller(&request).await?;
     let refusal =
         || format_error("add-controller", response.error_code, response.error_message.as_deref());
-    // After a failover, the broker retries on the new active controller, which may already have the
-    // voter.
+    // After a failover the broker retries, and the new controller may already have the voter.
     let may_be_done = response.error_code == ErrorCode::DuplicateVoter.code();
     if response.error_code != 0 && !may_be_done {
         return Err(refusal());

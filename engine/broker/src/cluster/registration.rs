@@ -252,11 +252,7 @@ async fn try_to_register(
         ErrorCode::UnsupportedVersion => Ok(Err(BrokerError::Configuration(format!(
             "the controller rejected broker {id}, because the cluster uses a feature level that \
              this version does not support; it supports {}",
-            FEATURES
-                .iter()
-                .map(|(name, min, max)| format!("{name} {min} to {max}"))
-                .collect::<Vec<_>>()
-                .join(", ")
+            supported_features()
         )))),
         error @ (ErrorCode::InvalidRegistration | ErrorCode::InconsistentClusterId) => {
             Ok(Err(BrokerError::Configuration(format!(
@@ -392,4 +388,12 @@ pub(crate) async fn controlled_shutdown(member: &Member) {
             return;
         }
     }
+}
+
+fn supported_features() -> String {
+    FEATURES
+        .iter()
+        .map(|(name, min, max)| format!("{name} {min} to {max}"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

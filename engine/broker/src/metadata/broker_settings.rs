@@ -237,8 +237,7 @@ pub(crate) fn all(
         documentation: documentation.then(|| "Reported for compatibility with Kafka".to_owned()),
         ..Default::default()
     };
-    let own_id = ("broker.id", INT, node.config.node_id.to_string());
-    let id = fixed(&(own_id.0, own_id.1, Some(own_id.2.as_str())));
+    let id = fixed(&("broker.id", INT, Some(&node.config.node_id.to_string())));
     let mut entries: Vec<_> =
         SETTINGS.iter().map(of).chain(FIXED.iter().map(fixed)).chain([id]).collect();
     entries.extend(of_listeners(node));

@@ -25,6 +25,7 @@ use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::share_groups::acquisition;
 use config::logging::warning_of;
+use runtime::budget::Held;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::receive_buffer::ReceiveBuffer;
@@ -242,30 +243,40 @@ where
             if !shard.mailbox.has_room() {
                 shard.mailbox.until_room().await;
             }
-            // A large request starts in its own iteration of the event loop, because decoding it
-            // does not yield.
-            let place = match key {
-                ApiKey::Produce => {
-                    // Requests that waited at the gate together could resume in any order.
-                    shard.routes.until_open(Traffic::Produce, || Scope::of_produce(&request)).await;
-                    None
-                }
-                ApiKey::Fetch | ApiKey::ShareFetch => None,
-                _ if total <= LARGE_CONTROL_BYTES => None,
-                _ => match while_connected(socket, shard.budgets.large_responses.take(1)).await {
-                    None => return Ok(None),
-                    place => place,
-                },
-            };
-            if place.is_some() {
-                timer::next_turn().await;
-            }
+
+            let Some(place) = self.until_turn(key, &request, total).await else { return Ok(None) };
             self.start_request(key, request, held, to_wait).await;
             drop(place);
             // A client that pipelines many requests must not starve the shard's other connections.
             self.slice.yield_if_over().await;
         }
         Ok(Some(0))
+    }
+
+    /// Waits for the request's turn, and returns its slot if it needs one. Returns `None` if the
+    /// client disconnects meanwhile.
+    async fn until_turn(
+        &self,
+        key: ApiKey,
+        request: &Request,
+        bytes: usize,
+    ) -> Option<Option<Held>> {
+        match key {
+            // Requests that waited at the gate together could resume in any order.
+            ApiKey::Produce => {
+                self.shard.routes.until_open(Traffic::Produce, || Scope::of_produce(request)).await
+            }
+            ApiKey::Fetch | ApiKey::ShareFetch => {}
+            _ if bytes <= LARGE_CONTROL_BYTES => {}
+            _ => {
+                let slot = self.shard.budgets.large_responses.take(1);
+                let slot = while_connected(self.stream.socket(), slot).await?;
+                // Decoding does not yield, so a large request gets its own turn of the event loop.
+                timer::next_turn().await;
+                return Some(Some(slot));
+            }
+        }
+        Some(None)
     }
 
     async fn start_request(

@@ -156,7 +156,7 @@ async fn serve_broker(
 ) -> Result<(), String> {
     let mut started = start(config, &mut resources).await?;
     monitor.show_broker(&started.node);
-    let controller = started.embedded_controller.take();
+    let controller = started.embedded.take();
     let served = serve_started(started, resources, seats, monitor, stop, ready).await;
     if let Some(controller) = controller {
         // The controller stops last, because the broker's controlled shutdown needs it.
@@ -531,7 +531,7 @@ struct Started {
     /// Each shard's sockets, in the order of `Node::listeners`.
     listeners: Vec<Vec<Listener>>,
     recovery: Arc<Recovery>,
-    embedded_controller: Option<EmbeddedController>,
+    embedded: Option<EmbeddedController>,
     /// Whether a new cluster is bootstrapped from this broker's catalog.
     brings: bool,
 }
@@ -621,10 +621,12 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
     let memory_dir =
         record_tail_cache_location(&recovery.left, &data, resources.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, resources);
-    let beside =
+    let embedded =
         start_controller(&mut config, controller, &own_cluster_id, &owner, &mut resources.threads)?;
     let served = config.listeners.iter().zip(&addresses);
-    let controller = beside.as_ref().map(EmbeddedController::handle);
+    let open_files =
+        OpenFiles::divide(resources.open_files, dirs.len(), shards, config.connections_max);
+    let controller = embedded.as_ref().map(EmbeddedController::handle);
     let node = Node {
         security: security_counts(&config, controller.as_deref()).into(),
         controller,
@@ -657,12 +659,7 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
         share_session_slots: Slots::new(config.share_sessions_max),
         memory_dir,
         has_logged_memory_failure: AtomicBool::new(false),
-        open_files: OpenFiles::divide(
-            resources.open_files,
-            dirs.len(),
-            shards,
-            config.connections_max,
-        ),
+        open_files,
         peers: ConnectionLimits::new(&config),
         remote,
         quota_meters: Meters::new(config.quota_windows),
@@ -670,16 +667,7 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
         config,
     };
     let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
-    Ok(Started {
-        node,
-        dirs,
-        catalog,
-        store,
-        listeners,
-        recovery,
-        embedded_controller: beside,
-        brings,
-    })
+    Ok(Started { node, dirs, catalog, store, listeners, recovery, embedded, brings })
 }
 
 /// Opens the log directories, and returns them with their owner and the broker's own cluster id.

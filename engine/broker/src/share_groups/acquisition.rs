@@ -396,8 +396,7 @@ impl<'a> Work<'a> {
                 start_lock_timer(self.owner, hosted, shared);
             }
             if is_passed {
-                // The new start offset is persisted here. A trailing marker is never delivered or
-                // acknowledged, so the group's lag would otherwise remain.
+                // No member acknowledges a trailing marker, so its lag would otherwise remain.
                 on_state_change(self.owner, &self.hosted, &self.shared);
             }
             if !acquired.is_empty() || is_stuck {

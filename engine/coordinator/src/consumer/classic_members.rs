@@ -175,19 +175,16 @@ impl GroupCoordinator {
         let effects = &mut self.effects;
         let member_id = group.admit_classic(request, version, new_id, config.size_max, effects)?;
         let protocol_name = protocols.first().map(|(name, _)| name.clone());
+        let session_timeout_ms = request.session_timeout_ms;
+        let rebalance_timeout_ms = Some(request.rebalance_timeout_ms).filter(|ms| *ms >= 0);
         let metadata = MemberMetadata {
             instance_id: request.group_instance_id.clone(),
             rack_id: subscription.rack_id,
             client_id: client.id.clone(),
             client_host: client.host.clone(),
             topics: subscription.topics.into_iter().collect(),
-            rebalance_timeout_ms: Some(request.rebalance_timeout_ms)
-                .filter(|ms| *ms >= 0)
-                .unwrap_or(request.session_timeout_ms),
-            classic: Some(ClassicMember {
-                session_timeout_ms: request.session_timeout_ms,
-                protocols,
-            }),
+            rebalance_timeout_ms: rebalance_timeout_ms.unwrap_or(session_timeout_ms),
+            classic: Some(ClassicMember { session_timeout_ms, protocols }),
             ..Default::default()
         };
         let before = group.members.get(&member_id).map(|member| &member.metadata);
@@ -203,14 +200,9 @@ impl GroupCoordinator {
                 group.bump_epoch(id, (reason, Some(&member_id)), effects);
             }
         }
-        group.update_target_assignment(
-            id,
-            config.assignors[0],
-            (&mut self.patterns, topics),
-            effects,
-        );
-        // A joining member has revoked all partitions except those that its subscription lists as
-        // owned.
+        let subscribed = (&mut self.patterns, topics);
+        group.update_target_assignment(id, config.assignors[0], subscribed, effects);
+        // A joining member has revoked all partitions that it does not list as owned.
         let owned = by_id(&subscription.owned, topics);
         let came_with = group.members[&member_id].current.epoch;
         group.reconcile(now, (id, &member_id), came_with, Some(&owned), effects);

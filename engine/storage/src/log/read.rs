@@ -134,8 +134,7 @@ impl Log {
     ) -> Result<ReadOnce, StorageError> {
         let index = self.state.borrow().segment_of(offset);
         self.load_index(index).await?;
-        // With the index loaded, the batch may be found in the cache after all. Otherwise all of it
-        // is in the file.
+        // With the index loaded, the cache may have the batch. Otherwise the file has all of it.
         if let Read::Bytes(bytes) = self.read_cached(offset, bytes_max, below, out) {
             return Ok(ReadOnce { bytes, has_records: true, next: below });
         }
@@ -167,8 +166,7 @@ impl Log {
                 if batch.last_offset() >= offset {
                     match batch.crc_matches() {
                         true => {}
-                        // Return the intact batches before it. The next read reports the
-                        // corruption.
+                        // The intact batches are returned, and the next read fails.
                         false if first.is_some() => break,
                         false => return Err(corrupt_at(at)),
                     }

@@ -291,9 +291,8 @@ pub async fn repair_partitions(
     DataDir::record_repair(data_dir, journal.known().into_iter().collect()).await?;
     remove_journals_but_the_first(data_dir, found).await?;
     for (partition, _) in discards.iter().filter(|(_, what)| **what == Discard::Unreadable) {
-        kept.extend(
-            empty_unreadable(data_dir, &home.partition_path(*partition), *partition).await?,
-        );
+        let dir = home.partition_path(*partition);
+        kept.extend(empty_unreadable(data_dir, &dir, *partition).await?);
     }
     Ok(kept)
 }

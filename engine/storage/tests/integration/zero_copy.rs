@@ -214,7 +214,7 @@ fn a_range_of_a_deleted_segment_is_still_sent_whole() {
 }
 
 #[test]
-fn responses_that_nobody_reads_hold_a_bounded_number_of_files() {
+fn unread_responses_hold_a_bounded_number_of_files() {
     with_log(1, async |log, _| {
         log.home().keep_open(32);
         let held = [range_at(log, 0).await, range_at(log, 16).await];

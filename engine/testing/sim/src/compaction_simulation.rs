@@ -470,8 +470,7 @@ impl Life {
             assert!(oracle.deleted <= start.0 && start.0 <= oracle.deleting.max(oracle.deleted));
             assert_eq!(log.log_end().0, oracle.end);
         }
-        // Deletion has removed the older records of some keys, so compare only from the log start
-        // offset on.
+        // Retention has deleted older records, so the comparison starts at the log start offset.
         let found = opened.newest(start, stable).await;
         {
             let oracle = self.machine.oracle.borrow();

@@ -537,10 +537,7 @@ impl Simulator {
             Response::Fetch(offsets) => {
                 for (partition, floor) in floors.unwrap_or_default() {
                     let found = offsets[&partition];
-                    assert!(
-                        found >= floor,
-                        "partition {partition}: {floor} committed, {found} read"
-                    );
+                    assert!(found >= floor, "{TOPIC}-{partition}: {floor} committed, {found} read");
                 }
                 self.start_consuming(number, &offsets);
             }

@@ -262,10 +262,7 @@ impl Machine {
             .into_iter()
             .filter(|(path, len)| {
                 let name = path.to_string_lossy();
-                *len > 0
-                    && !name.ends_with(".tmp")
-                    && !name.ends_with("/lock")
-                    && !name.ends_with("/reserve")
+                *len > 0 && ![".tmp", "/lock", "/reserve"].iter().any(|end| name.ends_with(end))
             })
             // A start with another size changes a corrupt journal file, and the oracle then loses
             // track of the corruption.
@@ -358,11 +355,9 @@ impl Life {
         );
         *self.dirs.borrow_mut() = dirs.iter().map(|dir| dir.path().to_owned()).collect();
         let epoch = dirs[0].leader_epoch();
-        if self.dirs().len() == DIRS.len() {
-            let start = dirs[0].superblock().incarnation;
-            assert!(machine.incarnation.get() < start, "epochs never repeat");
-        }
-        let start = dirs[0].superblock().incarnation;
+        let (start, has_all_dirs) =
+            (dirs[0].superblock().incarnation, self.dirs().len() == DIRS.len());
+        assert!(!has_all_dirs || machine.incarnation.get() < start, "epochs never repeat");
         machine.incarnation.set(machine.incarnation.get().max(start));
         let settings =
             LogSettings { segment_bytes: machine.segment_bytes, ..LogSettings::default() };
@@ -407,9 +402,7 @@ impl Life {
         let node = Rc::new(Node { _dirs: dirs, managers, store, logs, epoch, settings });
         self.check_topics(&catalog.topics);
         self.begun.set(true);
-        machine
-            .all_known
-            .set(machine.all_known.get() || is_complete && self.dirs().len() == DIRS.len());
+        machine.all_known.set(machine.all_known.get() || is_complete && has_all_dirs);
         machine.outcome.borrow_mut().starts += 1;
         Ok(node)
     }

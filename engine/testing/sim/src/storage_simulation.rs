@@ -505,10 +505,7 @@ impl Life {
             match log.flush(durable).await {
                 Ok(flushed) => {
                     let mut expected = expected.borrow_mut();
-                    assert!(
-                        expected.written <= flushed.written.0,
-                        "the written offset never decreases"
-                    );
+                    assert!(expected.written <= flushed.written.0, "written never decreases");
                     (expected.written, expected.durable) = (flushed.written.0, flushed.durable.0);
                     assert!(flushed.durable <= flushed.written);
                 }

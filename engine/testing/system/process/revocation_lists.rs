@@ -163,7 +163,7 @@ fn an_open_connection_to_a_server_fails_once_the_crl_of_the_client_revokes_it() 
 }
 
 #[test]
-fn an_expired_crl_admits_nobody_and_an_unreadable_one_stops_the_start() {
+fn an_expired_crl_admits_no_client_and_an_unreadable_one_stops_the_start() {
     let pki = Pki::new();
     let crl = format!("--ssl.crl.location={}", pki.path("crl.pem"));
     let (_, log) = Logged::try_start(&mut pki.node(&[&crl])).err().unwrap();

@@ -1,4 +1,4 @@
-//! An operator's mistakes with the store of a standalone broker, and the commands that mend them.
+//! An operator's mistakes with the store of a standalone broker, and the commands that repair them.
 
 use crate::common::logged::{Logged, temporary};
 use crate::restore::{

@@ -82,7 +82,7 @@ impl<'c> State<'c> {
             match fields.take(OID)? {
                 ANY_POLICY if allows_any_policy => valid.extend(&self.expected),
                 ANY_POLICY => {}
-                // A critical qualifier is a notice that nobody would read, so Java rejects it.
+                // A critical qualifier is a notice that no user would read, so Java rejects it.
                 _ if is_critical && !fields.is_empty() && !self.expected.is_empty() => return None,
                 id if self.expected.contains(id) || self.expected.contains(ANY_POLICY) => {
                     valid.insert(id);

@@ -116,6 +116,7 @@ async fn serve(
     let quotas = request.quotas.as_deref().filter(|_| fetch.replica_id < 0);
     let bytes_asked = response_bytes_max(shard, fetch, quotas);
     let (mut stale, mut placement) = (Stale::ALL, shard.routes.version());
+    let sessions = &shard.fetches.replica_sessions;
     loop {
         let late = wait_ms == 0 || clock::now() >= deadline;
         if stale != Stale::default() {
@@ -137,13 +138,11 @@ async fn serve(
             break;
         }
         if share.others.iter().any(|other| other.is_refreshed) {
-            // The refreshed part has too little data, and its shard sends no further update by
-            // itself.
+            // The refreshed part is too small, and its shard sends no further update.
             stale = Stale::ALL;
             continue;
         }
-        if matches!(part, SessionRole::Replica(id) if !shard.fetches.replica_sessions.may_wait(id, open.token))
-        {
+        if matches!(part, SessionRole::Replica(id) if !sessions.may_wait(id, open.token)) {
             shard.buffers.recycle_parts([share]);
             return None;
         }
@@ -474,7 +473,7 @@ fn respond(
     shard: &Shard,
     request: &Request,
     fetch: &FetchRequest<'_>,
-    mut top: FetchHead<'_>,
+    top: FetchHead<'_>,
     part: Option<SessionRole>,
     share: &mut ShardPart,
 ) -> Outcome {
@@ -518,6 +517,19 @@ fn respond(
         }
         pieces.push(head.slice(from..head.len()));
     };
+    in_session(shard, (request, fetch), part, top, results.clone(), &mut write);
+    Outcome::of(pieces, files)
+}
+
+/// Updates the fetch session with the results, and calls `write` once with the response's head.
+fn in_session(
+    shard: &Shard,
+    (request, fetch): (&Request, &FetchRequest<'_>),
+    part: Option<SessionRole>,
+    mut top: FetchHead<'_>,
+    results: impl ExactSizeIterator<Item = FetchResult> + Clone,
+    write: &mut impl FnMut(FetchHead<'_>),
+) {
     match part {
         Some(part @ (SessionRole::Consumer(id) | SessionRole::Replica(id))) => {
             let of_session = FetchHead { session_id: id, ..top };
@@ -542,5 +554,4 @@ fn respond(
         }
         Some(SessionRole::Sessionless) | None => write(top),
     }
-    Outcome::of(pieces, files)
 }

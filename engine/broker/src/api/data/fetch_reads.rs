@@ -13,6 +13,7 @@ use crate::replication::replica_selector;
 use crate::shard::placement::RoutedImage;
 use crate::shard::shard::Shard;
 use config::logging::event;
+use model::ErrorCode::NotLeaderOrFollower;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
 use std::rc::Rc;
@@ -354,7 +355,7 @@ fn check_partition(
     let checked = match diverging {
         // This replica's producer state is incomplete, so it cannot list the aborted transactions.
         None if fetch.isolation_level == READ_COMMITTED && hosted.awaits_repair() => {
-            Err(ErrorCode::NotLeaderOrFollower)
+            Err(NotLeaderOrFollower)
         }
         None if hosted.role() == Role::Follower => {
             replica_selector::check_follower(shard, hosted, from, epoch)
@@ -364,9 +365,7 @@ fn check_partition(
         None if from < hosted.log_start() && leader.check_epoch(epoch).is_ok() => {
             Err(ErrorCode::OffsetOutOfRange)
         }
-        None if may_be_from_newer_leader(shard, hosted, fetch, from) => {
-            Err(ErrorCode::NotLeaderOrFollower)
-        }
+        None if may_be_from_successor(shard, hosted, fetch, from) => Err(NotLeaderOrFollower),
         None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
         Some(_) => Ok(()),
     };
@@ -384,9 +383,7 @@ fn check_partition(
         records_bytes: 0,
     };
     if replica_sessions::is_full_scan(fetch) && replica_sessions::is_idle(requested, &result) {
-        let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
-        let follower = IdleFollower { broker, shard: reading.token.shard, session_id };
-        hosted.wait_idle(shard, follower, from);
+        hosted.wait_idle(shard, idle_follower(fetch, reading), from);
     }
     let below = match replica_check {
         // A throttled follower gets no records for now.
@@ -400,7 +397,7 @@ fn check_partition(
 
 /// Whether a newer leader may have served this offset to the consumer. OFFSET_OUT_OF_RANGE from
 /// this possibly stale leader would make the consumer reset its position.
-fn may_be_from_newer_leader(
+fn may_be_from_successor(
     shard: &Shard,
     hosted: &Hosted,
     fetch: &FetchRequest<'_>,
@@ -472,4 +469,9 @@ fn finish(
             _ => hosted.wait_for_records(reading.token),
         }
     }
+}
+
+fn idle_follower(fetch: &FetchRequest<'_>, reading: ReadParams) -> IdleFollower {
+    let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
+    IdleFollower { broker, shard: reading.token.shard, session_id }
 }

@@ -89,12 +89,9 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let others = appending.others.get();
     for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
         if others & 1 << (to % 64) != 0 {
-            let (frame, image) = (request.clone(), image.clone());
-            let proofs = verifications.clone();
-            let sent = clock::now();
-            let message =
-                Message::Produce { frame, image, token: open.token, verifications: proofs, sent };
-            shard.mailbox.send(to, message);
+            let (frame, image, token) = (request.clone(), image.clone(), open.token);
+            let (verifications, sent) = (verifications.clone(), clock::now());
+            shard.mailbox.send(to, Message::Produce { frame, image, token, verifications, sent });
         }
     }
     // Every batch is appended or queued in order on its shard, so the next request of this

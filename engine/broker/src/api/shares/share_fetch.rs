@@ -79,13 +79,7 @@ async fn fetch(
     let member = member_of(body.group_id.as_deref(), body.member_id.as_deref())?;
     let forgotten = &body.forgotten_topics_data;
     let mut named = RequestedPartitions::read(&authorizer, shares.image(), &body.topics, forgotten);
-    let mut partitions = body.topics.iter().flat_map(|topic| &topic.partitions);
-    let has_acknowledgements =
-        partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
-    if body.share_session_epoch == OPEN_EPOCH && has_acknowledgements {
-        let why = "A request that opens a share session must not contain acknowledgements.";
-        return Err((ErrorCode::InvalidRequest, why));
-    }
+    check_acknowledgements(body)?;
     let epoch = body.share_session_epoch;
     let mut adds = shares.image().has_peers()
         && (epoch == OPEN_EPOCH || !shard.share_sessions.has_all(&member, &named.added));
@@ -128,12 +122,8 @@ async fn fetch(
         if bytes > 0 {
             shard.share_sessions.on_delivery(&member);
         }
-        if bytes > 0
-            || given.iter().any(SharePartitionResult::is_refused)
-            || is_late
-            || ends
-            || is_renew_only
-        {
+        let has_error = given.iter().any(SharePartitionResult::is_refused);
+        if bytes > 0 || has_error || is_late || ends || is_renew_only {
             return Ok(merge_results(given, acknowledged));
         }
         if !given.is_empty() {
@@ -398,4 +388,15 @@ fn put(
     }
     pieces.push(head.slice(from..head.len()));
     Outcome::Respond(pieces)
+}
+
+fn check_acknowledgements(body: &ShareFetchRequest) -> Result<(), Refusal> {
+    let mut partitions = body.topics.iter().flat_map(|topic| &topic.partitions);
+    let has_acknowledgements =
+        partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
+    if body.share_session_epoch == OPEN_EPOCH && has_acknowledgements {
+        let why = "A request that opens a share session must not contain acknowledgements.";
+        return Err((ErrorCode::InvalidRequest, why));
+    }
+    Ok(())
 }

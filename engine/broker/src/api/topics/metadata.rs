@@ -75,22 +75,8 @@ pub(crate) async fn handle(
             topic.name.get_or_insert_default();
         }
     }
-    let broker = |advertised: AdvertisedBroker<'_>| MetadataBroker {
-        node_id: advertised.id,
-        host: advertised.host.to_owned(),
-        port: i32::from(advertised.port),
-        rack: advertised.rack.map(str::to_owned),
-    };
-    let image = topics.image();
-    let there = node.advertised_brokers(request, &image).filter(|advertised| !advertised.is_fenced);
-    let mut brokers: Vec<MetadataBroker> = there.map(broker).collect();
-    // The list must never be empty, as it would be just after a cluster restart. librdkafka would
-    // permanently drop all known brokers (librdkafka issue 5301).
-    if brokers.is_empty() {
-        brokers.push(broker(node.advertised_shard(request, 0)));
-    }
     Ok(MetadataResponse {
-        brokers,
+        brokers: brokers_of(node, request, &topics.image()),
         cluster_id: Some(node.cluster_id().to_owned()),
         controller_id: node.id().0,
         topics: found,
@@ -255,4 +241,21 @@ async fn describe(
 
 fn unknown(name: Option<String>, topic_id: TopicId, error: ErrorCode) -> MetadataTopic {
     MetadataTopic { error_code: error.code(), name, topic_id, ..Default::default() }
+}
+
+fn brokers_of(node: &Node, request: &Request, image: &MetadataImage) -> Vec<MetadataBroker> {
+    let broker = |advertised: AdvertisedBroker<'_>| MetadataBroker {
+        node_id: advertised.id,
+        host: advertised.host.to_owned(),
+        port: i32::from(advertised.port),
+        rack: advertised.rack.map(str::to_owned),
+    };
+    let there = node.advertised_brokers(request, image).filter(|advertised| !advertised.is_fenced);
+    let mut brokers: Vec<MetadataBroker> = there.map(broker).collect();
+    // The list must never be empty, as it would be just after a cluster restart. librdkafka would
+    // permanently drop all known brokers (librdkafka issue 5301).
+    if brokers.is_empty() {
+        brokers.push(broker(node.advertised_shard(request, 0)));
+    }
+    brokers
 }

@@ -71,7 +71,7 @@ pub(crate) struct ReplicaFetcher {
     shard: Rc<Shard>,
     view: Rc<View>,
     broker: i32,
-    manner: FetchMode,
+    mode: FetchMode,
     lane: Lane,
     connection: Connection,
     /// The source broker's address, and the settings for connections to it.
@@ -126,7 +126,7 @@ impl ReplicaFetcher {
                         shard,
                         view,
                         broker,
-                        manner: mode,
+                        mode,
                         lane: lane.clone(),
                         connection,
                         address,
@@ -210,7 +210,7 @@ impl ReplicaFetcher {
         &mut self,
         all: &[&'w FetchTarget],
     ) -> Result<Vec<&'w FetchTarget>, ClientError> {
-        let cluster_id = match self.manner {
+        let cluster_id = match self.mode {
             FetchMode::Replica if !all.is_empty() => return Ok(all.to_vec()),
             FetchMode::Replica => self.shard.node.cluster_id().to_owned(),
             FetchMode::Client => self.view.source.borrow().cluster_id.clone(),
@@ -296,7 +296,7 @@ impl ReplicaFetcher {
     }
 
     pub(super) fn has_sessions(&self, version: i16) -> bool {
-        self.manner == FetchMode::Replica && !self.lane.is_consumer() && version >= BY_ID
+        self.mode == FetchMode::Replica && !self.lane.is_consumer() && version >= BY_ID
     }
 
     /// Hands a partition to the fetcher that reads the leader's remote storage as a consumer.
@@ -314,7 +314,7 @@ impl ReplicaFetcher {
         if let Some(lane) = self.lane.on_moved(one.id) {
             let (shard, view) = (Rc::clone(&self.shard), Rc::clone(&self.view));
             let settings = self.settings.clone();
-            runtime::spawn(Self::run_lane(shard, view, settings, self.broker, self.manner, lane));
+            runtime::spawn(Self::run_lane(shard, view, settings, self.broker, self.mode, lane));
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::partitions::replicated::now_ms;
 use crate::replication::remote_ranges::CONSUMER_LIMITS;
 use crate::replication::session::{Changes, FetchTarget, SessionPartition};
 use crate::replication::source::Source;
+use client::Connection;
 use client::{ClientError, ErrorKind};
 use model::{TopicPartition, TopicRef};
 use partition::FetchMode;
@@ -70,7 +71,7 @@ fn leads_more(now: &Rc<Source>, before: &Rc<Source>, broker: i32) -> bool {
 impl ReplicaFetcher {
     /// Computes the partitions that the next request adds to the fetch session or removes from it.
     pub(super) async fn changes(&mut self) -> Result<Changes, ClientError> {
-        let is_replica = self.manner == FetchMode::Replica;
+        let is_replica = self.mode == FetchMode::Replica;
         let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
         let mut changes = Changes::default();
         self.session.touched.extend(self.follower.on_time(now_ms()));
@@ -157,7 +158,7 @@ impl ReplicaFetcher {
         version: i16,
     ) -> Result<FetchOutcome, ClientError> {
         let source = Rc::clone(&self.view.source.borrow());
-        let is_replica = self.manner == FetchMode::Replica && !self.lane.is_consumer();
+        let is_replica = self.mode == FetchMode::Replica && !self.lane.is_consumer();
         let (limits, partition_max_bytes) = self.limits();
         let parts = changes.updated.iter().map(Rc::as_ref).map(
             |SessionPartition { topic, from, at, log_start, .. }| FetchPartition {
@@ -168,7 +169,7 @@ impl ReplicaFetcher {
                 partition: at.id.partition.0,
                 current_leader_epoch: at.leader_epoch,
                 fetch_offset: from.0,
-                last_fetched_epoch: at.latest_epoch.filter(|_| self.manner == FetchMode::Replica),
+                last_fetched_epoch: at.latest_epoch.filter(|_| self.mode == FetchMode::Replica),
                 log_start_offset: if is_replica { log_start.0 } else { -1 },
                 partition_max_bytes,
             },
@@ -203,25 +204,7 @@ impl ReplicaFetcher {
             timer::sleep_until((may_at + CANCEL_INTERVAL_MIN).max(clock::now() + grace)).await;
             Ok(FetchOutcome::Cancelled)
         };
-        let response = async {
-            let socket = Rc::clone(self.connection.socket.socket());
-            let mut received = pin!(self.connection.receive());
-            // A large response on a slow link can take arbitrarily long, so the timeout applies
-            // only while no bytes arrive.
-            loop {
-                let before = socket.receives();
-                match timer::before(Some(clock::now() + timeout), &mut received).await {
-                    Some(result) => return result.map(FetchOutcome::Response),
-                    None if socket.receives() != before => {}
-                    None => {
-                        return Err(
-                            ErrorKind::TimedOut.with(format!("no response within {timeout:?}"))
-                        );
-                    }
-                }
-            }
-        };
-        let result = runtime::race(response, more).await;
+        let result = runtime::race(receive(&mut self.connection, timeout), more).await;
         if matches!(result, Ok(FetchOutcome::Cancelled)) {
             (self.cancelled_at, self.quiet) = (clock::now(), 0);
         }
@@ -231,7 +214,7 @@ impl ReplicaFetcher {
     /// The limits of the next fetch, and the bytes that it requests for each partition.
     fn limits(&self) -> (FetchLimits, i32) {
         let configured = self.shard.node.config.fetch.replica_partition_bytes_max;
-        match self.manner {
+        match self.mode {
             _ if self.lane.is_consumer() => (CONSUMER_LIMITS, CONSUMER_LIMITS.partition_max_bytes),
             FetchMode::Replica => (self.replica_limits(), configured),
             FetchMode::Client => (LIMITS, configured),
@@ -242,7 +225,7 @@ impl ReplicaFetcher {
     fn replica_wait_ms(&self) -> i32 {
         match self.quiet {
             // The fetch must return when the backoff of a partition ends.
-            _ if self.follower.has_backoffs() => self.manner.backoff_ms() as i32,
+            _ if self.follower.has_backoffs() => self.mode.backoff_ms() as i32,
             QUIET_AFTER.. => quiet_wait_ms(self.shard.node.lag_ms_max()),
             _ => REPLICA_WAIT_MS,
         }
@@ -257,6 +240,26 @@ impl ReplicaFetcher {
             min_bytes: configured.replica_bytes_min,
             max_bytes: configured.replica_response_bytes_max,
             ..LIMITS
+        }
+    }
+}
+
+async fn receive(
+    connection: &mut Connection,
+    timeout: Duration,
+) -> Result<FetchOutcome, ClientError> {
+    let socket = Rc::clone(connection.socket.socket());
+    let mut received = pin!(connection.receive());
+    // A large response on a slow link can take arbitrarily long, so the timeout applies
+    // only while no bytes arrive.
+    loop {
+        let before = socket.receives();
+        match timer::before(Some(clock::now() + timeout), &mut received).await {
+            Some(result) => return result.map(FetchOutcome::Response),
+            None if socket.receives() != before => {}
+            None => {
+                return Err(ErrorKind::TimedOut.with(format!("no response within {timeout:?}")));
+            }
         }
     }
 }

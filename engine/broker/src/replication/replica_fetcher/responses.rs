@@ -35,7 +35,7 @@ impl ReplicaFetcher {
         got: &[Fetched<'_>],
         names: &BTreeMap<&str, TopicId>,
     ) -> Result<(), ClientError> {
-        let is_replica = self.manner == FetchMode::Replica;
+        let is_replica = self.mode == FetchMode::Replica;
         let has_records = got.iter().any(|part| !part.records.is_empty());
         self.quiet = if has_records { 0 } else { self.quiet.saturating_add(1) };
         if !is_replica && got.is_empty() {
@@ -152,7 +152,7 @@ impl ReplicaFetcher {
     ) -> Option<UnsyncedAppend> {
         let hosted = &one.hosted;
         let (before, failures) = (hosted.log.log_end(), hosted.failures());
-        let is_replica = self.manner == FetchMode::Replica;
+        let is_replica = self.mode == FetchMode::Replica;
         let mut rest = part.records;
         // After a jump to the source's log start offset, the first batch may begin below that
         // offset. The log is therefore filled up to it only if the source has no committed records.

@@ -123,7 +123,7 @@ impl ReplicaFetcher {
     /// high watermark, the checkpoint is rewritten before new records arrive.
     async fn truncate(&self, one: &FetchTarget, common: Offset) -> Result<(), BrokerError> {
         let (name, committed) = (one.name(), one.hosted.leader.borrow().high_watermark());
-        if self.manner == FetchMode::Client {
+        if self.mode == FetchMode::Client {
             let lost = one.hosted.log.log_end().since(common);
             warning!(
                 "The source's leader lost records; truncating the shadow to match.",
@@ -149,7 +149,7 @@ impl ReplicaFetcher {
             let hosted = self.shard.replica(one.id).filter(|now| now.role() == Role::Follower);
             hosted.inspect(|hosted| hosted.producers.in_doubt.set(hosted.log.is_corrupt()));
         }
-        if self.manner == FetchMode::Replica && common < committed {
+        if self.mode == FetchMode::Replica && common < committed {
             let noted = self.shard.call(0, async |shard| checkpoint::write(&shard).await).await;
             noted.unwrap_or_else(|why| {
                 error!("Failed to checkpoint high watermarks.", partition = name, error = why)
