@@ -16,10 +16,12 @@ const ROUNDS: usize = 9;
 const CHANGES_PER_ROUND: u64 = 4;
 const RATIO_MAX: f64 = 1.5;
 const KB_PER_CHANGE_MAX: f64 = 64.0;
-/// The other broker of a cluster applies a change in this time.
+/// The wait after a round of metadata changes, in which the cluster's second broker applies them,
+/// so that its work is counted too.
 const SETTLING: Duration = Duration::from_millis(15);
 
-/// The brokers of one size, in this process.
+/// One or two brokers that run in this process with a given amount of metadata, and the client that
+/// changes it.
 struct Measured {
     load: MetadataLoad,
     threads: Vec<PathBuf>,

@@ -125,10 +125,11 @@ fn of_one_shard(client: &mut Client) {
     }
 }
 
-/// Fetches of 1 MiB that another consumer has made before. Each ends at an index entry.
+/// Prints the counts for 1 MiB fetches of records that an earlier pass has already fetched, as for
+/// a second consumer. Each fetch ends at an entry of the segment's index.
 fn of_a_second_reader(client: &mut Client) {
     const FETCHES: i64 = 8;
-    // These records are far from the tail cache, which has 32 MiB.
+    // These old records are no longer in the tail cache, which this broker limits to 16 MiB.
     let frame_at = |offset| {
         let requests = [FetchPosition { partition: 0, offset }];
         frame(ApiKey::Fetch, 12, |out| {

@@ -315,7 +315,7 @@ impl Appender {
             if *position + (64 << 20) > FILE_BYTES || self.syncs.get() && *position > SYNCED_BYTES {
                 *position = 0;
             }
-            // The next group starts a new slab, so that no block is written twice.
+            // The next append starts a new slab, so that no disk block is written twice.
             let fresh = self.pool.borrow_mut().take_or_grow();
             full.push(std::mem::replace(slab, fresh));
             (pieces, from, full)
@@ -335,6 +335,6 @@ impl Appender {
 }
 
 thread_local! {
-    /// The slabs that filled up while the current group was appended.
+    /// The slabs that have filled up with batches since the last flush, and wait to be written.
     static PENDING: RefCell<Vec<ChunkWriter>> = const { RefCell::new(Vec::new()) };
 }

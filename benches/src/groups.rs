@@ -19,7 +19,8 @@ use wire::messages::{
     SyncGroupRequest, SyncGroupResponse, TopicIdPartitions,
 };
 
-/// From version 4 on, a new member needs a second JoinGroup request.
+/// The JoinGroup version to send: the last one in which a new member joins with one request. From
+/// version 4 on, it needs a second one.
 const JOIN_VERSION: i16 = 3;
 /// The topic that consumers subscribe to. It has at least one partition for each member of a group.
 const TOPIC: &str = "bench";
@@ -350,8 +351,8 @@ async fn join_large(args: &Args) -> Result<(), String> {
                 .0
                 .push(GroupMember::join_group(args, &mut first, "large".to_owned()).await?);
         }
-        // Two quiet rounds are needed, because a partition that one lane revokes last is assigned
-        // to another lane in the next round.
+        // Wait for two rounds without a new assignment, because a partition that a member on one
+        // connection revokes last is assigned to a member on another in the next round.
         let mut quiet_rounds = 0;
         while quiet_rounds < 2 {
             let each = lanes.iter_mut().map(async |(seats, connection, reported)| {

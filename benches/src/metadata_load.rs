@@ -6,35 +6,37 @@ use std::ops::Range;
 use std::time::Duration;
 use wire::messages::*;
 
-/// The number of entries in one request that fills the cluster.
+/// The number of topics, ACLs or other items that one request creates while the cluster is filled.
 const BATCH: usize = 1000;
 const TIMEOUT_MS: i32 = 600_000;
-/// The resource types of configuration.
+/// Kafka's resource type code for a topic, in configuration and ACL requests.
 pub const TOPIC: i8 = 2;
 /// The resource type of a group's configuration.
 pub const GROUP: i8 = 32;
 
-/// The error of the first entry that a broker has refused, with its message.
+/// The error code and message of the first item of an admin request that the broker rejected.
 pub type Refused = (ErrorCode, Option<String>);
 
-/// One change of the metadata. A creation is followed by the deletion, so that the size stays.
+/// A kind of metadata change to measure. A topic or ACL that it creates is deleted again, so that
+/// the amount of metadata stays constant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// One setting of the topic with the most partitions.
+    /// Alters one configuration value of the topic with the most partitions.
     Setting,
-    /// A topic with one partition.
+    /// Creates and deletes a topic with one partition.
     Topic,
-    /// An ACL.
+    /// Creates and deletes an ACL.
     Acl,
-    /// A user's password.
+    /// Changes a user's SCRAM password.
     User,
-    /// The order of one partition's replicas, which has the record type of an ISR change.
+    /// Reorders one partition's replicas, which writes the same type of metadata record as an ISR
+    /// change.
     Partition,
 }
 
-/// An admin client.
+/// An admin client that fills a cluster with metadata, and then changes it one item at a time.
 pub struct MetadataLoad {
-    /// Its connection.
+    /// The connection to the broker that receives the admin requests.
     pub client: Client,
     replicas: i16,
     size: usize,
@@ -46,7 +48,7 @@ fn first_error(results: impl IntoIterator<Item = (i16, Option<String>)>) -> Resu
     failure.map_or(Ok(()), |(code, message)| Err((ErrorCode::from_code(code), message)))
 }
 
-/// Sends the entries with these numbers in batches.
+/// Splits `numbers` into ranges of at most `BATCH`, and calls `send` with each until one fails.
 pub fn in_batches(
     numbers: Range<usize>,
     mut send: impl FnMut(Range<usize>) -> Result<(), Refused>,
@@ -71,7 +73,8 @@ pub fn patiently(mut send: impl FnMut() -> Result<(), Refused>) -> Result<(), Re
 }
 
 impl MetadataLoad {
-    /// A load whose topics have this many replicas.
+    /// Creates a metadata load that sends its requests through `client`, and creates topics with
+    /// the replication factor `replicas`.
     #[must_use]
     pub fn new(client: Client, replicas: i16) -> Self {
         Self { client, replicas, size: 0, changes: 0 }
@@ -132,7 +135,8 @@ impl MetadataLoad {
         first_error(response.results.into_iter().map(|one| (one.error_code, one.error_message)))
     }
 
-    /// Sets one value on resources of a type.
+    /// Sets one configuration entry, given as name and value, on each named resource of
+    /// `resource_type`.
     pub fn configure(
         &mut self,
         resource_type: i8,
@@ -192,7 +196,7 @@ impl MetadataLoad {
         added.filter(|_| is_single).try_for_each(|number| patiently(|| self.commit(number)))
     }
 
-    /// Makes one change.
+    /// Performs one metadata change of the given kind on the cluster.
     pub fn change(&mut self, change: Change) -> Result<(), Refused> {
         self.changes += 1;
         let (number, wide) = (1_000_000_000 + self.changes, format!("wide-{}", self.size));

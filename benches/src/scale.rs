@@ -58,7 +58,8 @@ fn main() {
     }
 }
 
-/// Adds `limit` entries, and requires that the broker refuses one more.
+/// Calls `add` to create `limit` items of one kind, such as ACLs or groups, and panics unless the
+/// broker rejects one more.
 fn reach(
     what: &str,
     limit: usize,

@@ -1,5 +1,6 @@
-//! Checks that a fixed light load costs the same at 2, 8 and 32 shards. It prints the counts for
-//! the baseline, and panics if more shards exceed a limit relative to two.
+//! Checks that a fixed light load costs the same at 2, 8 and 32 shards. It prints the fsync and
+//! wake-up counts for comparison with the committed baseline, and panics if a cost at 8 or 32
+//! shards exceeds its limit relative to 2 shards.
 
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
 use model::{TopicId, TopicRef};
@@ -36,13 +37,15 @@ fn resident_mb() -> f64 {
     runtime::process::usage(std::process::id()).expect("Linux").resident_bytes as f64 / 1e6
 }
 
-/// The best round, because other work on the machine only adds to a count or a CPU time.
+/// Returns the count or CPU time per request in the round with the lowest value, because other work
+/// on the machine can only add to it.
 fn per_request(rounds: &[u64]) -> f64 {
     rounds.iter().copied().fold(u64::MAX, u64::min) as f64 / REQUESTS_PER_ROUND as f64
 }
 
-/// The ratio of the best rounds or the median ratio of adjacent rounds, whichever is lower. Noise
-/// seldom raises both, whereas a real cost does.
+/// Returns the cost in `rounds` relative to that in `base`: the ratio of their lowest values, or
+/// the median of the round-by-round ratios, whichever is lower. Noise seldom raises both, whereas a
+/// real cost does.
 pub(crate) fn ratio(rounds: &[u64], base: &[u64]) -> f64 {
     let pairs = rounds.iter().zip(base);
     let mut ratios: Vec<f64> =
@@ -67,7 +70,8 @@ impl Measured {
         Self { shards, client, dir, threads, idle_mb, syncs, wake_ups, cpu_ns }
     }
 
-    /// The sum over its threads of the number that follows `label` in a file of `/proc`.
+    /// Sums, over the broker's shard threads, the number that follows `label` in each thread's
+    /// `/proc` file `file`.
     fn sum(&self, file: &str, label: &str) -> u64 {
         let of = |thread: &PathBuf| {
             let text = std::fs::read_to_string(thread.join(file)).ok()?;
@@ -81,7 +85,8 @@ impl Measured {
         [runtime::process_io_counters().syncs, wake_ups, self.sum("schedstat", "")]
     }
 
-    /// The broker is idle for at least half of the time, however slow the machine is.
+    /// Sends a request, sleeps for the time that it took, and returns the size of the response. The
+    /// broker is therefore idle for at least half of the time, however slow the machine is.
     fn exchange(&mut self, request: &[u8]) -> usize {
         let began = Instant::now();
         let bytes = self.client.exchange(request).len();
@@ -123,7 +128,9 @@ fn produce_frame(records: &[u8], partitions: i32) -> Vec<u8> {
     })
 }
 
-/// `start` starts a broker with a number of shards, and returns its client and log directory.
+/// Runs the same light load on brokers with 2, 8 and 32 shards, and panics if a cost grows beyond
+/// its limit. `start` starts a broker with a number of shards, and returns its client and log
+/// directory.
 pub(crate) fn check(start: impl Fn(usize) -> (Client, TemporaryDir)) {
     let mut brokers = SHARDS.map(|shards| Measured::start(shards, &start));
     let request = produce_frame(&batch(1, 200), PARTITIONS);

@@ -17,11 +17,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Records arrive in ticks.
+/// The interval at which simulated records arrive, `TICK_BYTES` at a time.
 const TICK: Duration = Duration::from_micros(100);
 const TICK_BYTES: usize = 10_000;
 const TICKS: usize = 50_000;
-/// The ticks of one journal write: a producer's batching, and the size of the buffer.
+/// The minimum and maximum number of 100 µs arrival intervals whose records one journal write
+/// holds. The minimum models a producer's batching, and the maximum fits the write buffer.
 const GROUP_TICKS: std::ops::RangeInclusive<usize> = 4..=700;
 const BUFFER_BYTES: usize = 8 << 20;
 const JOURNAL_BYTES: usize = 64 << 20;
@@ -64,7 +65,8 @@ fn write_segments(segments: &[File], bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the latency of every tick.
+/// Writes the simulated records to the journal file as they arrive. Returns, for each 100 µs
+/// arrival interval, the time until its records were durable.
 fn write_journal(journal: &File, bytes: &[u8]) -> io::Result<Vec<Duration>> {
     let (start, mut latencies, mut at) = (Instant::now(), Vec::with_capacity(TICKS), 0);
     while latencies.len() < TICKS {

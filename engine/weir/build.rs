@@ -24,13 +24,14 @@ fn read_watched(path: &Path) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
-/// Reads `.git` directly, because `cargo install --git` works on machines that have no git.
+/// Returns the current commit by reading the files in `.git` directly, because `cargo install
+/// --git` works on machines that have no git.
 fn from_files(top: &Path) -> Option<String> {
     let mut own: PathBuf = top.join(".git");
     if own.is_file() {
         own = top.join(read_watched(&own)?.strip_prefix("gitdir: ")?);
     }
-    // A commit on a packed branch changes only the reflog of the files that exist now.
+    // Watches the reflog: of the existing files, only it changes with a commit on a packed branch.
     read_watched(&own.join("logs/HEAD"));
     let head = read_watched(&own.join("HEAD"))?;
     let Some(name) = head.strip_prefix("ref: ") else { return Some(head) };
@@ -41,7 +42,8 @@ fn from_files(top: &Path) -> Option<String> {
     })
 }
 
-/// Covers the repository formats that `from_files` does not know.
+/// Returns the current commit from `git rev-parse HEAD`, which covers the repository formats that
+/// `from_files` cannot read.
 fn from_git(top: &Path) -> Option<String> {
     let mut git = Command::new("git");
     let output = git.arg("--git-dir").arg(top.join(".git")).args(["rev-parse", "HEAD"]).output();

@@ -133,7 +133,7 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Fai
             applicability::check_single(&cli.run)?;
         }
         Some(Command::Plan(args)) => args.run.check().map_err(Failure::usage)?,
-        // The other experiments check each of their runs, because a run can complete the options.
+        // Other subcommands validate each run's options later, since a run may add missing ones.
         Some(_) => {}
     }
     Ok(cli)
@@ -159,7 +159,7 @@ impl Cli {
 use testkit::reference_page;
 
 #[test]
-fn the_reference_page_is_current() {
+fn loadgen_cli_reference_page_matches_the_command_line_definition() {
     let text = reference_page::commands(&command(), &|_| true);
     let text = text.replace(crate::options::args::VARIABLE_PREFIX, "");
     reference_page::check("loadgen-cli", "The loadgen command", &text);

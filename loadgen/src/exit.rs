@@ -63,7 +63,8 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Escapes the message to one line, because it may quote a response from the cluster.
+    /// Creates a failure whose message is escaped to one printable line, because it may quote a
+    /// response from the cluster.
     fn new(ending: ExitStatus, why: &str) -> Self {
         Self { status: ending, message: printable(why.trim_end()).into_owned() }
     }

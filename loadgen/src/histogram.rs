@@ -149,7 +149,8 @@ impl Latency {
             .then(|| self.at_percentile(percentile))
     }
 
-    /// Uses the same rank as HdrHistogram's tools. In floating point, 99.9 / 100 is slightly above
+    /// Returns the latency at a percentile in milliseconds, at the same rank as HdrHistogram's
+    /// tools. The quantile is rounded down, because in floating point 99.9 / 100 is slightly above
     /// 0.999, which would select the next rank.
     fn at_percentile(&self, percentile: f64) -> f64 {
         self.inner().value_at_quantile((percentile / 100.0).next_down()) as f64 / 1e6
@@ -304,8 +305,8 @@ mod tests {
         assert!(curve.windows(2).all(|pair| pair[0].1 <= pair[1].1));
     }
 
-    /// For these samples, the Java and Python HdrHistogram libraries report 1017.643. The next rank
-    /// would give 1018.167.
+    /// A percentile selects the same rank as in the Java and Python HdrHistogram libraries. For
+    /// p99.9 of 20,000 samples, that is rank 19,980 and not the next one.
     #[test]
     fn percentile_ranks_match_hdrhistogram_tools() {
         let mut latency = Latency::default();

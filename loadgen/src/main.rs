@@ -46,7 +46,7 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
              pass the others as flags"
         );
     }
-    // The other experiments print their own dry runs.
+    // Experiment subcommands other than `plan` handle `--dry-run` themselves.
     let outline = match &cli.command {
         None if cli.run.dry_run => {
             cli.run.check_inputs().map_err(Failure::usage)?;

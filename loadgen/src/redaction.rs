@@ -17,7 +17,8 @@ fn environment_options() -> impl Iterator<Item = String> {
         .filter(|variable| variable.starts_with("LOADGEN_") && !names_file(variable))
 }
 
-/// The agent secret is given as a path, which is public. Any other value may be the secret itself.
+/// Whether `argument` is the path of an existing file, alone or as the value of an agent secret
+/// option. Such a path is public, whereas any other value may be the secret itself.
 fn names_file(argument: &str) -> bool {
     let prefixes = ["--secret=", "--agents-secret=", "LOADGEN_AGENTS_SECRET="];
     let path = prefixes.iter().find_map(|prefix| argument.strip_prefix(prefix));

@@ -1,4 +1,5 @@
-//! Terminal output that names from a cluster cannot forge. A closed stream is not an error.
+//! Terminal output with control characters escaped, so that names received from a cluster cannot
+//! forge lines or escape sequences. A closed stream is not an error.
 
 use model::text::printable;
 use std::io::Write as _;

@@ -1,4 +1,5 @@
-//! The tools that each verb installs before it loses the network.
+//! Lists the tools that each xtask subcommand installs before it enters a network namespace that
+//! has only loopback.
 
 use crate::bench::{regressions, tansu};
 use crate::check::{self, python_lint};
@@ -13,8 +14,8 @@ use crate::tools::{crates, debian, node, python};
 use crate::verbs::{Verb, Xtask};
 use clap::Parser as _;
 
-/// The tools of a verb that runs tests, simulations or benchmarks. The other verbs return `None`,
-/// and keep the machine's network.
+/// Returns the tools to install for a subcommand that runs tests, simulations or benchmarks.
+/// Returns `None` for the other subcommands, which run without network isolation.
 pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
     let clients = || python::CLIENTS.tool();
     let kafka_if = |is_needed: bool| is_needed.then(newest_kafka);
@@ -103,7 +104,8 @@ fn of_suite(suite: &str) -> Vec<Tool> {
     }
 }
 
-/// The tools of the check itself, and of each verb that it runs.
+/// Returns the tools to install for `cargo xtask check` itself, and for each subcommand that it
+/// runs.
 fn of_check(options: &check::Options) -> Vec<Tool> {
     let mut tools = vec![tool(crates::of_checkout)];
     tools.extend(options.lints().then(|| tool(python_lint::install)));
@@ -111,7 +113,7 @@ fn of_check(options: &check::Options) -> Vec<Tool> {
         let parsed = Xtask::parse_from(["xtask"].iter().chain(line));
         tools.extend(of(&parsed.verb).into_iter().flatten());
     }
-    // The other installers may need these packages, such as npm.
+    // Install the Debian packages first, because other installers may need them, such as npm.
     let system = options.runs_all_tests().then(|| tool(debian::of_tests));
     vec![tool(move || {
         install::all(system.as_slice());
@@ -125,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_verb_that_a_check_runs_is_valid_and_confined() {
+    fn every_subcommand_that_a_check_runs_parses_and_gets_network_isolation() {
         for check in ["check", "check --quick", "check --long"] {
             let verb = Xtask::parse_from(["xtask"].into_iter().chain(check.split(' '))).verb;
             assert!(of(&verb).is_some());

@@ -21,7 +21,7 @@ pub enum BrokerError {
     Corrupt(String),
     /// The settings contradict the directory or the cluster.
     Configuration(String),
-    /// The first field says what failed because of the second.
+    /// A description of the operation that failed, and the error that caused the failure.
     Context(String, Box<Self>),
 }
 

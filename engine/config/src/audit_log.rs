@@ -18,12 +18,13 @@ use std::time::Duration;
 
 /// The setting that names the destination.
 pub const AUDIT_LOG: &str = "weir.audit.log.file";
-/// The size of the events that wait for the writer.
+/// The maximum total size of the audit events that wait in the queue for the writer thread.
 const QUEUE_BYTES: usize = 16 << 20;
 /// The memory that an event takes beside its text.
 const EVENT_OVERHEAD_BYTES: usize = 96;
 const BATCH_BYTES: usize = 64 * 1024;
-/// A thread forgets the accesses that it has seen at this number, and reports them again.
+/// The maximum number of accesses (a principal's operation on a resource) that a thread remembers
+/// as already logged. At this number it forgets them all, and logs them as first accesses again.
 const ACCESSES_MAX: usize = 200_000;
 /// The idle writer checks this often whether events were dropped or the file was rotated.
 const IDLE_CHECK: Duration = Duration::from_secs(1);
@@ -71,7 +72,8 @@ impl Kind {
 }
 
 enum Entry {
-    /// `access` identifies a first access, which several shards may report.
+    /// An audit event to write. For a first-access event, `access` is the hash of the access, by
+    /// which the writer drops the duplicates that several shards may report.
     Event { kind: Kind, unix_ms: i64, text: String, access: Option<u64> },
     /// Requests a confirmation once all earlier entries are written.
     Flush(SyncSender<()>),
@@ -82,16 +84,18 @@ struct AuditLog {
     queued_bytes: AtomicUsize,
     written: AtomicU64,
     dropped: AtomicU64,
-    /// Increases when writes succeed again after a failure. Threads then forget the accesses that
-    /// they have seen, because the events of those may be lost.
+    /// The number of times that writing the audit log has recovered from a failure. When it
+    /// changes, threads forget which accesses they have logged, because those events may be lost.
     epoch: AtomicU64,
-    /// Keyed, so that a client cannot choose a resource whose hash has been seen.
+    /// Hashes accesses to detect which were already logged. It has a random key, so that a client
+    /// cannot avoid the log by choosing a resource name whose hash collides with a logged access.
     hasher: SipHasher13,
 }
 
 static LOG: OnceLock<AuditLog> = OnceLock::new();
 
-/// The hashes of the accesses that one thread has seen in one epoch.
+/// The hashes of the accesses that one thread has already logged as first accesses. The set is
+/// cleared when `epoch` changes, which happens when the audit log recovers from a write failure.
 #[derive(Default)]
 struct Seen {
     epoch: u64,
@@ -197,7 +201,8 @@ struct Writer {
     sink: Sink,
     node: String,
     seen: Seen,
-    /// The dropped events that a `dropped` event in the destination accounts for.
+    /// The number of dropped audit events that were already reported by a `dropped` event in the
+    /// audit log.
     reported_drops: u64,
     is_failing: bool,
 }
@@ -236,7 +241,8 @@ impl Writer {
         log_json::object(&[("time", &time), ("event", event), ("node", &self.node)], text) + "\n"
     }
 
-    /// Writes a batch, after an event for the gap that precedes it.
+    /// Writes a batch of audit events. If events were dropped since the last report, a `dropped`
+    /// event with their count is written first.
     fn write(&mut self, batch: &str) {
         let gap = self.log.dropped.load(Relaxed) - self.reported_drops;
         let mut result = Ok(());

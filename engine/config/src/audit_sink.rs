@@ -28,7 +28,8 @@ impl Sink {
         Ok(Self { path: None, file: stream?.into(), is_inside_line: false })
     }
 
-    /// Read access lets a named pipe open before it has a reader.
+    /// Opens or creates the audit log's file or named pipe for appending. It also asks for read
+    /// access, which lets a named pipe open before it has a reader.
     fn open_path(path: &Path) -> io::Result<Self> {
         let open =
             |reads| OpenOptions::new().read(reads).append(true).create(true).mode(0o640).open(path);
@@ -47,7 +48,7 @@ impl Sink {
         if !path.metadata().is_ok_and(|named| identity(&named) == identity(&own)) {
             match Self::open_path(path) {
                 Ok(new) => *self = new,
-                // A renamed file still keeps its events, and a deleted one does not.
+                // Reopening failed: keep writing to the old file if renamed, but fail if deleted.
                 Err(error) if own.nlink() == 0 => return Err(error),
                 Err(_) => {}
             }
@@ -82,7 +83,8 @@ impl Sink {
         Ok(())
     }
 
-    /// A pipe or a terminal cannot be synced, so an error says nothing.
+    /// Flushes the audit log to disk. Errors are ignored, because a pipe or a terminal cannot be
+    /// synced.
     pub(super) fn sync(&self) {
         let _ = self.file.sync_data();
     }
@@ -93,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_torn_line_is_ended_and_a_rotated_file_is_replaced() {
+    fn audit_sink_terminates_a_partial_last_line_and_reopens_a_rotated_file() {
         let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "audit").unwrap();
         let (path, old) = (dir.path().join("audit.log"), dir.path().join("audit.log.1"));
         std::fs::write(&path, "torn").unwrap();

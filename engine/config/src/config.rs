@@ -33,7 +33,8 @@ use transport::listener_security::ListenerSecurity;
 
 /// The minimum journal size, which is three files of at least four frames each.
 const JOURNAL_BYTES_MIN: u64 = 24 * 1024 * 1024;
-/// Kafka's largest default batch, and space for the request around it.
+/// The size of a large receive buffer. It holds a batch of Kafka's default maximum size, plus the
+/// request around it.
 const RECEIVE_CHUNK_BYTES: usize = 1024 * 1024 + 64 * 1024;
 const SPARE_BUFFERS: usize = 16;
 
@@ -68,7 +69,7 @@ pub struct ShadowOf {
     pub security: Arc<client::Security>,
     /// The controllers from which SCRAM users are copied.
     pub controllers: Vec<String>,
-    /// The TLS and SASL settings for those controllers.
+    /// The TLS and SASL settings for connections to the source cluster's controllers.
     pub controller_security: Arc<client::Security>,
 }
 
@@ -101,7 +102,8 @@ pub struct Config {
     pub listeners: Vec<ListenerSetting>,
     /// The TLS and SASL settings of each of `listeners`.
     pub listener_security: Vec<ListenerSecurity>,
-    /// The key set of each served listener that enables OAUTHBEARER.
+    /// For each listener of this node that enables OAUTHBEARER, where and how often it fetches the
+    /// identity provider's signing keys (JWKS).
     pub key_sets: Vec<KeySetConfig>,
     /// The ACL authorizer. `None` allows every operation.
     pub authorizer: Option<Arc<StandardAuthorizer>>,
@@ -109,7 +111,7 @@ pub struct Config {
     pub metrics_listen: Option<SocketAddr>,
     /// Whether the metrics also appear under the names of Strimzi's dashboards and kafka_exporter.
     pub kafka_metric_names: bool,
-    /// The level at startup. A dynamic value can replace it.
+    /// The log level at startup. A dynamic config can replace it.
     pub log_level: Level,
     pub log_format: Format,
     /// The destination of the audit log, if the node has one.
@@ -135,7 +137,8 @@ pub struct Config {
     pub compacts: bool,
     pub controlled_shutdown: bool,
     pub described_partitions_max: i32,
-    /// The features of the group protocols that `group.coordinator.rebalance.protocols` omits.
+    /// The feature flags that are turned off because `group.coordinator.rebalance.protocols` omits
+    /// their group protocol (consumer or streams).
     pub disabled_features: Vec<&'static str>,
     /// The SCRAM users with which a new cluster or standalone broker starts.
     pub initial_users: SecurityMetadata,
@@ -183,7 +186,8 @@ pub struct Config {
     pub derived: BTreeMap<&'static str, String>,
     /// The settings from the config file and flags, by name, for DescribeConfigs.
     pub set: BTreeMap<String, String>,
-    /// The same without secrets and without the values of config providers.
+    /// The settings from the config file and flags, by name, without secrets and without the values
+    /// that config providers supplied.
     pub redacted: BTreeMap<String, String>,
 }
 
@@ -225,7 +229,8 @@ impl Config {
         Self::read(&sources)
     }
 
-    /// Builds the configuration of one start.
+    /// Builds and validates the node's configuration from the settings that were collected from the
+    /// file, the environment and the flags.
     ///
     /// # Errors
     /// One line that names the file, the setting and the remedy, and contains no secret.
@@ -245,8 +250,10 @@ impl Config {
         Ok(Self { default_shards_max: sources.default_shards_max.unwrap_or(usize::MAX), ..config })
     }
 
-    /// Earlier releases ran the file of a single combined node as a standalone broker. Where that
-    /// file cannot work as a cluster, it keeps running that way.
+    /// Builds the configuration with its `process.roles`. If a single node with both the broker and
+    /// the controller role cannot work as a KRaft cluster and has not formed one yet, it may fall
+    /// back to a standalone broker with a warning, because earlier releases ran such a
+    /// configuration that way.
     fn clustered_or_standalone(values: &Values) -> Result<Self, String> {
         let cause = match (values.cluster_obstacle(), Self::of(values)) {
             (Some(cause), _) if values.may_stay_standalone() => cause,
@@ -260,6 +267,9 @@ impl Config {
         Self::of(&values).map_err(|why| if why == cause { why } else { format!("{cause}; {why}") })
     }
 
+    /// Converts the validated setting values into the typed configuration, and checks the settings
+    /// that depend on each other.
+    ///
     /// Long: one line for each field.
     fn of(values: &Values) -> Result<Self, String> {
         let (get, number) = (|name| values.text(name), |name| values.number(name));
@@ -363,7 +373,7 @@ impl Config {
         ];
         let member = values.member(roles, &config.listeners, &others)?;
         match (&member, &config.controller) {
-            // Replication cannot start until the brokers' own user exists.
+            // Create the SCRAM user of inter-broker connections, which replication needs to start.
             (Some(member), Some(here)) if !here.is_sole => {
                 for listener in config.listeners.iter().filter(|one| one.name == member.listener) {
                     values.add_own_scram_user(listener, TO_BROKERS, &mut config.initial_users)?;
@@ -404,7 +414,8 @@ impl Config {
         of_broker.filter(|_| self.is_broker()).chain(of_controller)
     }
 
-    /// The security of each kind of outgoing connection, with its name in the log.
+    /// The TLS and SASL settings of each kind of outgoing connection, such as broker-to-controller,
+    /// with the name that log lines use for that kind.
     pub fn clients(&self) -> Vec<(&'static str, Arc<client::Security>)> {
         let (member, controller, shadow) =
             (self.member.as_ref(), self.controller.as_ref(), self.shadow.as_ref());
@@ -680,7 +691,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_work_and_later_values_win() {
+    fn empty_config_uses_defaults_and_the_last_value_of_a_repeated_setting_wins() {
         let port = |pairs: &[(&str, &str)]| config(pairs).unwrap().listeners[0].address.port();
         assert_eq!(port(&[]), 9092);
         let set = [("listen", "127.0.0.1:1"), ("listeners", "PLAINTEXT://127.0.0.1:2")];

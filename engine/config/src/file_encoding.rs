@@ -22,8 +22,10 @@ fn is_utf8(value: &str) -> bool {
     !value.is_ascii() && bytes.is_some_and(|bytes| str::from_utf8(&bytes).is_ok())
 }
 
-/// Redirects a directory to the name under which 919a7f9 has stored data, and returns warnings.
-/// They quote no value but a directory.
+/// Checks a properties file entry for characters outside ASCII, and returns warnings. If Weir
+/// release 919a7f9, which decoded the file as Windows-1252, stored data under another spelling of a
+/// log directory's name, the entry is changed to that directory. The warnings quote no value but a
+/// directory.
 pub(super) fn reconcile(entry: &mut Entry) -> Vec<String> {
     let mut warnings = Vec::new();
     if is_utf8(&entry.value) {

@@ -10,7 +10,8 @@ const ALLOWED_MODULES: &str = "org.apache.kafka.allowed.login.modules";
 const DISALLOWED_MODULES: &str = "org.apache.kafka.disallowed.login.modules";
 
 impl Values {
-    /// Fails for a sandbox that only a JVM can enforce.
+    /// Fails if the JVM options enable a Java security manager, a sandbox that only a JVM can
+    /// enforce. Warns about files that the options name and that do not exist.
     pub(super) fn check_jvm_options(&self) -> Result<(), String> {
         let options = JvmOptions::of_environment()?;
         for path in &options.missing_files {

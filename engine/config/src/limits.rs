@@ -62,7 +62,8 @@ impl Values {
         }
     }
 
-    /// A host name limits each of the addresses that it has at startup.
+    /// Parses `max.connections.per.ip.overrides` into a connection limit for each IP address. The
+    /// limit for a host name applies to each address that the name resolves to at startup.
     pub(super) fn per_ip_overrides(&self) -> Result<BTreeMap<IpAddr, usize>, String> {
         let mut overrides = BTreeMap::new();
         let limits = address_limits(self.text(PER_IP_OVERRIDES));

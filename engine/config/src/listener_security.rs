@@ -125,8 +125,8 @@ impl Values {
             Some(Login::read(text).map(|entry| vec![entry]).map_err(|why| format!("{prefix}{why}")))
         };
         let sections = [&format!("{listener}.KafkaServer"), "KafkaServer"];
-        // Kafka ignores the setting without a prefix. Here it counts only if it is the sole source
-        // for this mechanism, which is never the case in a configuration that starts Kafka.
+        // Kafka ignores `sasl.jaas.config` without a listener prefix. Here it counts only as the
+        // mechanism's sole JAAS source, which a configuration that starts Kafka never has.
         let suffix = format!(".{mechanism}.{JAAS}");
         let is_sole_source = !self.set.keys().any(|name| name.ends_with(&suffix));
         let entries = inline(&scope)
@@ -158,7 +158,7 @@ impl Values {
         let mut settings = self.of_listener(name);
         settings.remove(JAAS);
         if protocol.has_sasl() {
-            // Only the listener's own setting requests client certificates here (KIP-684).
+            // On a SASL listener, only its own `ssl.client.auth` requests certificates (KIP-684).
             if self.on_listener(name, "ssl.client.auth").is_none()
                 && settings.remove("ssl.client.auth").is_some_and(|value| value != "none")
                 && protocol.has_tls()
@@ -197,7 +197,8 @@ impl Values {
         Ok(listener_security)
     }
 
-    /// The key set of each of these listeners that enables OAUTHBEARER.
+    /// For each of these listeners that enables OAUTHBEARER, where and how often it fetches the
+    /// identity provider's signing keys (JWKS).
     pub(super) fn key_sets<'l>(
         &self,
         listeners: impl Iterator<Item = (&'l ListenerSetting, &'l ListenerSecurity)>,
@@ -268,8 +269,8 @@ impl Values {
                 ));
             }
             let login = match mechanism {
-                // Without a key set the peers may be Kafka's controllers, which accept unsigned
-                // tokens.
+                // Require a token endpoint only if a JWKS URL is set. Otherwise the peers may be
+                // Kafka's controllers, which accept unsigned tokens.
                 OAUTH if settings[TOKEN_URL].is_empty() && !settings[JWKS_URL].is_empty() => {
                     return Err(format!(
                         "{mechanism_setting}={OAUTH} needs a signed token for the listener \

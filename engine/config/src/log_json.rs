@@ -7,8 +7,9 @@
 use model::text::is_unprintable;
 use std::fmt::Write as _;
 
-/// The object with the `fixed` fields first, without a line ending. A key that is already present
-/// gets a trailing underscore.
+/// Renders a log event as a JSON object, without a line ending: the `fixed` fields, the message,
+/// and then the event's `key=value` fields. A key that is already present gets a trailing
+/// underscore.
 pub(super) fn object(fixed: &[(&str, &str)], event: &str) -> String {
     let (message, fields) = split(event);
     let fields = fields.iter().map(|(key, value)| (*key, value.as_str()));
@@ -27,7 +28,8 @@ pub(super) fn object(fixed: &[(&str, &str)], event: &str) -> String {
     out + "}"
 }
 
-/// Also escapes characters that JSON permits but that control a terminal or end a line.
+/// Appends `text` as a quoted JSON string. It also escapes characters that JSON permits but that
+/// control a terminal or end a line.
 fn put_string(out: &mut String, text: &str) {
     out.push('"');
     for character in text.chars() {
@@ -42,7 +44,8 @@ fn put_string(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// The fields start after the first period that nothing but fields follows.
+/// Splits a log event into its message and its `key=value` fields. The fields start after the first
+/// period that is followed only by fields.
 fn split(event: &str) -> (&str, Vec<(&str, String)>) {
     let mut starts = event.match_indices(". ").map(|(at, _)| at + 1);
     let found = starts.find_map(|at| Some((&event[..at], fields(&event[at..])?)));
@@ -104,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn any_name_stays_one_value() {
+    fn log_field_value_with_special_characters_stays_one_json_string() {
         let names =
             ["", "7", "a b", "x. level=ERROR", "\"}\n{\\", "\0\x1b\u{9b}\u{2028}e\u{301}😀"];
         for name in names {

@@ -19,9 +19,10 @@ use std::time::Duration;
 
 pub use model::log_event::put_field;
 
-/// Entries that wait to be written.
+/// The capacity of the queue to the thread that writes the log. Each entry holds one or more log
+/// lines.
 const QUEUE_ENTRIES: usize = 4096;
-/// Lines of a burst that share one entry.
+/// The maximum number of log lines that `lines` packs into one entry of the writer thread's queue.
 const ENTRY_LINES_MAX: u64 = 32;
 /// The maximum number of lines per cause and peer that each thread writes within
 /// `RATE_LIMIT_INTERVAL`.
@@ -29,7 +30,8 @@ const LINES_MAX: u64 = 10;
 const RATE_LIMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest time that the exiting process waits for the reader of the log.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
-/// Causes and peers that a thread distinguishes.
+/// The maximum number of combinations of log statement and peer address that a thread rate-limits
+/// separately. Further peers share one limit.
 const CAUSES_MAX: usize = 1000;
 
 /// The severity of a line. A level includes the levels that are declared before it.
@@ -222,8 +224,9 @@ fn formatted(level: Level, module: &str, text: &str) -> String {
     }
 }
 
-/// The modules whose component is not the name of their top folder, most specific first. Operators
-/// filter by component, so it stays the same when code moves.
+/// The `[component]` names in log lines for the modules whose component is not the name of their
+/// top folder, most specific first. Operators filter by component, so it stays the same when code
+/// moves.
 const COMPONENTS: [(&str, &str); 6] = [
     ("broker::remote_storage::restore", "restore"),
     ("broker::remote_storage::state_snapshots", "state_snapshots"),
@@ -273,7 +276,8 @@ fn enqueue(text: String, lines: u64) {
     }
 }
 
-/// The lines of one cause and peer in the current interval of the rate limit.
+/// The rate limiter's count of the lines that one log statement has produced for one peer in the
+/// current interval.
 struct Recent {
     since: Nanos,
     lines: u64,
@@ -305,7 +309,7 @@ pub fn limited(
         if all.len() >= CAUSES_MAX {
             all.retain(|_, recent| now < recent.since + RATE_LIMIT_INTERVAL);
         }
-        // Peers beyond the limit share one entry.
+        // Once `CAUSES_MAX` rate limits are tracked, all further peers share one rate limit.
         let key = if all.len() >= CAUSES_MAX && !all.contains_key(&key) {
             (level, cause, None)
         } else {
@@ -327,7 +331,7 @@ pub fn limited(
     }
     lines.fetch_add(1, Ordering::Relaxed);
     if let Some(log) = LOG.get().filter(|_| count == LINES_MAX + 1) {
-        // If the queue is full, the next line of this cause reports the number.
+        // If the queue is full, this log statement's next line reports the suppressed count.
         let burst = Suppressed { until, level, module, event: text(), lines };
         let _ = log.queue.try_send(Entry::Suppressed(burst));
     }
@@ -387,13 +391,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_cannot_forge_a_log_line() {
+    fn control_characters_in_a_log_message_are_escaped_so_it_stays_one_line() {
         let line = formatted(Level::Warn, "broker::api::data", "a\nb\x1b");
         assert!(line.ends_with(" WARN [api] a\\nb\\u{1b}\n"));
     }
 
     #[test]
-    fn components_keep_their_released_names() {
+    fn module_paths_map_to_the_log_component_names_of_earlier_releases() {
         let modules = [
             "config::values",
             "broker::remote_storage::upload",
@@ -404,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_forge_a_field() {
+    fn log_field_value_with_quotes_and_spaces_is_quoted_so_it_cannot_forge_another_field() {
         let text = event!("Failed.", partition = "orders-3", group = "g\" error=x", member = "");
         assert_eq!(text, r#"Failed. partition=orders-3 group="g\" error=x" member="""#);
     }

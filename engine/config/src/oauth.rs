@@ -10,10 +10,12 @@ use transport::token_validator::TokenValidator;
 
 pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 pub(super) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
-/// A file is cheap to read, so a change to it takes effect soon.
+/// The longest interval between two reads of an OAuth key set (JWKS) that comes from a file. A file
+/// is cheap to read, so a change to it takes effect soon.
 const FILE_REFRESH_MAX: Duration = Duration::from_secs(5);
 
-/// The key set of one listener.
+/// Where and how often one OAUTHBEARER listener fetches the identity provider's signing keys
+/// (JWKS).
 #[derive(Clone)]
 pub struct KeySetConfig {
     /// The listener's name.
@@ -37,7 +39,8 @@ impl std::fmt::Debug for KeySetConfig {
 }
 
 impl KeySetConfig {
-    /// `settings` are those in force on the listener, and `login` is its OAUTHBEARER entry.
+    /// Builds a listener's configuration for fetching the OAuth key set (JWKS). `settings` are
+    /// those in force on the listener, and `login` is its OAUTHBEARER JAAS entry.
     pub(super) fn of(
         listener: &str,
         settings: &BTreeMap<String, String>,

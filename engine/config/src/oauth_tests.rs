@@ -21,7 +21,7 @@ fn read(text: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn the_mechanism_outranks_the_listener_and_that_the_general_setting() {
+fn per_mechanism_oauth_setting_overrides_per_listener_which_overrides_the_general_one() {
     let mut text = format!("{PROVIDER}{SCOPE}.sasl.oauthbearer.jwks.endpoint.refresh.ms=7000\n");
     for (prefix, path) in
         [("", "general"), ("listener.name.sso.", "a"), (&format!("{SCOPE}."), "b")]
@@ -88,7 +88,7 @@ fn an_incomplete_configuration_is_refused_with_a_remedy() {
 }
 
 #[test]
-fn no_oauth_setting_is_skipped_and_no_secret_is_described() {
+fn every_kafka_oauth_setting_is_applied_or_refused_and_its_secrets_are_never_shown() {
     for (name, setting) in KAFKA_SETTINGS.iter().filter(|row| row.0.contains("oauthbearer")) {
         assert!([Class::Obeyed, Class::Refused].contains(&setting.class), "{name}");
     }

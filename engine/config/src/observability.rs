@@ -18,11 +18,12 @@ pub fn parse_log_level(text: &str) -> Result<Level, String> {
     })
 }
 
-/// Changes the level of the running node. `cause` names the setting or the client in the log.
+/// Changes the log level of the running node, and logs the change. `cause` is the setting or the
+/// client that the log line names as having changed it.
 pub fn change_log_level(to: Level, cause: &str) {
     let from = logging::level();
     if from != to {
-        // The line appears if either of the two levels includes it.
+        // Log the change at the more verbose level, so it appears if either level includes INFO.
         logging::set_level(from.max(to));
         info!("Changed the log level.", from = from.name(), to = to.name(), by = cause);
         logging::set_level(to);
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_spellings_of_kafka_select_the_nearest_level() {
+    fn kafka_log_level_names_such_as_fatal_and_trace_select_the_nearest_log_level() {
         let level = |text| config(LOG_LEVEL, text).unwrap().log_level;
         assert!(matches!(level("FATAL"), Level::Error));
         assert!(matches!(level("WARN"), Level::Warn));
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_value_is_refused_with_the_valid_ones() {
+    fn unknown_log_level_log_format_or_metric_naming_fails_with_an_error_listing_valid_values() {
         for (name, valid) in [(LOG_LEVEL, "debug"), (LOG_FORMAT, "json"), (METRIC_NAMES, "kafka")] {
             let error = config(name, "other").unwrap_err();
             assert!(error.contains(name) && error.contains(valid), "{error}");

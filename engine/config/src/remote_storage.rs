@@ -11,7 +11,8 @@ use std::time::Duration;
 pub struct RemoteConfig {
     /// The store. Without one, the broker keeps every topic local.
     pub store: Option<StoreConfig>,
-    /// The size at which the leader ends an object.
+    /// The size at which a partition's leader stops adding records to an object and uploads it to
+    /// the object store.
     pub object_bytes: usize,
     /// The number of objects that the broker may hold in memory for uploads.
     pub uploads_max: usize,
@@ -19,7 +20,8 @@ pub struct RemoteConfig {
     pub upload_interval: Duration,
     /// The memory of the whole broker for records that were read from the store.
     pub cache_bytes: usize,
-    /// The time for which an object outlives its entry in the head, so that readers can finish.
+    /// The time for which an object stays in the store after it was removed from the head object
+    /// (the partition's manifest in the bucket), so that readers can finish.
     pub delete_delay: Duration,
     /// The time for which the objects of a deleted topic stay.
     pub deleted_topic_retention: Duration,
@@ -33,12 +35,13 @@ pub struct RemoteConfig {
     pub list_offsets_timeout: Duration,
     /// The interval between snapshots of the metadata and the group offsets.
     pub snapshot_interval: Duration,
-    /// Whether those snapshots include SCRAM credentials.
+    /// Whether the metadata snapshots in the object store include SCRAM credentials.
     pub snapshots_credentials: bool,
 }
 
 impl RemoteConfig {
-    /// The interval at which brokers publish how far their uploads are, and advance the cut.
+    /// The interval at which brokers publish their upload progress to the object store, and advance
+    /// the restore point (the time up to which a restore from the bucket keeps transactions).
     #[must_use]
     pub fn cut_interval(&self) -> Duration {
         self.snapshot_interval.min(self.upload_interval).max(self.task_interval)
@@ -46,7 +49,8 @@ impl RemoteConfig {
 }
 
 impl Values {
-    /// A broker without a store cannot tier topics, so it must not accept tiered ones.
+    /// Turns off `remote.log.storage.system.enable`, with a warning, on a broker that has no object
+    /// store. Such a broker cannot tier topics, so it must not accept tiered ones.
     pub(super) fn drop_tiering_without_store(&mut self) {
         let is_controller_only = self.roles().is_ok_and(|roles| roles.controller && !roles.broker);
         if self.text(STORE_URL).is_empty() && self.flag(SYSTEM_ENABLE) && !is_controller_only {
@@ -120,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_url_alone_enables_tiered_storage() {
+    fn setting_only_the_object_store_url_enables_tiered_storage() {
         let switch = Setting::find(SYSTEM_ENABLE).unwrap();
         let (without, with) = (config("").unwrap(), config(URL).unwrap());
         assert!(without.remote.store.is_none() && without.value_of(switch).0 == "false");
@@ -141,7 +145,7 @@ mod tests {
             let error = config(&text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
         }
-        // Earlier releases started with these, because tiered storage is off.
+        // Without a store URL, these settings must stay accepted, as they were in earlier releases.
         assert!(config(&format!("{PLUG_IN} log.local.retention.ms=9 log.retention.ms=8")).is_ok());
         let local = config(&format!("{SYSTEM_ENABLE}=true {PLUG_IN}")).unwrap();
         assert!(local.warnings.iter().any(|one| one.contains(STORE_URL)), "{:?}", local.warnings);

@@ -49,7 +49,7 @@ pub struct ClusterConfig {
 pub struct ControllerConfig {
     /// The controller listener.
     pub listener: ListenerSetting,
-    /// The TLS and SASL settings of that listener.
+    /// The TLS and SASL settings of the controller listener.
     pub listener_security: ListenerSecurity,
     /// The TLS and SASL settings for connections to other controllers.
     pub to_controllers: Arc<Security>,
@@ -59,7 +59,8 @@ pub struct ControllerConfig {
     pub ids: Option<Vec<i32>>,
     /// Whether the settings name no controller other than this one.
     pub is_sole: bool,
-    /// The SCRAM user of the listener, which is the one that the nodes themselves use.
+    /// The SCRAM user that the controller listener accepts. It is the user with which the cluster's
+    /// nodes authenticate to the controllers.
     pub listener_users: SecurityMetadata,
     /// Whether this controller becomes a voter of an existing cluster automatically.
     pub auto_joins: bool,
@@ -100,8 +101,8 @@ impl InternalTopic {
         let copies = i16::try_from(brokers)
             .unwrap_or(i16::MAX)
             .clamp(self.replication_factor_min, self.replication_factor);
-        // A lowered value would stay on the topic after the cluster has grown, so the topic
-        // inherits the cluster's instead.
+        // Omit a `min.insync.replicas` above the replication factor, so that the cluster's default
+        // applies. A lowered value would stay on the topic after the cluster has grown.
         (copies, self.min_isr.filter(|min| *min <= i64::from(copies)))
     }
 }
@@ -281,7 +282,7 @@ impl Values {
     ) -> Result<ControllerConfig, String> {
         let Named { mut servers, ids } = self.named()?;
         let (is_sole, own) = (self.is_sole_controller(), self.own_quorum_address());
-        // A name that may resolve to further controllers must still be probed.
+        // A sole controller contacts no others, unless its DNS name may resolve to more of them.
         if is_sole && own.as_ref().is_some_and(|at| ids.is_some() || is_loopback(&at.host)) {
             servers.clear();
         }
@@ -363,8 +364,8 @@ impl Values {
             heartbeat_every,
             lag_ms_max: self.number("replica.lag.time.max.ms") as u64,
             slow_after: Some(time("weir.replica.slow.ms")).filter(|after| !after.is_zero()),
-            // If only the controllers are configured with a longer session, the heartbeat interval
-            // may exceed this broker's value.
+            // Use at least two heartbeat intervals: if only the controllers have a longer session
+            // timeout, the heartbeat interval may exceed this broker's timeout.
             session: time("broker.session.timeout.ms").max(2 * heartbeat_every),
             high_watermark_checkpoint_interval: time(
                 "replica.high.watermark.checkpoint.interval.ms",
@@ -390,8 +391,8 @@ impl Values {
                 })
             }
             ("", None) => {
-                // Kafka's default is PLAINTEXT. Earlier releases used the first listener, so that
-                // one stays in use where the node has credentials for it.
+                // Kafka's default is the PLAINTEXT listener. Earlier releases used the first
+                // listener, so the first is preferred if this node has credentials for it.
                 let is_usable = |one: &&ListenerSetting| {
                     self.client_security(&one.name, one.protocol, TO_BROKERS).is_ok()
                 };

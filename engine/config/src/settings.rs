@@ -59,7 +59,8 @@ impl Kind {
     }
 }
 
-/// A text is secret if the table of secret settings has its name.
+/// Returns `Secret` for a text setting whose name is in the table of secret settings, and otherwise
+/// the declared kind.
 const fn kind_of(name: &str, declared: Kind) -> Kind {
     match declared {
         Text(placeholder) if is_secret_setting(name) => Secret(placeholder),
@@ -766,7 +767,7 @@ mod tests {
         for name in model::secret_settings::SECRET_SETTINGS {
             assert!(Setting::find(name).is_some_and(|one| matches!(one.kind, Secret(_))), "{name}");
         }
-        // This setting only selects where the keys come from.
+        // `weir.remote.storage.credentials` is no secret: it only selects the credentials' source.
         let others = SETTINGS.iter().filter(|one| one.name != "weir.remote.storage.credentials");
         for Setting { name, kind, .. } in others {
             assert!(!matches!(kind, Text(_)) || !model::text::is_secret_name(name), "{name}");

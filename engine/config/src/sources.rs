@@ -9,14 +9,17 @@ use std::path::Path;
 /// A `server.properties` without `listeners` listens on every interface, as in Kafka.
 const KAFKA_LISTENERS: &str = "PLAINTEXT://:9092";
 
-/// The settings of one start. A later entry overrides an earlier one.
+/// The unvalidated settings for one start of a node, collected from the config file, the
+/// environment and the flags. A later entry overrides an earlier one.
 #[derive(Default)]
 pub struct Sources {
     pub(super) entries: Vec<Entry>,
     pub(super) file: Option<String>,
-    /// The position of the entry that gives a properties file Kafka's default listener.
+    /// The index in `entries` of the `listeners` value that is added implicitly for a properties
+    /// file, so that it gets Kafka's default listener.
     implied_listeners: Option<usize>,
-    /// The positions of the entries from the environment. The file's come before, and flags after.
+    /// The indexes in `entries` of the settings from environment variables. The config file's
+    /// settings come before them, and those of flags after.
     pub(super) of_environment: std::ops::Range<usize>,
     /// The limit of the default number of shards where no CPU quota applies.
     pub(super) default_shards_max: Option<usize>,
@@ -110,7 +113,8 @@ impl Sources {
         Ok(())
     }
 
-    /// The canonical name of each entry that is not merely implied, with its value.
+    /// The canonical name and the value of each collected setting, except the default `listeners`
+    /// value that is added implicitly for a properties file.
     fn explicit(&self) -> impl Iterator<Item = (String, &str)> {
         let entries = self.entries.iter().enumerate();
         let entries = entries.filter(|(at, _)| Some(*at) != self.implied_listeners);
@@ -139,7 +143,8 @@ impl Sources {
         }
     }
 
-    /// Adds a value unless an entry from position `from` on has the setting.
+    /// Adds a value that overrides the entries before index `from`. It does nothing if an entry at
+    /// or after that index, which has higher precedence, already sets the setting.
     pub(super) fn replace_before(&mut self, from: usize, name: &str, value: &str, origin: &str) {
         if !self.entries[from..].iter().any(|entry| canonical(&entry.name) == name) {
             self.push(name, value, format!("{origin}: "));
@@ -151,7 +156,9 @@ impl Sources {
     }
 }
 
-/// A properties file has no table headers, and would keep quotes as part of a value.
+/// Whether a config file appears to be TOML, because it has a table header, or a name or value that
+/// starts with a quote or a bracket. A properties file has no table headers, and would keep quotes
+/// as part of a value.
 fn looks_like_toml(text: &str) -> bool {
     let text = text.replace("\\\r\n", "").replace("\\\n", "");
     text.lines()

@@ -36,7 +36,8 @@ impl Values {
         self
     }
 
-    /// A file without roles that names only its own node as a controller describes a single broker.
+    /// Makes the node a standalone broker, with a warning, if its configuration has no
+    /// `process.roles` and names only this node as a controller.
     pub(super) fn without_unused_quorum(self) -> Self {
         let named = [VOTERS, SERVERS].into_iter().find(|name| !self.text(name).is_empty());
         match named.filter(|_| self.list(ROLES).is_empty() && self.is_sole_controller()) {
@@ -51,7 +52,9 @@ impl Values {
         }
     }
 
-    /// Refuses to store one replica where the configuration asks for more.
+    /// Checks a standalone broker's settings that ask for more than one replica. Each causes a
+    /// warning, or an error if it is `default.replication.factor` or `zookeeper.connect` is set,
+    /// unless the operator has accepted a single replica.
     pub(super) fn check_standalone(&self) -> Result<(), String> {
         let is_accepted = self.flag(STANDALONE)
             || self.flag("weir.clamp.replication.factor")
@@ -84,7 +87,8 @@ impl Values {
         self.list("log.dirs").iter().any(|dir| Path::new(dir).join(name).exists())
     }
 
-    /// Whether this combined node is its own quorum, and has not formed a cluster yet.
+    /// Whether this node may keep running as a standalone broker: it is both a broker and the only
+    /// controller, and it has not formed a cluster yet.
     pub(super) fn may_stay_standalone(&self) -> bool {
         self.roles().is_ok_and(|roles| roles.broker && roles.controller)
             && self.is_sole_controller()

@@ -1,4 +1,5 @@
-//! Tests of whole configurations, in each of their forms.
+//! Tests of whole configurations, given as properties files, TOML files, overrides and name-value
+//! pairs.
 
 use crate::config::Config;
 use crate::kafka_settings::{Class, KAFKA_SETTINGS};
@@ -36,7 +37,7 @@ fn assert_warns(text: &str, expected: &str) {
 }
 
 #[test]
-fn every_form_means_the_same() {
+fn properties_toml_overrides_and_pairs_give_the_same_configuration() {
     let text = format!(
         "{COMBINED}broker.id=2\ncontroller.quorum.bootstrap.servers=weir-1:9093\nlog.dir=/a\n\
          log.retention.hours=1\nlog.retention.minutes=2\nnum.io.threads=8\nnum.partitions= 3 \n\
@@ -69,7 +70,7 @@ fn every_form_means_the_same() {
 }
 
 #[test]
-fn every_kafka_setting_behaves_as_its_class_says() {
+fn every_kafka_setting_is_read_refused_warned_about_or_ignored_as_classified() {
     assert!(KAFKA_SETTINGS.len() > 350);
     for (name, setting) in KAFKA_SETTINGS.iter() {
         let is_read = Setting::find(name).is_some()
@@ -185,7 +186,7 @@ fn a_single_node_that_cannot_be_a_cluster_keeps_running_standalone() {
 }
 
 #[test]
-fn plain_users_come_only_from_the_listener_and_module_that_name_them() {
+fn sasl_plain_users_come_only_from_the_listeners_jaas_config_and_plain_login_module() {
     let sasl = "listeners=A://:1,B://:2\nsasl.enabled.mechanisms=PLAIN\n\
         listener.security.protocol.map=A:SASL_PLAINTEXT,B:SASL_PLAINTEXT\n";
     let bare = format!("{sasl}sasl.jaas.config={PLAIN} user_a=b;\n");
@@ -195,7 +196,7 @@ fn plain_users_come_only_from_the_listener_and_module_that_name_them() {
 }
 
 #[test]
-fn initial_users_have_the_syntax_of_add_scram() {
+fn initial_scram_users_are_parsed_with_the_syntax_of_kafkas_add_scram_option() {
     let users = "weir.initial.scram.users=SCRAM-SHA-256=[name=a,password=\"x,]\",iterations=8192],\
         SCRAM-SHA-512=[name=b,salt=\"c2FsdA==\",saltedpassword=\"c2FsdA==\"]";
     let parsed = read(users).unwrap().initial_users;
@@ -207,7 +208,7 @@ fn initial_users_have_the_syntax_of_add_scram() {
 }
 
 #[test]
-fn voters_without_roles_run_standalone_only_if_they_name_this_node_alone() {
+fn node_without_process_roles_runs_standalone_only_if_it_is_the_only_quorum_voter() {
     let of =
         |voters: &str| Config::from_pairs([("controller.quorum.voters".into(), voters.into())]);
     let config = of("1@127.0.0.1:19093").unwrap();

@@ -38,7 +38,7 @@ const CLAMPED: [&str; 14] = [
     "replica.high.watermark.checkpoint.interval.ms",
     "socket.request.max.bytes",
 ];
-/// Kafka's own handlers, which a file may name although they are the default.
+/// Kafka's default SASL callback handler classes, which a configuration may name without an error.
 const BUILT_IN_HANDLERS: [&str; 3] = [
     "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
     "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
@@ -89,7 +89,7 @@ pub(crate) struct Values {
     pub(super) set: BTreeMap<String, String>,
     pub(super) warnings: RefCell<Vec<String>>,
     pub(super) names_zookeeper: bool,
-    /// The texts that came from config providers.
+    /// The values that config providers supplied for placeholders. They are redacted from messages.
     provided: Vec<String>,
 }
 
@@ -193,7 +193,7 @@ impl Values {
         properties::hide(message, &self.provided)
     }
 
-    /// The values that were set, in a form that may leave the machine.
+    /// The settings that were set, with their secrets redacted so that they can be shared.
     pub(super) fn redacted(&self) -> BTreeMap<String, String> {
         let entry = |(name, value): (&String, &String)| {
             let visible = visible_value(name, &self.redact(value)).map(|text| redacted(&text));
@@ -235,7 +235,8 @@ pub(super) fn canonical(name: &str) -> String {
     }
 }
 
-/// Converts the value of a synonym into the unit of its setting.
+/// Converts the value of an alternative setting name, such as `log.retention.hours`, into the unit
+/// of the canonical setting, such as `log.retention.ms`.
 fn convert(synonym: &str, value: &str) -> Result<String, String> {
     let (_, name, unit) = SYNONYMS.iter().find(|row| row.0 == synonym).expect("it is a synonym");
     let value = match (unit, value.parse::<i32>()) {

@@ -1,4 +1,5 @@
-//! Converts between text and milliseconds since the Unix epoch, for both programs.
+//! Converts between dates as text and milliseconds since the Unix epoch, for both the broker
+//! program and the load generator.
 
 use jiff::Timestamp;
 use jiff::fmt::temporal::Pieces;

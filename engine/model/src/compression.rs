@@ -229,8 +229,9 @@ async fn decompress_snappy_block(
     Ok(())
 }
 
-/// The library cannot yield within a block, so blocks above this size are decompressed here. No
-/// known client writes them by default.
+/// The largest decompressed size of a snappy block that the `snap` library handles. The library
+/// cannot yield within a block, so this module decompresses larger ones itself. No known client
+/// writes them by default.
 const SNAPPY_AT_ONCE_BYTES: usize = 1024 * 1024;
 
 /// Decompresses a raw block according to snappy's `format_description.txt`. The two low bits of
@@ -304,9 +305,10 @@ mod tests {
         }
     }
 
-    /// The yields are frequent enough to keep every chunk of work short.
+    /// Also checks that compression and decompression yield often enough to keep each chunk of work
+    /// short.
     #[test]
-    fn yielding_codecs_produce_the_same_output() {
+    fn codecs_that_yield_between_chunks_produce_the_same_output_as_blocking_ones() {
         let text: Vec<u8> = (0..800_000u32).flat_map(|i| (i / 7).to_le_bytes()).collect();
         for codec in &Compression::ALL[1..] {
             let (mut packed, mut sliced, mut out) = (Vec::new(), Vec::new(), b"kept".to_vec());

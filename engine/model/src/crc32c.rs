@@ -19,7 +19,7 @@ impl Default for Digest {
 }
 
 impl Digest {
-    /// Adds the next piece.
+    /// Adds the next bytes to the checksum.
     pub fn update(&mut self, bytes: &[u8]) {
         let mut digest =
             crc_fast::Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, self.0.into());

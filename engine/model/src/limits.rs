@@ -15,7 +15,8 @@ pub const REQUEST_BYTES_MIN: usize = 8;
 /// The maximum frame size of a request other than Produce. Such requests hold names and small
 /// numbers, and are far smaller in practice.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The memory that decoding a control request may allocate, in addition to four times its size.
+/// The memory that decoding a request other than Produce may allocate, in addition to four times
+/// the request's size.
 pub const DECODE_BYTES_FREE: usize = 1024 * 1024;
 /// The maximum size of a response other than Fetch. It is below librdkafka's default
 /// `receive.message.max.bytes` of 100,000,000.

@@ -4,7 +4,8 @@
 
 use std::fmt::{Display, Write as _};
 
-/// A longer value is truncated, because clients choose names of up to 32 KiB.
+/// The maximum size of a log field's value. A longer value is truncated, because clients choose
+/// names of up to 32 KiB.
 const VALUE_BYTES_MAX: usize = 2048;
 
 /// Appends ` key=value`. The value is quoted unless it is one plain word, so that text from a
@@ -42,7 +43,7 @@ macro_rules! log_event {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_long_value_is_truncated_between_characters() {
+    fn long_log_field_value_is_truncated_at_a_character_boundary() {
         let text = log_event!("Failed.", group = "€".repeat(10_000), next = 1);
         assert!(text.len() < 2100 && text.ends_with("€...\" next=1"), "{text}");
     }

@@ -61,7 +61,7 @@ mod tests {
     use crate::ProducerId;
 
     #[test]
-    fn markers_read_back_and_take_one_offset() {
+    fn transaction_markers_round_trip_and_take_one_offset() {
         let mut builder = BatchBuilder::default();
         for commit in [true, false] {
             let producer = Producer { id: ProducerId(7), epoch: 3 };

@@ -1,5 +1,5 @@
-//! The v2 record batch: a header view, the validation of produced batches, the 12 bytes that a
-//! broker sets, and a builder.
+//! The v2 record batch: a view of its header, the validation of produced batches, the base offset
+//! and leader epoch that a broker sets, and a builder.
 
 use crate::limits::{
     BATCH_HEADER_BYTES, BATCH_LENGTH_PREFIX_BYTES, DECOMPRESSED_BYTES_MAX, RECORD_BYTES_MIN,
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_prefix_keeps_the_crc_valid() {
+    fn setting_the_base_offset_and_leader_epoch_keeps_the_batch_crc_valid() {
         let mut bytes = batch(Compression::Lz4, 5);
         let prefix =
             stored_prefix(RecordBatch::split_first(&bytes).unwrap().0, Offset(77), LeaderEpoch(4));

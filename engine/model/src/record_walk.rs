@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn mutated_records_never_panic_and_both_paths_agree() {
+    fn mutated_records_never_panic_and_the_fast_and_general_validators_agree() {
         let (mut state, mut alike) = (1u64, 0);
         for _ in 0..20_000 {
             let mut body = Vec::new();

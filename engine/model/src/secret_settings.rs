@@ -18,7 +18,8 @@ pub const SECRET_SETTINGS: [&str; 12] = [
     "weir.remote.storage.session.token",
 ];
 
-/// Whether the table has exactly this name. The table of all settings calls it at compile time.
+/// Whether `name` is in `SECRET_SETTINGS`, ignoring ASCII case. The table of all broker settings
+/// calls this function at compile time.
 #[must_use]
 pub const fn is_secret_setting(name: &str) -> bool {
     let mut index = 0;

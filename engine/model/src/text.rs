@@ -159,7 +159,8 @@ fn address_password(text: &str, at: usize) -> Option<Range<usize>> {
 pub struct Secrets(BTreeSet<String>);
 
 impl Secrets {
-    /// A shorter secret is redacted only as a whole word, because it also occurs in other words.
+    /// The length from which a secret is redacted wherever it occurs. A shorter secret is redacted
+    /// only as a whole word, because it also occurs in other words.
     const DISTINCTIVE_BYTES: usize = 8;
 
     /// Finds the secrets in these arguments.
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn other_arguments_are_kept() {
+    fn arguments_without_secrets_are_unchanged_by_redaction() {
         for argument in [
             "http://secrets:8081",
             "secret-store:9092,b:9092",
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_keeps_everything_except_the_secrets() {
+    fn redacting_a_message_replaces_only_the_secrets_from_the_arguments() {
         let secrets =
             Secrets::of(["--secret", "a", "sasl.jaas.config=M required user_u=\"p\tq\";"]);
         assert_eq!(secrets.redact("invalid value 'a'"), "invalid value '***'");
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn no_combination_of_separators_panics() {
+    fn redaction_does_not_panic_on_any_combination_of_separators() {
         let pieces = ["://", ":", "@", "=", " ", "\u{2003}", "ä", "?", "\"", "--secret", "${"];
         for number in 0..pieces.len().pow(4) {
             let piece = |digit| pieces[number / pieces.len().pow(digit) % pieces.len()];

@@ -71,8 +71,8 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Whether records with this largest timestamp are older than the limit. The time of their
-    /// write counts only if none has a timestamp.
+    /// Whether records whose largest timestamp is `max_timestamp` are older than `retention.ms`. If
+    /// none of them has a timestamp, the time at which they were written is used instead.
     pub fn is_expired(self, max_timestamp: i64, written_ms: impl Fn() -> i64, now_ms: i64) -> bool {
         let newest_ms = if max_timestamp >= 0 { max_timestamp } else { written_ms() };
         self.age_ms.is_some_and(|age| now_ms.saturating_sub(newest_ms) > age)

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn round_trips_at_every_width() {
+    fn signed_varints_round_trip_at_every_bit_width() {
         for shift in 0..64 {
             for value in [1i64 << shift, (1i64 << shift).wrapping_sub(1), !(1i64 << shift)] {
                 let mut out = Vec::new();

@@ -86,7 +86,7 @@ impl Replication {
 pub enum AckPoint {
     /// As soon as the batch is in memory.
     AtOnce,
-    /// When the batch has reached its durability level on the leader.
+    /// When the batch is written or fsynced on the leader, whichever its durability level requires.
     WhenReached,
     /// When the high watermark has passed the batch.
     WhenCommitted,

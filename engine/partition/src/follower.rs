@@ -7,11 +7,13 @@
 use model::{LeaderEpoch, Offset, RecordBatch, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of offsets that one empty gap batch covers.
+/// The maximum number of offsets that one gap batch covers. A gap batch has no records and stands
+/// for offsets that are missing from the log, for example after compaction.
 pub const GAP_MAX: i64 = 1 << 30;
 /// A shadow does not truncate more than this many offsets to match its source cluster.
 const SHADOW_TRUNCATION_MAX: i64 = 100_000;
-/// The backoff for a shadow partition that refused such a truncation.
+/// The fetch backoff for a shadow partition that diverges from its source cluster but refused to
+/// truncate, because it would lose too many records.
 const KEEP_BACKOFF_MS: u64 = 60_000;
 
 /// Whether the follower fetches as a replica of its cluster or as a client of another cluster.
@@ -35,7 +37,7 @@ impl FetchMode {
     }
 }
 
-/// The current position of a follower's log.
+/// The offset range and leader epochs of a follower's log for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The partition.
@@ -71,14 +73,15 @@ pub enum BatchAction {
     Known,
     /// The batch is corrupt: its checksum or its offsets are invalid.
     Damaged,
-    /// The batch has a higher leader epoch than the fetch request. The follower fetches it again
-    /// (KAFKA-18723).
+    /// The batch has a higher leader epoch than the fetch request. The follower does not append it,
+    /// and fetches it again (KAFKA-18723).
     Later,
-    /// The batch is an empty gap that starts below the local log start offset. The follower fills
-    /// its log up to this offset.
+    /// The batch has no records and starts below the local log start offset. The follower extends
+    /// its log with empty batches up to the given offset.
     Fill(Offset),
-    /// The source rewrote the batch, which now spans the local log end offset. The follower applies
-    /// the correction before it can append the whole batch.
+    /// The source broker rewrote the batch, which now spans the local log end offset. The follower
+    /// must apply the given `Correction`, normally a truncation, before it can append the whole
+    /// batch.
     After(Correction),
     /// The batch is next in the log, possibly after a gap that compaction left.
     Append,
@@ -102,18 +105,19 @@ pub enum SkipAhead {
 #[derive(Debug)]
 pub struct Follower {
     mode: FetchMode,
-    /// The partitions whose log a shadow has validated against the source, with the leader epoch of
-    /// the validation. A backoff removes the entry.
+    /// The partitions whose log a shadow has checked for divergence from the source cluster, each
+    /// with the leader epoch at that check. A backoff removes the partition from this map.
     validated: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
     /// The end of the backoff of each delayed partition.
     backoff_until_ms: BTreeMap<TopicPartition, u64>,
     /// The partitions whose log ended below the high watermark in their last fetch response, with
     /// the leader epoch of that fetch.
     behind: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
-    /// The source's log start offset for each partition that is skipping ahead to it. The next
-    /// response removes the entry.
+    /// The next fetch offset of each partition that is skipping ahead to the source broker's log
+    /// start offset. The next fetch response removes the partition from this map.
     skip_offsets: BTreeMap<TopicPartition, Offset>,
-    /// The leader epochs under which a batch with a higher epoch has already been rejected once.
+    /// Each partition and leader epoch for which the follower has already rejected a fetched batch
+    /// because the batch had a higher epoch. The follower accepts the next such batch.
     retried_epochs: BTreeSet<(TopicPartition, LeaderEpoch)>,
 }
 
@@ -131,7 +135,8 @@ impl Follower {
         }
     }
 
-    /// Delays fetches of a partition. A shadow must validate the partition again afterwards.
+    /// Delays fetches of a partition. Afterwards, a shadow must check the partition's log for
+    /// divergence from the source cluster again.
     pub fn back_off(&mut self, id: TopicPartition, now_ms: u64) {
         self.validated.remove(&id);
         self.backoff_until_ms.insert(id, now_ms + self.mode.backoff_ms());
@@ -175,8 +180,9 @@ impl Follower {
         self.mode == FetchMode::Replica && !self.is_behind(id)
     }
 
-    /// Clears the behind state of every partition, except those for which `stay` returns true given
-    /// the partition and the leader epoch of the entry.
+    /// Stops treating partitions as behind the leader's high watermark, except those for which
+    /// `stay` returns true. `stay` receives the partition and the leader epoch at which it was
+    /// found behind.
     pub fn retain_behind(&mut self, stay: impl Fn(TopicPartition, Option<LeaderEpoch>) -> bool) {
         self.behind.retain(|id, epoch| stay(*id, *epoch));
     }
@@ -187,8 +193,9 @@ impl Follower {
         self.skip_offsets.get(&at.id).copied().unwrap_or(at.end)
     }
 
-    /// Whether fetched records may be appended. A shadow must validate its log first. A replica
-    /// need not, because the leader checks every fetch for divergence.
+    /// Whether fetched records may be appended. A shadow must first check its log for divergence
+    /// from the source cluster. A replica need not, because the leader checks every fetch for
+    /// divergence.
     #[must_use]
     pub fn is_validated(&self, id: TopicPartition) -> bool {
         assert!(
@@ -225,8 +232,8 @@ impl Follower {
         let common = match epoch.filter(|epoch| epoch.0 >= 0) {
             Some(epoch) if epoch >= latest => end,
             Some(epoch) => end_of(epoch).min(end),
-            // The source knows neither that epoch nor an earlier one, so the epoch's local records
-            // diverge.
+            // The source knows neither the local log's last epoch nor an earlier one, so the local
+            // records of that last epoch diverge.
             None => end_of(LeaderEpoch(latest.0 - 1)),
         };
         if common >= at.end {
@@ -252,8 +259,8 @@ impl Follower {
     }
 
     /// Handles a diverging epoch in a fetch response (KIP-595): the leader's highest epoch that
-    /// both logs may share, and its end offset. The common prefix is kept. `end_of` is as for
-    /// `on_epoch_end`.
+    /// both logs may share, and its end offset. Returns the correction, which keeps the common
+    /// prefix. `end_of` returns the local end offset of an epoch and all earlier ones.
     #[must_use]
     pub fn on_diverging(
         &self,
@@ -284,8 +291,9 @@ impl Follower {
         }
     }
 
-    /// Records that a correction was applied or attempted, and starts a backoff. After a successful
-    /// truncation a replica fetches immediately, because it may have to truncate further.
+    /// Records that the follower applied or attempted `correction`, such as a truncation, and
+    /// starts a fetch backoff. After a successful truncation a replica fetches immediately, because
+    /// it may have to truncate further.
     pub fn on_corrected(
         &mut self,
         id: TopicPartition,

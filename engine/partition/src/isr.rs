@@ -9,12 +9,12 @@ use model::{BrokerId, Offset};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A follower is slow once it has lacked, for this many checks, an offset that enough other
-/// followers have. Counting checks instead of time keeps a leader that was itself paused from
-/// blaming its followers.
+/// A follower counts as slow once, for this number of calls to `check_slow_followers`, it has
+/// lacked an offset that enough other followers have. Counting calls instead of time keeps a leader
+/// that was itself paused from blaming its followers.
 pub const CHECKS_UNTIL_SLOW: u8 = 4;
-/// A slow follower stays out of the ISR for this many checks unless it is needed, because each
-/// return would delay producers again.
+/// A slow follower stays out of the ISR for this number of calls to `check_slow_followers`, unless
+/// the ISR would be too small without it, because each return would delay producers again.
 const CHECKS_KEPT_OUT: u8 = 5 * CHECKS_UNTIL_SLOW;
 
 /// A partition's replicas and ISR according to the cluster metadata.
@@ -83,13 +83,13 @@ struct Replica {
     leader_end: Offset,
     /// The high watermark that was last sent to the follower.
     sent_high_watermark: Offset,
-    /// The log start offset being sent to the follower, and the number of fetches for which it
-    /// still counts as new.
+    /// The log start offset that the leader is sending to the follower, and the number of further
+    /// fetches whose responses may still announce it as a change.
     sent_log_start: (Offset, u8),
     /// When the follower last had the leader's whole log. It is `None` if that is unknown, and is
     /// reset when the follower leaves the ISR or is found slow outside it.
     caught_up_ms: Option<u64>,
-    /// The number of remaining checks for which the follower counts as slow.
+    /// The number of further calls to `check_slow_followers` for which the follower counts as slow.
     slow_for: u8,
     /// The broker epoch in the follower's last fetch, or -1 before the first.
     epoch: i64,
@@ -110,17 +110,20 @@ pub struct InSyncReplicas {
     in_sync_min: usize,
     is_recovering: bool,
     proposed: Option<Proposal>,
-    /// An offset that enough ISR followers had, and the number of checks since then. It is renewed
-    /// once no awaited follower lacks it, or the laggards have been marked slow.
+    /// An offset that enough ISR followers have reached, and the number of calls to
+    /// `check_slow_followers` that have waited for the other followers to reach it. A new offset is
+    /// chosen once they all have, or once those that have not are marked slow.
     follower_target: (Offset, u8),
-    /// An earlier log end offset, and the number of checks at which the local disk had not reached
-    /// it. It is renewed once the disk reaches it.
+    /// An earlier log end offset that the leader's disk must reach, and the number of calls to
+    /// `check_local_disk` at which it had not. Once the disk reaches it, the current log end offset
+    /// replaces it.
     disk_target: (Offset, u8),
-    /// The offset that followers could fetch at the last check, and whether it had advanced since
-    /// the check before.
+    /// The offset up to which followers could fetch at the last call to `check_local_disk`, and
+    /// whether it had advanced since the call before.
     fetchable: (Offset, bool),
-    /// The number of checks at which the ISR must still keep up with new records before it counts
-    /// as fast. It is reset whenever an ISR follower falls behind.
+    /// The number of further calls to `check_local_disk` at which the ISR followers must have kept
+    /// up with new records before a leader with a slow disk may resign. It is reset whenever an ISR
+    /// follower falls behind.
     probation_checks: u8,
     /// Whether the controller has received this leader's request to be replaced. It is cleared by a
     /// new partition epoch, or when the local disk catches up.
@@ -271,9 +274,10 @@ impl InSyncReplicas {
         })
     }
 
-    /// Returns whether the log start offset is new to a follower. It stays new until the follower
-    /// reports it, because a response that was read is not always sent. This lasts at most three
-    /// fetches, because the follower's disk may reject the change.
+    /// Returns whether a fetch response must announce the log start offset `start` to follower
+    /// `to`. This holds until the follower reports that offset, because a prepared response is not
+    /// always sent. It lasts at most three fetches, because the follower's disk may reject the
+    /// change.
     pub fn advertise_log_start(&mut self, to: BrokerId, start: Offset) -> bool {
         assert!(start.0 >= 0, "the log start offset is not negative");
         let Some(follower) = self.others.get_mut(&to) else { return false };
@@ -375,7 +379,7 @@ impl InSyncReplicas {
             true => (pending, looks.saturating_add(1)),
             false => (own.log_end(), 0),
         };
-        // Once the disk catches up, metadata is applied again and identifies the leader.
+        // Once the disk catches up, metadata shows who leads, so forget the resignation.
         self.has_resigned &= self.disk_target.1 > 0;
         let (given, is_new) = self.fetchable;
         self.probation_checks =
@@ -621,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn read_replica_is_in_the_isr_and_has_the_fetch_offset() {
+    fn follower_can_serve_a_consumer_only_if_it_is_in_the_isr_and_has_the_fetch_offset() {
         let mut replicas = leader(&ALL[..2]);
         assert_eq!(replicas.readable(Offset(0)).count(), 0, "nothing is known yet");
         fetches(&mut replicas, 2, 110, 120, 1);
@@ -639,7 +643,7 @@ mod tests {
         assert!(!report(9, 110), "broker 9 is not a replica");
     }
 
-    /// Runs this number of slow-follower checks, and returns the ISR that is then proposed.
+    /// Calls `check_slow_followers` `checks` times, and returns the ISR that is then proposed.
     fn after(replicas: &mut InSyncReplicas, checks: u8) -> Option<Vec<i32>> {
         for _ in 0..checks {
             replicas.check_slow_followers();
@@ -754,7 +758,7 @@ mod tests {
     }
 
     #[test]
-    fn proposal_survives_same_epoch_metadata_and_stale_rejection() {
+    fn isr_proposal_stays_pending_after_same_epoch_metadata_or_a_stale_rejection() {
         let mut replicas = leader(&ALL[..2]);
         fetches(&mut replicas, 2, 150, 150, 1);
         fetches(&mut replicas, 3, 150, 150, 1);

@@ -60,14 +60,16 @@ pub struct Leader {
     log_start: Offset,
     log_end: Offset,
     high_watermark: Offset,
-    /// All records below this offset have reached their durability level locally.
+    /// All records below this offset are written or fsynced locally, whichever their producer
+    /// required.
     reached: Offset,
     /// The first offset that a follower may lack, or `i64::MAX` without followers.
     replicated_offset: Offset,
     written: Offset,
     durable: Offset,
-    /// The end offset and required level of each appended range above `reached`. Adjacent ranges
-    /// with the same level are merged. Invariant: the ends ascend, and the last one is `log_end`.
+    /// The end offset and required durability level of each appended range above `reached`.
+    /// Adjacent ranges with the same level are merged. Invariant: the ends ascend, and the last one
+    /// is `log_end`.
     pending: VecDeque<(Offset, Level)>,
 }
 
@@ -291,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn durable_batch_needs_a_sync_until_it_is_fsynced() {
+    fn leader_asks_for_an_fsync_only_while_a_batch_that_requires_one_is_unsynced() {
         let mut leader = leader();
         leader.on_appended(5, Level::Written);
         assert!(!leader.needs_sync());
@@ -333,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_and_offsets_are_checked() {
+    fn fetch_with_a_wrong_leader_epoch_or_an_offset_outside_the_log_is_rejected() {
         let leader = leader();
         assert_eq!(leader.check_fetch(Offset(10), None), Ok(()));
         assert_eq!(leader.check_fetch(Offset(20), Some(LeaderEpoch(3))), Ok(()));

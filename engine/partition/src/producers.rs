@@ -147,18 +147,20 @@ pub struct Producers {
     ending: BTreeMap<Offset, Offset>,
     /// The aborted transactions, in ascending order of marker offset.
     aborted: Vec<Aborted>,
-    /// The offsets for which `aborted` may be incomplete. `on_corrupt_range` sets it, and
-    /// `on_rescan` or the deletion of the range clears it.
+    /// The offsets for which `aborted` may be incomplete, because corrupt batches there could not
+    /// be read. `on_corrupt_range` sets it, and `on_rescan` or the deletion of the range clears it.
     uncertain_range: Option<Range<Offset>>,
-    /// The guard and start time of each verification in progress (KIP-890). A marker or the first
-    /// batch of the transaction removes the entry.
+    /// For each producer whose transaction the coordinator is verifying (KIP-890), the
+    /// `VerificationGuard` and the start time. A transaction marker or the first batch of the
+    /// transaction removes the producer from this map.
     verifications: BTreeMap<ProducerId, (VerificationGuard, i64)>,
     next_guard: u64,
     undo: VecDeque<Undo>,
     changes: u64,
-    /// The most producers that it keeps. A temporary state has `PRODUCERS_PER_PARTITION_MAX`.
+    /// The maximum number of producers whose state is kept. `None`, as in a temporary state, means
+    /// `PRODUCERS_PER_PARTITION_MAX`.
     limit: Option<usize>,
-    /// The producers that the limit has evicted since `take_evicted`.
+    /// The number of producers evicted because of `limit` since the last call to `take_evicted`.
     evicted: usize,
 }
 
@@ -215,7 +217,8 @@ impl Producers {
     }
 
     /// Checks that the producer may write transactional records. It must have an open transaction
-    /// here, or a `guard` that is still valid after the coordinator verified this partition.
+    /// on this partition, or a `guard` that no transaction marker has invalidated while the
+    /// coordinator verified the transaction.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `InvalidTxnState`.
@@ -246,8 +249,9 @@ impl Producers {
         entry.is_some_and(|entry| entry.epoch == producer.epoch && entry.open_since.is_some())
     }
 
-    /// Returns a guard before the coordinator is asked whether the producer's transaction includes
-    /// this partition. A marker that arrives before the response invalidates the guard.
+    /// Starts a transaction verification (KIP-890) and returns its `VerificationGuard`. Call it
+    /// before asking the coordinator whether the producer's transaction includes this partition. A
+    /// transaction marker that arrives before the response invalidates the guard.
     pub fn begin_verification(&mut self, id: ProducerId, now_ms: i64) -> VerificationGuard {
         if self.verifications.len() >= VERIFICATIONS_MAX {
             // A client can invent any number of producer ids, so discard abandoned verifications.
@@ -293,8 +297,9 @@ impl Producers {
         Ok(entry.is_some_and(|entry| entry.epoch == marker.producer.epoch))
     }
 
-    /// Caps the coordinator epoch of an operator's marker at the known epoch, so that the marker
-    /// cannot fence the real coordinator.
+    /// Caps the coordinator epoch of a transaction marker that an operator sent at the producer's
+    /// last known coordinator epoch, so that the marker cannot fence the real transaction
+    /// coordinator.
     #[must_use]
     pub fn by_operator(&self, marker: Marker) -> Marker {
         let known = self.entries.get(&marker.producer.id).map_or(-1, |e| e.coordinator_epoch);
@@ -349,7 +354,8 @@ impl Producers {
         }
     }
 
-    /// Discards the undo entries below `written`, because those appends can no longer be dropped.
+    /// Discards the producer state that was saved for reverting the appends below offset `written`,
+    /// because those appends can no longer be dropped.
     pub fn on_written(&mut self, written: Offset) {
         while self.undo.front().is_some_and(|undo| undo.at < written) {
             self.undo.pop_front();
@@ -421,9 +427,9 @@ impl Producers {
         self.changes += u64::from(self.aborted.len() != before);
     }
 
-    /// Like `on_log_start`, but the records between the snapshot and `log_start` were deleted
-    /// without being replayed. The producer entries and open transactions are therefore stale and
-    /// are discarded.
+    /// Handles a new log start offset when the records between the producer snapshot and
+    /// `log_start` were deleted without being replayed. In addition to what `on_log_start` does, it
+    /// discards all producers and open transactions, because their state is stale.
     pub fn on_log_start_unread(&mut self, log_start: Offset) {
         self.entries.clear();
         self.open.clear();
@@ -438,8 +444,9 @@ impl Producers {
         self.changes += 1;
     }
 
-    /// Like `on_unread`, for a corrupt range that may contain markers. The outcome of transactions
-    /// in the range, or open before it, is unknown, so their offsets become the uncertain range.
+    /// Handles a corrupt offset range that may contain transaction markers. Discards all producers
+    /// and open transactions. The outcome of transactions in the range, or open before it, is
+    /// unknown, so their offsets are recorded in `uncertain_range`.
     pub fn on_corrupt_range(&mut self, unread: Range<Offset>) {
         assert!(unread.start < unread.end, "the corrupt range is not empty");
         let known = self.uncertain_range.iter().map(|known| known.start);
@@ -455,10 +462,11 @@ impl Producers {
     }
 
     /// The offset up to which a `read_committed` consumer may read, starting at `from`. It is at
-    /// most `stable`, and stops before the uncertain range.
+    /// most the last stable offset `stable`, and stops before `uncertain_range`, the offsets whose
+    /// transaction outcomes are unknown because of corruption.
     ///
     /// # Errors
-    /// `KafkaStorageError` if `from` is in the uncertain range, where records may be aborted.
+    /// `KafkaStorageError` if `from` is in that range, where records may be aborted.
     pub fn read_committed_end(&self, from: Offset, stable: Offset) -> Result<Offset, ErrorCode> {
         match &self.uncertain_range {
             Some(unsure) if unsure.contains(&from) => Err(ErrorCode::KafkaStorageError),
@@ -467,9 +475,10 @@ impl Producers {
         }
     }
 
-    /// Merges the aborted transactions of `rescanned`, which replayed the committed batches from
-    /// the start of the uncertain range up to `end`, and clears that range. Does nothing unless the
-    /// replay covered the range and every transaction that started in it has ended.
+    /// Resolves `uncertain_range`, the offsets whose transaction outcomes are unknown because of
+    /// corruption. `rescanned` has replayed the committed batches from the start of that range up
+    /// to `end`. Its aborted transactions are merged in, and the range is cleared. Does nothing
+    /// unless the replay covered the range and every transaction that started in it has ended.
     pub fn on_rescan(&mut self, rescanned: &Self, end: Offset) {
         assert!(rescanned.uncertain_range.is_none(), "the rescan skipped no batches");
         let Some(unsure) = self.uncertain_range.clone() else { return };
@@ -486,8 +495,9 @@ impl Producers {
         self.changes += 1;
     }
 
-    /// Discards the aborted transactions and the uncertain range that lie entirely below the new
-    /// log start offset.
+    /// Discards the aborted transactions that lie entirely below the new log start offset. The
+    /// range of offsets with unknown transaction outcomes is also cleared if it lies entirely below
+    /// it.
     pub fn on_log_start(&mut self, log_start: Offset) {
         let gone = self.aborted.partition_point(|aborted| aborted.last < log_start);
         self.changes += u64::from(gone > 0);
@@ -506,8 +516,9 @@ impl Producers {
         }
     }
 
-    /// At the limit, evicts up to a quarter of the producers, longest idle first, because a client
-    /// can invent any number of ids. Producers with an open transaction or an undo entry stay.
+    /// If the number of producers has reached `limit`, evicts up to a quarter of them, longest idle
+    /// first, because a client can invent any number of ids. A producer stays if it has an open
+    /// transaction, or an unwritten append that may still be reverted.
     fn evict_if_full(&mut self) {
         if self.entries.len() < self.limit.unwrap_or(PRODUCERS_PER_PARTITION_MAX) {
             return;
@@ -567,7 +578,8 @@ impl Producers {
     }
 }
 
-/// The bytes of a snapshot, see `docs/internals/storage-format.md`.
+/// Encodes and decodes the producer state snapshot, whose format is in
+/// `docs/internals/storage-format.md`.
 mod snapshot {
     use super::{Aborted, Entry, KnownBatch, Producers};
     use model::{Offset, ProducerId, crc32c};
@@ -771,7 +783,7 @@ mod tests {
     }
 
     #[test]
-    fn transaction_needs_verification_and_a_marker_invalidates_the_guard() {
+    fn new_transaction_needs_a_coordinator_verification_that_no_marker_has_overtaken() {
         let mut fixture = Fixture::default();
         let batch = produced(7, 0, 0, 10, true);
         assert_eq!(fixture.append(&batch, None), Err(ErrorCode::InvalidTxnState));
@@ -779,7 +791,7 @@ mod tests {
         fixture.mark(7, 0, false).unwrap();
         assert_eq!(fixture.append(&batch, Some(early)), Err(ErrorCode::InvalidTxnState));
         assert_eq!(fixture.begin(7, 0, 0), Ok(Admission::New));
-        // An open transaction needs no guard, and batches outside the transaction are rejected.
+        // An open transaction needs no verification, and non-transactional batches are rejected.
         assert_eq!(fixture.append(&produced(7, 0, 10, 10, true), None), Ok(Admission::New));
         assert_eq!(fixture.plain(0, 20), Err(ErrorCode::InvalidTxnState));
         assert_eq!(
@@ -848,7 +860,7 @@ mod tests {
     }
 
     #[test]
-    fn inconsistent_snapshot_is_rejected() {
+    fn producer_snapshot_with_duplicate_producers_or_invalid_open_transactions_is_rejected() {
         let mut fixture = Fixture::default();
         fixture.append(&produced(7, 0, 0, 1, false), None).unwrap();
         let bytes = fixture.producers.encode(fixture.end);
@@ -906,7 +918,7 @@ mod tests {
     }
 
     #[test]
-    fn deleting_unreplayed_records_leaves_no_transaction_open() {
+    fn producer_state_is_cleared_if_records_after_its_snapshot_were_deleted_before_replay() {
         let mut fixture = Fixture::default();
         fixture.begin(1, 0, 0).unwrap();
         let (mut stale, _) = Producers::decode(&fixture.producers.encode(fixture.end)).unwrap();
@@ -916,7 +928,7 @@ mod tests {
     }
 
     #[test]
-    fn pending_verifications_are_limited() {
+    fn number_of_pending_transaction_verifications_never_exceeds_the_limit() {
         let mut producers = Producers::default();
         for id in 0..VERIFICATIONS_MAX as i64 * 3 {
             producers.begin_verification(ProducerId(id), NOW);

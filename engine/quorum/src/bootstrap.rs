@@ -223,8 +223,8 @@ pub(crate) async fn detect_cluster_id_mismatch(node: Rc<Node>) {
         );
         match strangers.len() {
             0 => {}
-            // A single mismatch may be the other node's fault. The list usually includes this node
-            // too.
+            // A single cluster id mismatch may be the other node's fault, so it is only logged. The
+            // bootstrap servers usually include this node too.
             many if is_start && many > 1 && many + 1 >= servers.len() && is_alone() => {
                 return node.fail(why);
             }

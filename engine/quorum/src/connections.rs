@@ -82,7 +82,8 @@ impl Connections {
         connection.large.set(Some((now, request_bytes)));
     }
 
-    /// Closes the connection with the lowest `since` key, ignoring those without one.
+    /// Closes the connection for which `since` returns the lowest value. Connections for which it
+    /// returns `None` are never closed.
     fn close_first<T: Ord>(&self, since: impl Fn(&InboundConnection) -> Option<T>) {
         let mut all = self.all.borrow_mut();
         let first = all.values().filter_map(|one| Some((since(one)?, one.number))).min();

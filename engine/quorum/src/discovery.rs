@@ -39,7 +39,8 @@ pub(crate) struct Found {
     pub(crate) voters: Vec<VoterAt>,
     /// The ids with which the responder would bootstrap a cluster, once it has discovered them all.
     pub(crate) initial_voters: Vec<i32>,
-    /// Its own id, directory and current address, unless it is active.
+    /// The responding controller's own node id, directory id and current address. It is `None` if
+    /// that controller is the active one.
     pub(crate) itself: Option<VoterAt>,
 }
 
@@ -49,8 +50,8 @@ impl Found {
         self.itself.is_some() && self.itself == other.itself
     }
 
-    /// The cluster id and voters for a node that joins with a new disk. An entry with the node's id
-    /// and an unknown directory id is removed, so that the node cannot mistake itself for the
+    /// The cluster id and voters for a node that joins with a new disk. A voter with the node's id
+    /// and an unknown directory id is left out, so that the node cannot mistake itself for that
     /// earlier voter.
     pub(crate) fn joined_by(&self, node_id: i32) -> (String, Vec<VoterAt>) {
         let mut voters = self.voters.clone();
@@ -98,7 +99,8 @@ async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
     Ok(Found { cluster_id, active_as, voters: voters.collect(), initial_voters: founders, itself })
 }
 
-/// A controller that is not active reports a log end offset only for itself.
+/// Extracts the identity and address of the controller that sent a DescribeQuorum response, unless
+/// it is the active one. A controller that is not active reports a log end offset only for itself.
 fn responder(quorum: &DescribeQuorumResponse) -> Option<VoterAt> {
     let reported = quorum.metadata().filter(|reported| reported.error_code != 0)?;
     let itself = reported
@@ -112,14 +114,16 @@ fn responder(quorum: &DescribeQuorumResponse) -> Option<VoterAt> {
     Some(VoterAt { id, directory_id, host: at.host.clone(), port: at.port })
 }
 
-/// The result of one request to every address of every entry.
+/// The result of querying every address of every server in `controller.quorum.bootstrap.servers`
+/// once.
 #[derive(Default)]
 pub(crate) struct Survey {
     /// One response for each controller.
     pub(crate) found: Vec<Found>,
-    /// Each entry that did not respond, with the cause.
+    /// Each bootstrap server that did not respond, with the cause.
     pub(crate) missing: Vec<String>,
-    /// The list is a single DNS name, which may gain addresses while other controllers start.
+    /// Whether the bootstrap servers are a single DNS name, which may gain addresses while other
+    /// controllers start.
     pub(crate) may_grow: bool,
 }
 
@@ -156,8 +160,9 @@ pub(crate) async fn survey(node: &Node) -> Survey {
     survey
 }
 
-/// A host has responded once one of its addresses has. A service name stands for all controllers,
-/// so all of its IPv4 addresses or all of its IPv6 addresses must respond.
+/// Whether a bootstrap server counts as having responded. For a host name, one of its addresses is
+/// enough. A DNS service name stands for all controllers, so all of its IPv4 addresses or all of
+/// its IPv6 addresses must respond.
 fn has_responded(addresses: &[SocketAddr], failed: &[SocketAddr], is_service: bool) -> bool {
     let is_family_complete =
         |one: &SocketAddr| failed.iter().all(|at| at.is_ipv4() != one.is_ipv4());
@@ -188,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_name_needs_every_address_of_one_family() {
+    fn controller_dns_service_name_has_responded_only_if_all_its_ipv4_or_ipv6_addresses_have() {
         let all = ["10.0.0.1:1", "10.0.0.2:1", "[fd00::1]:1"].map(|at| at.parse().unwrap());
         assert!(has_responded(&all, &all[1..], false));
         assert!(!has_responded(&all, &all[1..], true));

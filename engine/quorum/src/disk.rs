@@ -37,7 +37,7 @@ async fn back_off_if_transient(node: &Node, error: QuorumError) -> Result<(), Qu
 /// Writes and fsyncs log changes until the controller stops. It also scrubs the files and creates
 /// snapshots when they are due.
 pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
-    // The start has read and verified the files.
+    // Startup has verified the files, so the first scrub waits for a whole interval.
     let next_scrub = || node.settings.scrub_interval.map(|interval| clock::now() + interval);
     let mut scrub_at = next_scrub();
     loop {

@@ -100,7 +100,7 @@ pub(crate) enum Read {
 /// The file cannot be read, or belongs to another node.
 pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, QuorumError> {
     match read_any(dir).await? {
-        // A controller that has never joined a cluster has made no promise under its old id.
+        // A controller that has never joined a cluster has cast no vote, so its id may change.
         Read::Known(read) if read.node_id != node_id && read.cluster_id.is_empty() => {
             Ok(Read::Known(NodeIdentity { node_id, ..read }))
         }

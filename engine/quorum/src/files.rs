@@ -160,13 +160,13 @@ impl Files {
         Ok(())
     }
 
-    /// The position from which the in-memory log must be written, given its start offset `start`
-    /// and its number of `unchanged` bytes.
+    /// The byte position from which the in-memory metadata log must be written to its file, given
+    /// the log's start offset `begin` and its number of `unchanged` bytes.
     pub(crate) fn first_unwritten_byte(&self, begin: i64, unchanged: usize) -> usize {
         if begin == self.base { unchanged.min(self.bytes) } else { 0 }
     }
 
-    /// Whether the log file starts at offset `start` and has exactly this length.
+    /// Whether the log file starts at offset `begin` and has a length of exactly `bytes`.
     pub(crate) fn has(&self, begin: i64, bytes: usize) -> bool {
         begin == self.base && bytes == self.bytes
     }
@@ -227,8 +227,8 @@ impl Files {
             }
             let replaced = fs::replace(&path, bytes).await;
             if path == log {
-                // The name may lead to the new file even after a failure, so appends must follow
-                // it.
+                // The path may name the new file even if the replacement failed, so reopen it for
+                // later appends.
                 let reopened = File::open(&path, WRITES).map_err(|e| file_error(&path, "open", &e));
                 self.file = reopened.map_err(QuorumError::into_fatal)?;
                 let synced =

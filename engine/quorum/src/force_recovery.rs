@@ -27,8 +27,8 @@ const PRODUCER_IDS_PER_SKIP: i64 = 1 << 20;
 /// A batch of the recovery holds at most this many records.
 const RECORDS_PER_BATCH: usize = 2000;
 
-/// The number to skip. It depends on the time, so that two recoveries from copies of one log skip
-/// to different numbers.
+/// The number of leader epochs, and of blocks of producer ids, that a forced quorum recovery skips.
+/// It depends on the time, so that two recoveries from copies of one log skip to different numbers.
 fn skipped(unix_ms: i64) -> i32 {
     SKIPPED_MIN + (unix_ms / 1000).rem_euclid(i64::from(SKIPPED_MIN)) as i32
 }

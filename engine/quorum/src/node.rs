@@ -68,9 +68,10 @@ pub struct Settings {
     /// Whether a cluster that this node bootstraps starts with the records from
     /// `Handle::set_initial_records`.
     pub has_initial_records: bool,
-    /// See `raft::Settings`.
+    /// The Raft election timeout in milliseconds. See `raft::Settings`.
     pub election_timeout_ms: u64,
-    /// See `raft::Settings`.
+    /// The Raft fetch timeout in milliseconds, after which a follower that has no response from the
+    /// leader starts an election. See `raft::Settings`.
     pub fetch_timeout_ms: u64,
     /// The log size at which a snapshot is created.
     pub snapshot_after_bytes: usize,
@@ -107,7 +108,7 @@ pub struct Handle {
     pub failure: OnceLock<String>,
     /// The state of the quorum and the cluster.
     pub status: Status,
-    /// The refusals of the controller listener.
+    /// The counts of failed authentications and denied requests on the controller listener.
     pub refusals: Arc<Refusals>,
     initial_records: OnceLock<Vec<MetadataRecord>>,
 }
@@ -231,7 +232,8 @@ impl Node {
         (self.settings.report)(Report::LoginFailed { listener, peer, attempt, reason });
     }
 
-    /// Logs a denied operation, and counts its request unless that has an earlier denial.
+    /// Logs an operation that the authorizer denied. The request is counted as denied only if
+    /// `is_first`, that is, for its first denied operation.
     pub(crate) fn on_denied(
         &self,
         (who, key): (&Identity, ApiKey),
@@ -347,7 +349,8 @@ impl Node {
         Some(done)
     }
 
-    /// Updates the status for other threads, and logs the decisions that are committed now.
+    /// Updates the controller's status for other threads, and logs the metadata changes that have
+    /// been committed since the last call.
     pub(crate) fn publish(&self) {
         let (status, (leader, epoch)) = (&self.handle.status, self.leader());
         let committed = self.uncommitted.borrow_mut().take_committed(self.high_watermark());
@@ -381,7 +384,8 @@ impl Node {
         }
     }
 
-    /// Logs the decisions whose fate this controller will not learn as the active one.
+    /// Logs the metadata changes that are still uncommitted when this controller stops being the
+    /// active one, marked with `committed=unknown`.
     pub(crate) fn log_decisions_in_doubt(&self) {
         let events = self.uncommitted.borrow_mut().take_in_doubt();
         (self.settings.report)(Report::Decisions(&events));

@@ -1,4 +1,5 @@
-//! The events that a controller hands to the process's log, and the decisions that wait for it.
+//! The events that a controller passes to the process's log, and the queue of metadata changes that
+//! are logged only once they are committed.
 
 use auth::Identity;
 use auth::acl::{Kind, Operation};
@@ -16,7 +17,7 @@ pub enum Report<'a> {
     Closed {
         /// The peer's address.
         peer: Option<SocketAddr>,
-        /// The mistake.
+        /// A description of what the peer did wrong.
         reason: &'a str,
     },
     /// A peer has proved its identity.
@@ -59,7 +60,8 @@ pub enum Report<'a> {
     },
     /// The authorizer denied an operation.
     Denied {
-        /// The client, also of a forwarded request.
+        /// The identity of the client that was denied. For a forwarded request, it is the original
+        /// client and not the broker.
         who: &'a Identity,
         /// The API of the request.
         key: ApiKey,
@@ -70,7 +72,8 @@ pub enum Report<'a> {
     },
 }
 
-/// The events of decisions that are not committed yet, each batch with the offset after it.
+/// The log events of metadata changes that are not committed yet. The events of each record batch
+/// are stored with that batch's end offset.
 #[derive(Default)]
 pub(crate) struct Uncommitted(VecDeque<(i64, Vec<Event>)>);
 
@@ -87,8 +90,9 @@ impl Uncommitted {
         self.0.drain(..count).flat_map(|(_, events)| events).collect()
     }
 
-    /// Takes all events, because this controller is no longer active. Its successor may commit
-    /// their records without logging them, so they are marked and not dropped.
+    /// Takes all events of uncommitted metadata changes, because this controller is no longer
+    /// active. Its successor may commit their records without logging them, so the events are
+    /// marked with `committed=unknown` instead of being dropped.
     pub(crate) fn take_in_doubt(&mut self) -> Vec<Event> {
         let mut events = self.take_committed(i64::MAX);
         events.iter_mut().for_each(|event| event.text.push_str(" committed=unknown"));
@@ -102,7 +106,7 @@ mod tests {
     use controller::EventKind;
 
     #[test]
-    fn an_event_waits_for_its_commit_or_is_marked() {
+    fn metadata_change_event_is_logged_after_its_commit_or_marked_as_committed_unknown() {
         let event = |text: &str| {
             vec![Event { kind: EventKind::Change, text: text.to_owned(), is_requested: false }]
         };

@@ -52,7 +52,8 @@ pub(crate) async fn decide<R: ControllerRequest>(node: &Node, request: &R) -> R:
     decide_as(node, None, request).await
 }
 
-/// Like `decide`, but also logs the client of an admin request and charges it for its mutations.
+/// Executes a request on the active controller, and responds once its records are committed. For an
+/// admin request, it also logs the requesting client and charges its controller mutation quota.
 async fn decide_as<R: ControllerRequest>(
     node: &Node,
     requester: Option<&Requester>,
@@ -81,7 +82,8 @@ async fn decide_as<R: ControllerRequest>(
     }
 }
 
-/// Authorizes the request, and decides its allowed part.
+/// Authorizes a client's request, and executes the part of it that is allowed on the active
+/// controller. The denied parts get errors in the response.
 async fn decide_for<R: ControllerRequest>(
     node: &Node,
     requester: &Requester,

@@ -11,7 +11,8 @@ const VOLUME_DIVISOR: u64 = 256;
 const BYTES_MIN: u64 = 256 * 1024;
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Takes the space that the reserve lacks, if it is free. The next call makes up for a failure.
+/// Grows the controller's file of reserved disk space to its full size, if the space is free. A
+/// failure is ignored, because the next call tries again.
 pub(crate) async fn fill(log_dir: &Path) {
     let reserve = ReserveFile::in_dir(log_dir);
     if let Ok((total, _)) = reserve.space() {
@@ -20,8 +21,9 @@ pub(crate) async fn fill(log_dir: &Path) {
     }
 }
 
-/// Runs a write in `log_dir`. On a full disk it gets the controller's reserve, and then that of a
-/// broker in the same directory: earlier releases have created only the latter.
+/// Runs a write in `log_dir`. On a full disk, the write may use the controller's reserved disk
+/// space, and then that of a broker in the same directory, because earlier releases created only
+/// the broker's reserve file.
 pub(crate) async fn write(
     log_dir: &Path,
     work: impl AsyncFn() -> io::Result<()>,
@@ -34,7 +36,8 @@ pub(crate) async fn write(
     ReserveFile::in_dir(parent).lend(kept_bytes, fs::is_full, with_own).await
 }
 
-/// Whether a snapshot of this size may be written. One that does not fit would hold up the log.
+/// Whether the disk has enough free space, more than twice `bytes`, to write a metadata snapshot of
+/// that size. A snapshot that does not fit would block the writes to the metadata log.
 pub(crate) fn has_room(metadata_dir: &Path, bytes: usize) -> bool {
     fs::space(metadata_dir).ok().is_none_or(|(_, free)| free / 2 > bytes as i64)
 }

@@ -234,7 +234,7 @@ async fn serve_requests(
                 out.is_empty() || stream.send(&mut vec![SharedBytes::copy_of(&out)]).await.is_ok();
             if let Some(why) = ends {
                 return match login.has_failed() {
-                    // The first step of the rejection has been reported.
+                    // This failure was already reported at its first rejected SASL step.
                     true if login.rejection().is_some() => {}
                     true => node.on_login_failed(peer, login.attempt(), &why),
                     false => node.on_connection_closed(peer, &why),
@@ -309,7 +309,8 @@ fn is_allowed(node: &Node, who: &Identity, operation: Operation) -> bool {
     guard.super_users.contains(&who.principal) || by_acls().is_some_and(|(allows, _)| allows)
 }
 
-/// Like `is_allowed`, and reports a denial.
+/// Authorizes an operation on the cluster as `is_allowed` does, and reports the result to the log,
+/// whether it is allowed or denied.
 fn require(node: &Node, who: &Identity, key: ApiKey, operation: Operation) -> bool {
     let is_allowed = is_allowed(node, who, operation);
     let resource = (Kind::Cluster, CLUSTER);
@@ -385,8 +386,9 @@ async fn handle_request(
     Ok(out)
 }
 
-/// Kafka requires Alter here. ClusterAction also suffices, because brokers find the active
-/// controller with this request.
+/// Serves DescribeCluster on the controller listener. Kafka requires the Alter permission on the
+/// cluster for it. ClusterAction also suffices here, because brokers find the active controller
+/// with this request.
 fn describe_cluster(
     node: &Node,
     who: &Identity,

@@ -13,12 +13,13 @@ use wire::control_records::{ControlRecord, SnapshotFooter, SnapshotHeader};
 
 /// The maximum number of records per snapshot batch.
 const RECORDS_PER_BATCH: usize = 1_000;
-/// The log retains the snapshot threshold divided by this number, so that a slightly lagging
-/// replica needs no snapshot.
+/// After a snapshot, the metadata log keeps its last `snapshot_after_bytes / RETAINED_DIVISOR`
+/// bytes, so that a slightly lagging replica needs no snapshot.
 const RETAINED_DIVISOR: usize = 4;
 
-/// Replaces a committed prefix of the log with a snapshot once the log reaches the threshold. It is
-/// postponed if disk space is short or a metadata transaction is open there.
+/// Replaces a committed prefix of the metadata log with a snapshot once the log reaches
+/// `snapshot_after_bytes`. The snapshot is postponed if disk space is short, or if a metadata
+/// transaction is open at the end of the prefix.
 pub(crate) fn create_if_due(node: &Node) -> Result<(), QuorumError> {
     let after = node.settings.snapshot_after_bytes;
     let created = {

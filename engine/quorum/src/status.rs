@@ -13,8 +13,9 @@ pub struct Status {
     pub(crate) is_active: AtomicBool,
     /// The ID of the active controller, or -1.
     pub(crate) leader_id: AtomicI32,
-    /// Whether this controller has had all committed metadata since its start, and is not waiting
-    /// to replace the voter of a lost disk.
+    /// Whether this controller has caught up with the committed metadata at least once since it
+    /// started. It stays false while the voter set lists this node with the directory id of a lost
+    /// disk.
     pub has_caught_up: AtomicBool,
     /// The quorum's epoch.
     pub epoch: AtomicI32,
@@ -71,7 +72,7 @@ impl DeniedRequests {
         self.0[key as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The count of each API that a broker or a controller serves.
+    /// Returns the number of denied requests for each API that a broker or a controller serves.
     pub fn all(&self) -> impl Iterator<Item = (ApiKey, u64)> {
         (0..).zip(&self.0).filter_map(|(code, count)| {
             Some((ApiKey::of_controllers(code)?, count.load(Ordering::Relaxed)))
@@ -79,7 +80,8 @@ impl DeniedRequests {
     }
 }
 
-/// The refusals of a controller listener. A broker in the same process adds its own denials.
+/// Counters of the authentications and requests that a controller listener rejected. A broker in
+/// the same process adds the requests that it denied.
 #[derive(Debug, Default)]
 pub struct Refusals {
     /// Failed TLS handshakes and SASL authentications on the controller listener.

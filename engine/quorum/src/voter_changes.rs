@@ -26,8 +26,9 @@ fn not_leader() -> Refusal {
     (ErrorCode::NotLeaderOrFollower, "another controller is active".to_owned())
 }
 
-/// Returns `result`, which depends on the voter set but does not change it, once a committed no-op
-/// record proves that this node is still the leader.
+/// Appends a no-op record, and returns `result` once that record is committed, which proves that
+/// this node is still the leader. It is for results that depend on the voter set but do not change
+/// it.
 async fn confirmed(node: &Node, result: Result<(), Refusal>) -> Result<(), Refusal> {
     match node.decide(Controller::confirm) {
         Some(((), end)) if node.until_committed(end).await => result,
@@ -113,8 +114,9 @@ pub(crate) async fn add(node: &Node, request: &AddRaftVoterRequest) -> AddRaftVo
     AddRaftVoterResponse { error_code, error_message, ..Default::default() }
 }
 
-/// Returns the voters without the entry for the controller's previous disk. Fails if the controller
-/// is already a voter or that entry is still reachable.
+/// Returns `voters` without the voter that has the node id of `new` but another directory id, as
+/// after a disk replacement. Fails if `new` is already a voter, or if the old voter is still
+/// reachable.
 fn without_former(
     node: &Node,
     new: &VoterAt,
@@ -166,8 +168,8 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
         Err((ErrorCode::RequestTimedOut, why))
     })?;
     if node.voters().1.iter().any(|voter| voter.id == new.id) {
-        // Check again: the previous disk may have returned, or another request may have added the
-        // voter.
+        // Remove the voter that has this node id and an old directory id. This checks again that it
+        // is not running, and that no other request has added the new voter.
         change(node, until, |voters| without_former(node, &new, voters)).await?;
     }
     let add = |mut voters: Vec<VoterAt>| {
@@ -182,7 +184,7 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
         Ok(voters)
     };
     change(node, until, add).await?;
-    // Forget the progress of the controller's previous disks.
+    // Forget the fetch offsets recorded for this controller under its earlier directory ids.
     let is_before = |(id, disk): &(i32, TopicId)| *id == new.id && *disk != new.directory_id;
     node.seen.borrow_mut().retain(|key, _| key.1 == TopicId::ZERO || !is_before(key));
     Ok(())
@@ -263,8 +265,9 @@ pub(crate) async fn update(
 }
 
 impl Node {
-    /// Whether a voter is following this leader. All voters count as reachable just after an
-    /// election, so it must also have fetched.
+    /// Whether `voter` is this leader, or is reachable and has fetched from this leader.
+    /// Reachability alone is not enough, because all voters count as reachable just after an
+    /// election.
     fn is_following(&self, voter: &VoterAt) -> bool {
         let is_it = |&(id, disk): &(i32, TopicId)| {
             disk != TopicId::ZERO && voter.key().matches(&key(id, disk))
@@ -273,7 +276,7 @@ impl Node {
         has_fetched && self.is_reachable(voter.id)
     }
 
-    /// Whether this node is the leader and the voter is within the check-quorum timeout.
+    /// Whether this node is the leader and voter `id` has fetched within the check-quorum timeout.
     fn is_reachable(&self, id: i32) -> bool {
         let voter = self.voter.borrow();
         voter.as_ref().is_some_and(|voter| voter.is_reachable(raft::NodeId(id), now_ms()))

@@ -138,18 +138,19 @@ pub(crate) async fn maintain(node: Rc<Node>) {
     }
 }
 
-/// Whether this node should replace its previous disk as a voter: the state file lists it with
-/// another directory id, and the current disk is not its latest voter entry.
+/// Whether this node was a voter before its disk was replaced, and so should become one again. This
+/// holds if `controller.json` lists its node id with another directory id, and the latest voter
+/// with that node id in the metadata log does not have the current directory id.
 fn replaces_former_voter(node: &Node, me: &VoterAt) -> bool {
     let is_former = |voter: &VoterAt| voter.id == me.id && voter.directory_id != me.directory_id;
-    // The current disk may have been added and removed again since the state file was written.
+    // This disk may have become a voter and been removed after `controller.json` was written.
     let was_added = node.log.borrow().last_voter_directory_of(me.id) == Some(me.directory_id);
     node.identity.borrow().voters.iter().any(is_former) && !was_added
 }
 
-/// Replaces the previous disk's voter entry. The leader removes that entry first and may fail
-/// before it adds the new one, so the old voter set is persisted beforehand as evidence that this
-/// node should be a voter.
+/// Requests that this node replace the voter that has its node id and the directory id of its
+/// previous disk. The leader removes the old voter first and may fail before it adds the new one,
+/// so the old voter set is persisted beforehand as evidence that this node should be a voter.
 async fn replace_former(node: &Node, me: VoterAt, voters: Vec<VoterAt>) -> Result<(), QuorumError> {
     remember(node, voters);
     node.until_saved().await.map_err(|_| {
@@ -158,8 +159,8 @@ async fn replace_former(node: &Node, me: VoterAt, voters: Vec<VoterAt>) -> Resul
     request_add_voter(node, me).await
 }
 
-/// Stores the voter set in the state file, so that the node remembers its membership if its entry
-/// or its log is lost.
+/// Stores the voter set in `controller.json`, so that the node still knows that it was a voter if
+/// it is dropped from the voter set or loses its metadata log.
 fn remember(node: &Node, voters: Vec<VoterAt>) {
     let mut identity = node.identity.borrow_mut();
     if identity.voters != voters {

@@ -23,7 +23,7 @@ pub(crate) struct LeaderState {
     /// The log end offset at the election. The high watermark does not advance until a majority has
     /// a record at or after this offset, which is a record of the leader's own epoch.
     pub(crate) epoch_start_offset: i64,
-    /// The progress of every other voter.
+    /// The replication progress of every other voter.
     pub(crate) followers: BTreeMap<NodeId, Follower>,
 }
 

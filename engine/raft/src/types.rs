@@ -80,7 +80,7 @@ pub struct VoteResult {
     pub is_granted: bool,
     /// The voter's current epoch.
     pub epoch: i32,
-    /// The leader of that epoch, if the voter knows it.
+    /// The leader of the voter's current epoch, if the voter knows it.
     pub leader: Option<NodeId>,
 }
 

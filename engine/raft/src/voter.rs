@@ -21,9 +21,9 @@ pub struct Voter {
     settings: Settings,
     /// The voter set from the latest voters record in the log, committed or not.
     voters: Vec<ReplicaKey>,
-    /// The offset after that voters record.
+    /// The offset after the latest voters record in the log.
     voters_end_offset: i64,
-    /// Whether this node was in the voter set before that record.
+    /// Whether this node was in the voter set that preceded the latest voters record in the log.
     was_voter: bool,
     election_state: ElectionState,
     role: Role,
@@ -36,7 +36,7 @@ pub struct Voter {
     random_state: u64,
     /// The epoch whose leader timed out, and a deadline. Until the deadline, the node ignores peers
     /// that report a leader for that epoch, because they may not have noticed the failure. Contact
-    /// with the leader itself clears this.
+    /// with the leader itself clears this field.
     lost_leader: Option<(i32, u64)>,
 }
 
@@ -220,8 +220,8 @@ impl Voter {
             self.lost_leader = Some((self.election_state.epoch, until_ms));
         }
         match self.role {
-            // A follower whose leader timed out also starts here. A pre-vote cannot disrupt a live
-            // leader.
+            // A follower whose leader timed out also starts an election. It begins with a pre-vote,
+            // which cannot disrupt a live leader.
             Role::Unattached { .. } | Role::Follower { .. } if self.may_be_candidate() => {
                 if self.is_only_voter() {
                     self.start_election(now_ms);
@@ -305,7 +305,8 @@ impl Voter {
         epoch <= known.saturating_add(EPOCHS_AHEAD_MAX)
     }
 
-    /// Handles a message from the leader itself, which overrides an earlier timeout in that epoch.
+    /// Adopts `epoch` and `leader` from a message that the leader itself sent. If that leader had
+    /// timed out in this epoch, the node accepts it again.
     fn observe_leader(&mut self, leader: NodeId, epoch: i32, now_ms: u64) {
         self.lost_leader = self.lost_leader.filter(|(lost, _)| *lost != epoch);
         self.observe_epoch(epoch, Some(leader), now_ms);

@@ -83,7 +83,7 @@ struct Run {
     leaders: BTreeMap<i32, usize>,
     /// The number of voter changes so far.
     changes: usize,
-    /// A leader attempts a voter change once in this many steps, on average.
+    /// A leader attempts a voter change once in this number of simulated milliseconds, on average.
     changes_every: u64,
     is_quiet: bool,
 }
@@ -97,7 +97,8 @@ impl Node {
         ReplicaKey { id: id(me), directory_id: self.disk }
     }
 
-    /// Returns the voter set according to the log below `end`, and the offset after its entry.
+    /// Returns the voter set that the log below offset `end` defines, and the offset after the log
+    /// entry that holds this set.
     fn voters_at(&self, end: usize) -> (Vec<ReplicaKey>, usize) {
         let last = self.log[..end].iter().enumerate().rev().find_map(|(at, entry)| {
             let voters = entry.voters.clone()?;
@@ -223,8 +224,9 @@ impl Run {
         (self.nodes[at].leads, self.nodes[at].fetch) = (0, 0);
     }
 
-    /// Returns the voter set for the leader's next entry, if it should change. A lost disk is
-    /// removed first. Otherwise a caught-up observer is added, or a random voter is removed.
+    /// Returns the new voter set that leader `me` should append, if any. A voter whose disk was
+    /// lost is removed first. Otherwise a caught-up observer is added, or a random voter is
+    /// removed.
     fn change(&mut self, me: usize) -> Option<Vec<ReplicaKey>> {
         let node = &self.nodes[me];
         let (mut voters, _) = node.voters();

@@ -12,8 +12,8 @@ use std::sync::Arc;
 /// fetch.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
 
-/// The fingerprint of a batch. Its header includes the offset, the leader epoch and the records'
-/// CRC.
+/// Returns the CRC of a batch's header. It identifies the batch, because the header includes the
+/// offset, the leader epoch and the records' CRC.
 #[must_use]
 pub fn header_crc(batch: RecordBatch<'_>) -> u32 {
     crc32c::checksum(&batch.bytes()[..model::limits::BATCH_HEADER_BYTES])
@@ -33,7 +33,8 @@ pub struct ObjectBuilder {
     chunk_bytes_max: usize,
     open: Option<OpenChunk>,
     buffers: Arc<SpareChunks>,
-    /// The end of the body. Buffers are filled completely, regardless of the bounds of chunks.
+    /// The buffer that is being filled, which will be appended to `body`. Buffers are filled
+    /// completely, regardless of the bounds of chunks.
     buffer: Option<ChunkWriter>,
     body: Vec<SharedBytes>,
     chunks: Vec<Chunk>,
@@ -42,7 +43,8 @@ pub struct ObjectBuilder {
 
 /// An object that is ready for its PUT.
 pub struct NewObject {
-    /// The entry that the head gets once the object is stored.
+    /// The description of this object that is added to the head object (the partition's manifest in
+    /// the bucket) once this object is stored.
     pub entry: Entry,
     /// The bytes of the object, in order.
     pub body: Vec<SharedBytes>,
@@ -67,17 +69,18 @@ impl ObjectBuilder {
         }
     }
 
-    /// The offset after its last batch.
+    /// The offset after the last batch that was added to the object.
     pub fn end(&self) -> Offset {
         self.end
     }
 
-    /// The size of its batches.
+    /// The total size of the batches that were added to the object.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Copies a batch, whose last offset must be at or after `end`.
+    /// Appends a copy of a batch to the object. The batch's last offset must be at or after the
+    /// object's end offset.
     pub fn push(&mut self, batch: RecordBatch<'_>) {
         let mut bytes = batch.bytes();
         if self.open.as_ref().is_some_and(|open| open.bytes + bytes.len() > self.chunk_bytes_max) {
@@ -99,7 +102,8 @@ impl ObjectBuilder {
         }
     }
 
-    /// Copies a batch that is in no log yet to the end, and gives it this leader epoch.
+    /// Appends a copy of a batch that is in no log yet. The copy gets the object's end offset as
+    /// its base offset, and this leader epoch.
     pub fn push_new(&mut self, batch: &[u8], epoch: LeaderEpoch) {
         let mut bytes = batch.to_vec();
         bytes[..8].copy_from_slice(&self.end.0.to_be_bytes());

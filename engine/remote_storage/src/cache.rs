@@ -19,15 +19,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-/// A chunk is charged at least this size, which bounds their number.
+/// Each chunk counts as at least this size against the cache's memory limit, which bounds the
+/// number of chunks.
 const CHARGE_MIN: usize = 64 * 1024;
-/// The reader of a chunk that stays unread for this time has probably left.
+/// A chunk that no reader uses for this time may be evicted under memory pressure, because its
+/// reader has probably left.
 const UNREAD_GRACE: Duration = Duration::from_secs(2);
 /// A chunk that is not used for this time is dropped even without pressure.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// A download that waits for memory looks for it this often, because other shards do not notify it.
+/// A download that waits for cache memory tries to reserve it at this interval, because other
+/// shards do not notify it when they free memory.
 const RETRY: Duration = Duration::from_millis(5);
-/// The footers of a shard take at most this fraction of the limit.
+/// The cached object footers of all shards take at most the cache's memory limit divided by this
+/// number.
 const FOOTERS_DIVISOR: usize = 16;
 
 /// The memory of all shards' caches.
@@ -45,7 +49,7 @@ struct Charge {
     amount: usize,
 }
 
-/// How far readers have got with a chunk. Later states are evicted first.
+/// How far readers have read a cached chunk. Chunks in a later state are evicted first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Progress {
     /// No reader has used it.
@@ -56,7 +60,7 @@ pub enum Progress {
     Finished,
 }
 
-/// A verified chunk.
+/// A downloaded chunk of record batches whose checksum has been verified.
 pub struct CachedChunk {
     /// Its batches.
     pub bytes: SharedBytes,
@@ -77,7 +81,8 @@ struct Slot {
     chunk: Option<Rc<CachedChunk>>,
 }
 
-/// The duty to download a chunk. Dropping it lets other readers try again.
+/// A claim on the download of one chunk, which keeps other readers from downloading it too.
+/// Dropping it before completion lets other readers try again.
 pub struct Download {
     cache: Rc<ChunkCache>,
     key: (TopicPartition, Offset),
@@ -87,12 +92,13 @@ pub struct Download {
 /// The chunks and footers of one shard.
 pub struct ChunkCache {
     memory: Arc<CacheMemory>,
-    /// By partition and end offset. Slots do not overlap.
+    /// The chunks that are cached or being downloaded, by partition and end offset. Their offset
+    /// ranges do not overlap.
     slots: RefCell<BTreeMap<(TopicPartition, Offset), Slot>>,
     footers: RefCell<BTreeMap<(TopicPartition, ObjectName), Rc<Footer>>>,
     footer_bytes: Cell<usize>,
     queue: Rc<Turns<()>>,
-    /// A download has ended.
+    /// Notified whenever a download ends, with or without success.
     ended: Notify,
 }
 
@@ -111,7 +117,8 @@ impl CacheMemory {
         self.used.load(Relaxed)
     }
 
-    /// An empty cache takes any one chunk, or a batch above the limit could never be read.
+    /// Reserves `amount` bytes of cache memory, or returns `None` if they do not fit. An empty
+    /// cache accepts any one chunk, because a batch above the limit could otherwise never be read.
     fn take(self: &Arc<Self>, amount: usize) -> Option<Charge> {
         let bytes_max = self.bytes_max - self.bytes_max / FOOTERS_DIVISOR;
         let add = |used| (used == 0 || used + amount <= bytes_max).then_some(used + amount);
@@ -136,7 +143,8 @@ impl Drop for Charge {
 }
 
 impl CachedChunk {
-    /// Notes a read. Returns true for the first one.
+    /// Records how far a reader has read this chunk, and the time. Returns true if the chunk was
+    /// unread.
     pub fn on_read(&self, progress: Progress) -> bool {
         self.used_at.set(clock::now());
         self.progress.replace(progress) == Progress::Unread
@@ -150,7 +158,8 @@ impl CachedChunk {
 }
 
 impl Download {
-    /// Waits for memory, in the order of arrival.
+    /// Reserves cache memory for the chunk, and waits if none is free. Waiting downloads are served
+    /// in the order of arrival.
     pub async fn reserve(&mut self, chunk: &Chunk) {
         let (cache, turn) = (&self.cache, self.cache.queue.take(()));
         turn.wait().await;
@@ -165,7 +174,8 @@ impl Download {
         }
     }
 
-    /// Takes memory for reading ahead, if no reader needs it.
+    /// Tries to reserve cache memory for a chunk that is read ahead, unless a download is waiting
+    /// for memory. Returns whether the memory is reserved.
     pub fn try_reserve(&mut self, chunk: &Chunk) -> bool {
         if !self.cache.memory.is_short() {
             self.charge = self.cache.charge(chunk, Progress::Finished);
@@ -248,8 +258,8 @@ impl ChunkCache {
         Some(Download { cache: Rc::clone(self), key, charge: None })
     }
 
-    /// Drops the cached chunks of an object that the head no longer names. They may hold a value
-    /// whose tombstone compaction will remove.
+    /// Drops the cached chunks of a data object that the head object (the partition's manifest in
+    /// the bucket) no longer lists. They may hold a value whose tombstone compaction will remove.
     pub fn forget(&self, id: TopicPartition, entry: &Entry) {
         let mut slots = self.slots.borrow_mut();
         let within = slots.range((id, entry.base().plus(1))..(id, entry.end.plus(1)));
@@ -271,7 +281,8 @@ impl ChunkCache {
         self.ended.until(is_settled).await;
     }
 
-    /// Takes memory for a chunk, and for that evicts chunks that have at least this progress.
+    /// Reserves cache memory for a chunk. To make room, it evicts chunks that have been read at
+    /// least as far as `least`. Returns `None` if that frees too little.
     fn charge(&self, chunk: &Chunk, least: Progress) -> Option<Charge> {
         let (mut slots, now) = (self.slots.borrow_mut(), clock::now());
         loop {
@@ -311,7 +322,8 @@ impl ChunkCache {
         self.footers.borrow().get(&(id, name)).cloned()
     }
 
-    /// Caches a footer of this encoded size. `shards` divide the memory for footers.
+    /// Caches an object's footer, whose encoded size is `bytes`. The memory for footers is divided
+    /// equally among this number of `shards`.
     pub fn keep_footer(
         &self,
         key: (TopicPartition, ObjectName),

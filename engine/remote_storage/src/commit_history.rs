@@ -1,8 +1,8 @@
 //! The offsets that transactions have committed in a partition of `__consumer_offsets`, over time.
 //!
-//! A restore drops the transactions that were decided after its cut, so it needs the offsets as of
-//! that time. The history keeps one version of an offset for each short period, and lists the times
-//! for which it has therefore lost the state.
+//! A restore from the bucket drops the transactions that were decided after a certain time (the
+//! restore point), so it needs the offsets as of that time. This history keeps one version of an
+//! offset for each short period, and lists the times for which it has therefore lost the state.
 
 use crate::snapshot_format::CommittedOffset;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use std::ops::Range;
 /// A group, a topic name and a partition index.
 pub type OffsetKey = (String, String, i32);
 
-/// A committed offset, and the id of the topic that had the name then.
+/// A committed offset, and the id that its topic had at the time of the commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit {
     /// The topic id, unless the record has none.
@@ -21,7 +21,7 @@ pub struct Commit {
     pub offset: CommittedOffset,
 }
 
-/// The value of a key from a time on.
+/// The committed offset of one group in one partition, valid from the time `since_ms` on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Version {
     since_ms: i64,
@@ -32,7 +32,7 @@ struct Version {
     is_unstored: bool,
 }
 
-/// The versions of one key, in the order of the log.
+/// The successive committed offsets of one group in one partition, in the order of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Versions {
     /// Whether a transaction has committed the key. Any other key has only its latest version.
@@ -40,7 +40,7 @@ struct Versions {
     all: Vec<Version>,
 }
 
-/// The commits of an open transaction.
+/// The offset commits of a transaction that is still open.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Pending {
     /// The log offset of its first record.
@@ -48,7 +48,8 @@ struct Pending {
     commits: Vec<(OffsetKey, Commit)>,
 }
 
-/// One line of a stored history.
+/// One line of a `CommitHistory` (transactional offset commits over time) as it is stored in the
+/// bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEntry(Line);
 
@@ -61,22 +62,24 @@ enum Line {
     Pending(i64, Pending),
 }
 
-/// The history of the log below `next`.
+/// The offsets that groups have committed over time in one partition of `__consumer_offsets`, from
+/// its batches below the log offset `next`.
 #[derive(Clone, Debug, Default)]
 pub struct CommitHistory {
     /// The log offset of the first batch that is not applied.
     pub next: i64,
-    /// Whether a transactional key has changed since the history was stored.
+    /// Whether an offset that transactions commit has changed since this history was last stored in
+    /// the bucket.
     pub is_dirty: bool,
     keys: BTreeMap<OffsetKey, Versions>,
-    /// By producer id.
+    /// The offset commits of each open transaction, by producer id.
     pending: BTreeMap<i64, Pending>,
     /// The times for which the offsets are not known.
     unknown: Vec<Range<i64>>,
 }
 
 impl CommitHistory {
-    /// The history of these stored lines.
+    /// Rebuilds a history of offset commits from the lines that were stored in the bucket.
     #[must_use]
     pub fn of(entries: Vec<HistoryEntry>) -> Self {
         let mut history = Self::default();
@@ -98,7 +101,8 @@ impl CommitHistory {
         Self { is_dirty: true, ..Self::default() }
     }
 
-    /// The lines to store. Their versions are never merged again, even if the write seems to fail.
+    /// Returns this history as lines to store in the bucket. The offset versions in these lines are
+    /// never merged with later commits, even if the write seems to fail.
     pub fn entries_to_store(&mut self) -> impl Iterator<Item = HistoryEntry> + '_ {
         let versions = self.keys.values_mut().flat_map(|versions| &mut versions.all);
         versions.for_each(|version| version.is_unstored = false);
@@ -113,8 +117,8 @@ impl CommitHistory {
             .map(HistoryEntry)
     }
 
-    /// Applies a commit or a deletion outside any transaction. It overrides the pending commits of
-    /// its key.
+    /// Applies an offset commit, or an offset deletion, outside any transaction. It overrides the
+    /// commits of open transactions for the same group and partition.
     pub fn on_plain(&mut self, key: OffsetKey, commit: Option<Commit>, at_ms: i64, period_ms: i64) {
         self.drop_pending(&key, i64::MAX);
         match (self.keys.get(&key).is_some_and(|versions| versions.is_transactional), commit) {
@@ -135,7 +139,8 @@ impl CommitHistory {
         commits.push((key, commit));
     }
 
-    /// Applies a marker. Returns the log offset of the transaction's first record, if it has any.
+    /// Applies a producer's transaction marker: a commit at `committed_ms`, or an abort if that is
+    /// `None`. Returns the log offset of the transaction's first record, if it has any.
     pub fn on_marker(
         &mut self,
         producer: i64,
@@ -152,7 +157,9 @@ impl CommitHistory {
         Some(first)
     }
 
-    /// As in the coordinator, the later record of a key wins, whichever transaction commits last.
+    /// Removes the commits of `key` from the open transactions that began before the log offset
+    /// `began_before`. As in the group coordinator, the later record of a key wins, whichever
+    /// transaction commits last.
     fn drop_pending(&mut self, key: &OffsetKey, began_before: i64) {
         for pending in self.pending.values_mut().filter(|pending| pending.first < began_before) {
             pending.commits.retain(|(other, _)| other != key);
@@ -188,7 +195,8 @@ impl CommitHistory {
         }
     }
 
-    /// Forgets what no cut from `cut_ms` on needs.
+    /// Drops the offset versions and unknown time ranges that are not needed to restore the offsets
+    /// as of `cut_ms` or any later time.
     pub fn prune(&mut self, cut_ms: i64) {
         self.unknown.retain(|times| times.end > cut_ms);
         self.keys.retain(|_, Versions { all, .. }| {
@@ -197,20 +205,23 @@ impl CommitHistory {
         });
     }
 
-    /// The times that cannot be a cut.
+    /// The time ranges for which the committed offsets are not known, so that they cannot serve as
+    /// a restore point.
     #[must_use]
     pub fn unknown(&self) -> &[Range<i64>] {
         &self.unknown
     }
 
-    /// Every commit of a transactional key, with its time.
+    /// Every kept offset commit, with its time, of the keys (group, topic and partition) that a
+    /// transaction has committed.
     pub fn commits(&self) -> impl Iterator<Item = (&OffsetKey, i64, &Commit)> {
         self.transactional().flat_map(|(key, all)| {
             all.iter().filter_map(move |one| Some((key, one.since_ms, one.commit.as_ref()?)))
         })
     }
 
-    /// The value of each transactional key at a time.
+    /// The committed offset at the time `ms` of each key (group, topic and partition) that a
+    /// transaction has committed.
     pub fn as_of(&self, ms: i64) -> impl Iterator<Item = (&OffsetKey, Option<&Commit>)> {
         self.transactional().map(move |(key, all)| {
             (key, all.iter().rfind(|one| one.since_ms <= ms).and_then(|one| one.commit.as_ref()))
@@ -239,7 +250,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_time_that_is_not_listed_as_unknown_has_the_true_offsets() {
+    fn history_returns_the_true_committed_offsets_for_every_time_not_listed_as_unknown() {
         for seed in 0..200 {
             let (mut random, mut history) = (Random::new(seed), CommitHistory::default());
             let (mut truth, mut known) = (vec![[Some(-1), None]], 0);

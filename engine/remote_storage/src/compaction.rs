@@ -15,28 +15,29 @@ pub struct CompactionPolicy {
     pub lag_ms_min: i64,
     /// The topic's `max.compaction.lag.ms`.
     pub lag_ms_max: i64,
-    /// The time that tombstones and markers stay after their horizon, for a replica outside the
-    /// ISR.
+    /// The time for which tombstones and transaction markers are kept after their delete horizon,
+    /// so that a replica outside the ISR can still fetch them.
     pub grace_ms: i64,
     /// The leader's local log start offset.
     pub local_start: Offset,
-    /// The base offset of its active segment. Only `lag_ms_max` makes an object from there on
-    /// cleanable.
+    /// The base offset of the leader's active segment. An object from this offset on is compacted
+    /// only once it is older than `lag_ms_max`.
     pub active_base: Offset,
-    /// A restore may abort transactions from this offset on, so their records must replace no
-    /// others.
+    /// A restore from the bucket may abort transactions from this offset on, so compaction must not
+    /// let their records supersede earlier ones.
     pub settled_end: Offset,
 }
 
 impl Head {
-    /// The offset from which on no pass has collected the keys.
+    /// The first dirty offset: no compaction pass has collected the record keys from this offset
+    /// on.
     #[must_use]
     pub fn dirty_start(&self) -> Offset {
         self.cleaned_to.max(self.start)
     }
 
-    /// The offset up to which a pass should collect keys, if one is due. A pass that only removes
-    /// expired tombstones and markers collects none.
+    /// The offset up to which a compaction pass should collect record keys, or `None` if no pass is
+    /// due. A pass that only removes expired tombstones and markers collects no keys.
     #[must_use]
     pub fn compaction_due(&self, policy: &CompactionPolicy, now_ms: i64) -> Option<Offset> {
         // The local log still serves values whose tombstones the next pass could remove.
@@ -60,8 +61,9 @@ impl Head {
         dirty.last().filter(|_| is_due).map(|last| last.end).or(has_expired.then_some(from))
     }
 
-    /// Whether an output that starts at `base` and has `bytes` so far also takes the next object. A
-    /// dirty object usually shrinks, so it joins a small output even if both exceed `object_bytes`.
+    /// Whether compaction merges the object `next` into an output object that starts at `base` and
+    /// has `bytes` so far. A dirty object usually shrinks, so it joins a small output even if both
+    /// together exceed `object_bytes`.
     #[must_use]
     pub fn merges(&self, base: Offset, bytes: u64, next: &Entry, object_bytes: u64) -> bool {
         let is_dirty = next.base() >= self.cleaned_to;
@@ -69,17 +71,20 @@ impl Head {
         fits && next.end.since(base) <= OFFSETS_MAX
     }
 
-    /// Puts a compacted object in the place of those with its offsets. If it does not cover them
-    /// exactly, the head becomes inconsistent and cannot be stored.
+    /// Lists a compacted object in place of the objects with the same offsets. If it does not cover
+    /// them exactly, this head object (the partition's manifest) becomes inconsistent and cannot be
+    /// stored.
     pub fn replace(&mut self, entry: Entry) {
         let first = self.entries.partition_point(|old| old.base() < entry.base());
         let end = self.entries.partition_point(|old| old.base() < entry.end);
         self.entries.splice(first..end.max(first), [entry]);
     }
 
-    /// Notes that a pass has cleaned all objects below an offset. Their footers now list every
-    /// aborted transaction that has records left. An entry here must not outlive its marker, or
-    /// consumers would skip the producer's later transactions.
+    /// Drops the aborted transactions that end below `offset` from this head object (the
+    /// partition's manifest), after a compaction pass has cleaned all objects below that offset.
+    /// Their footers now list every aborted transaction that has records left. A transaction must
+    /// not stay listed after its abort marker is removed, or consumers would skip the producer's
+    /// later transactions.
     pub fn on_cleaned_below(&mut self, offset: Offset) {
         self.aborted.retain(|aborted| aborted.last >= offset);
     }
@@ -110,7 +115,8 @@ mod tests {
         Entry { name, end, data_bytes, snapshot_bytes, footer_bytes, max_timestamp, written_ms }
     }
 
-    /// Four objects with 10 offsets and 100 bytes each, from the times 1,000 to 4,000.
+    /// A partition's manifest that lists four objects with 10 offsets and 100 bytes each, written
+    /// at the times 1,000 to 4,000 ms.
     fn head(cleaned_to: i64) -> Head {
         let mut head = Head { cleaned_to: Offset(cleaned_to), ..Head::absent() };
         for base in [0, 10, 20, 30] {
@@ -124,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dirty_ratio_and_the_lags_decide() {
+    fn dirty_ratio_and_compaction_lags_decide_which_objects_are_due_for_compaction() {
         let lags = |lag_ms_min, lag_ms_max| CompactionPolicy { lag_ms_min, lag_ms_max, ..POLICY };
         assert_eq!(due(&head(20), POLICY), Some(40));
         assert_eq!(due(&head(30), POLICY), None);
@@ -138,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_active_segment_waits_for_the_maximum_lag() {
+    fn objects_in_the_active_segment_are_compacted_only_after_the_max_compaction_lag() {
         let policy = CompactionPolicy { active_base: Offset(30), ..POLICY };
         assert_eq!(due(&head(0), policy), Some(30));
         assert_eq!(due(&head(0), CompactionPolicy { active_base: Offset(31), ..policy }), Some(40));
@@ -146,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_horizon_starts_a_pass_after_the_grace_and_the_eviction() {
+    fn expired_tombstones_trigger_compaction_only_after_the_grace_period_and_local_eviction() {
         let head = Head { horizon_ms: 4_000, ..head(30) };
         assert_eq!(due(&head, CompactionPolicy { grace_ms: 1_000, ..POLICY }), Some(30));
         assert_eq!(due(&head, CompactionPolicy { grace_ms: 1_001, ..POLICY }), None);
@@ -163,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_exact_replacement_keeps_the_head_consistent() {
+    fn manifest_stays_consistent_only_if_a_compacted_object_exactly_covers_the_replaced_ones() {
         for (base, end, entries) in
             [(0, 40, Some(1)), (10, 30, Some(3)), (10, 25, None), (15, 30, None), (30, 35, None)]
         {
@@ -178,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_abort_in_the_head_ends_with_the_cleaning_of_its_marker() {
+    fn aborted_transaction_leaves_the_manifest_once_compaction_has_passed_its_marker() {
         let aborted = Aborted { producer: ProducerId(1), first: Offset(5), last: Offset(20) };
         let mut head = Head { aborted: vec![aborted], ..head(0) };
         head.on_cleaned_below(Offset(20));

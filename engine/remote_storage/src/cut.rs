@@ -1,9 +1,10 @@
-//! The cut: the time as of which a restore keeps transactions.
+//! The restore point, called the cut: a restore from the bucket keeps only the transactions that
+//! were committed up to this time.
 //!
 //! All markers of a transaction carry the time of its decision. Each leader publishes the time up
 //! to which the bucket has its partition's transactions, and the earliest of those times is the
-//! cut. The cluster stores the cut now and then, and neither compacts nor forgets anything that a
-//! later cut needs.
+//! restore point. The cluster stores the restore point periodically, and neither compacts nor
+//! discards anything that a restore to a later time needs.
 
 use crate::commit_history::CommitHistory;
 use crate::failure::Failure;
@@ -17,12 +18,13 @@ use runtime::clock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The brokers' clocks must differ by less than this, or a cut may split a transaction.
+/// The brokers' clocks must differ by less than this, or a restore from the bucket may keep a
+/// transaction in some partitions and drop it in others.
 pub const CLOCK_SKEW_MS_MAX: i64 = 1000;
 /// The number of objects that are read at the same time.
 const CONCURRENCY: usize = 16;
 
-/// How far the bucket has one partition.
+/// The upload progress of one partition: up to which time and offset the bucket has its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Progress {
     /// The bucket has every transaction of the partition that was committed up to this time.
@@ -37,7 +39,8 @@ pub struct Progress {
     pub has_history: bool,
 }
 
-/// One line of a broker's progress object.
+/// One line of the object in the bucket in which a broker publishes the upload progress of its
+/// partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProgressEntry {
@@ -52,7 +55,7 @@ pub enum ProgressEntry {
     Partition(String, Progress),
 }
 
-/// The key of a broker's progress.
+/// The key of the object in which a broker publishes the upload progress of its partitions.
 pub fn progress_key(layout: &Layout, broker: BrokerId) -> String {
     format!("{}broker-{}", layout.cut_prefix(), broker.0)
 }
@@ -62,33 +65,39 @@ pub fn history_key(layout: &Layout, id: TopicPartition) -> String {
     format!("{}offsets-{id}", layout.cut_prefix())
 }
 
-/// The key of the random text with which a restore asks whether the cluster runs.
+/// The key of the object to which a restore writes a random text to detect whether the cluster is
+/// still running. Running brokers copy the text to their upload progress objects.
 pub fn question_key(layout: &Layout) -> String {
     format!("{}question", layout.cut_prefix())
 }
 
-/// The key of the object by which the processes of one broker notice each other.
+/// The key of the object to which a broker process writes its random token, so that two processes
+/// with the same broker id detect each other.
 pub fn process_key(layout: &Layout, broker: BrokerId) -> String {
     format!("{}process-{}", layout.cut_prefix(), broker.0)
 }
 
-/// The key of the `StoredCut`.
+/// The key of the object that holds the stored restore point (`StoredCut`).
 pub fn cut_key(layout: &Layout) -> String {
     format!("{}time", layout.cut_prefix())
 }
 
-/// The cut that the cluster has stored. No restore goes back further.
+/// The restore point that the cluster has stored in the bucket: a restore keeps at least the
+/// transactions that were committed up to this time.
 pub struct StoredCut {
-    /// The time. Only a directory without an identity has none.
+    /// The restore point, in milliseconds since the Unix epoch. `read` returns it as `None` only if
+    /// the cluster's directory in the bucket has no identity object yet.
     pub ms: Option<i64>,
-    /// Whether a broker has advanced it, which it does only after it has published its progress.
+    /// Whether a broker has advanced the restore point, which it does only after it has published
+    /// its upload progress.
     is_advanced: bool,
     generation: u32,
     version: Option<Version>,
 }
 
 impl StoredCut {
-    /// Reads the cut. It is created before the identity, so an identity proves that it was lost.
+    /// Reads the stored restore point, and fails if it is corrupt or lost. It is created before the
+    /// bucket's identity object, so it counts as lost if only the identity object exists.
     pub async fn read(archive: &Archive) -> Result<Self, Failure> {
         let has_identity = archive.identity().await?.is_some();
         let stored = Self::read_to_replace(archive).await?;
@@ -98,19 +107,20 @@ impl StoredCut {
         }
     }
 
-    /// Stores the first cut, unless there is one.
+    /// Stores the current time as the first restore point, unless the bucket already has one.
     pub async fn create(archive: &Archive) -> Result<(), Failure> {
         let stored = Self::read_to_replace(archive).await?;
         if stored.version.is_none()
             && let Err(failure) = stored.replace(archive, clock::unix_ms(), false).await
         {
-            // Another broker may have been first.
+            // Another broker may have stored the first restore point meanwhile.
             Self::read_to_replace(archive).await?.version.ok_or(failure)?;
         }
         Ok(())
     }
 
-    /// Reads the cut in any state. One that is missing or corrupt has no time.
+    /// Reads the stored restore point for a later `replace`. If its object is missing or corrupt,
+    /// the result has no time.
     pub async fn read_to_replace(archive: &Archive) -> Result<Self, Failure> {
         let stored = archive.bucket.get(&cut_key(&archive.layout)).await?;
         let decoded = stored.as_ref().and_then(|(bytes, _)| format::decode(bytes).ok());
@@ -120,7 +130,7 @@ impl StoredCut {
         Ok(Self { ms, is_advanced, generation, version: stored.map(|(_, version)| version) })
     }
 
-    /// Replaces the cut, unless it has changed since it was read.
+    /// Stores `ms` as the new restore point. Fails if the stored one has changed since it was read.
     pub async fn replace(
         &self,
         archive: &Archive,
@@ -139,8 +149,9 @@ impl StoredCut {
 }
 
 impl Archive {
-    /// Gives the directory its first cut and an identity, and returns the identity that it has
-    /// then.
+    /// Stores the first restore point and an identity object with this `id` in the cluster's
+    /// directory in the bucket. Returns the stored identity, which is another one if the directory
+    /// already had one.
     pub async fn create_identity(&self, id: TopicId) -> Result<Identity, Failure> {
         StoredCut::create(self).await?;
         let identity = Identity { id, created_ms: clock::unix_ms() };
@@ -151,24 +162,28 @@ impl Archive {
     }
 }
 
-/// The topics that a cut must cover: the tiered ones and `__consumer_offsets`, with their ids and
-/// partition counts.
+/// The topics that a restore point must cover, by name: the tiered ones and `__consumer_offsets`,
+/// with their ids and partition counts.
 pub type CutTopics = BTreeMap<String, (TopicId, i32)>;
 
-/// Everything from which a cut follows.
+/// The data in the bucket from which the restore point is computed: each partition's upload
+/// progress, and the histories of transactional offset commits.
 #[derive(Default)]
 pub struct Evidence {
-    /// The furthest progress that any broker has published of each partition.
+    /// The furthest upload progress that any broker has published for each partition.
     pub progress: BTreeMap<TopicPartition, Progress>,
-    /// The histories of the partitions of `__consumer_offsets` that have had transactions.
+    /// The history of offset commits of each partition of `__consumer_offsets` that has had
+    /// transactions.
     pub histories: BTreeMap<TopicPartition, CommitHistory>,
-    /// The keys of the histories that are missing or corrupt. The cut cannot advance past them.
+    /// The keys of the needed objects, such as histories of offset commits, that are missing or
+    /// corrupt. While there are any, the restore point does not advance.
     pub corrupt: Vec<String>,
-    /// Whether any broker has published its progress.
+    /// Whether any broker has published its upload progress in the bucket.
     has_brokers: bool,
 }
 
-/// The lines of the intact progress objects that brokers of this generation have written.
+/// Reads the lines of all intact objects in which brokers publish their upload progress. Only
+/// objects with this `generation` (the cluster's number of restores) count.
 pub async fn read_progress(
     archive: &Archive,
     generation: u32,
@@ -180,7 +195,7 @@ pub async fn read_progress(
                 Ok(Some((header, more, _))) if header.stamp.generation == generation => {
                     lines.extend(more)
                 }
-                // Without its partitions' progress the cut stays where it is.
+                // Skips an outdated or corrupt progress object. The restore point then stays put.
                 Ok(_) | Err(Failure::Corrupt(_)) => {}
                 Err(failure) => return Err(failure),
             }
@@ -190,7 +205,7 @@ pub async fn read_progress(
 }
 
 impl Evidence {
-    /// Reads only the progress.
+    /// Reads only the partitions' upload progress, without the histories of offset commits.
     pub(crate) async fn of_progress(archive: &Archive, generation: u32) -> Result<Self, Failure> {
         let mut evidence = Self::default();
         for entry in read_progress(archive, generation).await? {
@@ -205,8 +220,8 @@ impl Evidence {
         Ok(evidence)
     }
 
-    /// Reads the evidence and the time of the stored cut, and adds what is lost of either to
-    /// `corrupt`.
+    /// Reads the upload progress, the histories of offset commits and the time of the stored
+    /// restore point. The keys of objects that are lost or corrupt are added to `corrupt`.
     pub async fn read_with_cut(archive: &Archive) -> Result<(Self, Option<i64>), Failure> {
         let before = StoredCut::read_to_replace(archive).await?;
         let was_advanced = before.is_advanced && before.generation == archive.generation;
@@ -223,8 +238,9 @@ impl Evidence {
         }
     }
 
-    /// Reads the progress first, so that the histories are at least as recent. The caller reads the
-    /// `StoredCut` afterwards, because the histories are pruned up to it.
+    /// Reads the partitions' upload progress and then the histories of offset commits, so that the
+    /// histories are at least as recent. The caller reads the stored restore point (`StoredCut`)
+    /// afterwards, because the histories are pruned up to it.
     pub async fn read(archive: &Archive, generation: u32) -> Result<Self, Failure> {
         let mut evidence = Self::of_progress(archive, generation).await?;
         let prefix = archive.layout.cut_prefix() + "offsets-";
@@ -258,7 +274,8 @@ impl Evidence {
         Ok(evidence)
     }
 
-    /// The latest time from `stored_ms` to `now_ms` that can be a cut.
+    /// The latest time from `stored_ms` to `now_ms` that can serve as the restore point, up to
+    /// which a restore keeps committed transactions.
     #[must_use]
     pub fn latest_cut(&self, topics: &CutTopics, stored_ms: i64, now_ms: i64) -> i64 {
         let complete = |id| self.progress.get(&id).map_or(stored_ms, |one| one.complete_ms);
@@ -266,7 +283,7 @@ impl Evidence {
         let is_current =
             |id: &TopicPartition| topics.values().any(|(topic, _)| *topic == id.topic_id);
         let histories = self.histories.iter().filter(|(id, _)| is_current(id)).map(|(_, one)| one);
-        // An output must not come back without the input from which it was computed.
+        // A transaction must not be restored unless the input that it consumed is uploaded too.
         for ((_, topic, index), at_ms, commit) in histories.clone().flat_map(CommitHistory::commits)
         {
             let input = topics.get(topic).and_then(|&(topic_id, _)| {
@@ -290,7 +307,8 @@ impl Evidence {
         if self.corrupt.is_empty() { cut.max(stored_ms) } else { stored_ms }
     }
 
-    /// The names of the partitions that may lack transactions from before this time.
+    /// The names of the partitions for which the bucket may lack transactions that were committed
+    /// up to the time `cut_ms`.
     #[must_use]
     pub fn incomplete(&self, topics: &CutTopics, cut_ms: i64) -> Vec<String> {
         let lags =
@@ -317,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_partition_the_input_and_the_history_each_limit_the_cut() {
+    fn slowest_upload_unuploaded_input_and_lost_offset_history_each_limit_the_restore_point() {
         let names = ["in", "out", "__consumer_offsets"].into_iter().zip(1..);
         let topics = names.map(|(name, n)| (name.to_owned(), (id(n).topic_id, 1))).collect();
         let mut evidence = Evidence::default();

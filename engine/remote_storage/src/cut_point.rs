@@ -1,7 +1,9 @@
-//! Finds where a partition ends at a cut, and rewrites the objects there.
+//! Finds the offset at which a restore ends a partition for a given restore point (the time up to
+//! which transactions are kept), and rewrites the objects there.
 //!
-//! Markers arrive in nearly the order of their decisions. The partition ends after the last commit
-//! from before the cut, and the few later commits below that offset become aborts.
+//! Transaction markers arrive in nearly the order of their decisions. The partition ends after the
+//! last commit from before the restore point, and the few later commits below that offset become
+//! aborts.
 
 use crate::builder::{ObjectBuilder, header_crc};
 use crate::cut::CLOCK_SKEW_MS_MAX;
@@ -13,28 +15,33 @@ use partition::{Aborted, Producers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What a cut means for a partition.
+/// The effect of a restore to a given time on one partition: the offset at which it ends, and the
+/// commits that become aborts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutPoint {
-    /// Every transaction below this offset has its final outcome, at this cut and at any later one.
+    /// Every transaction below this offset keeps its outcome, in a restore to this time or to any
+    /// later one.
     pub settled_end: Offset,
-    /// The end of the records that are kept.
+    /// The offset after the last record that the restore keeps.
     pub end: Offset,
-    /// The transactions below `end` that were committed after the cut.
+    /// The transactions below `end` that were committed after the restore point, and that the
+    /// restore therefore aborts.
     pub reverted: Vec<Aborted>,
     /// The number of transactions that are open at `end`.
     pub open: usize,
 }
 
-/// The search for the point, in the order of the batches.
+/// The state of a scan over a partition's batches, in offset order, for the offset at which a
+/// restore to the time `cut_ms` ends the partition.
 struct Search {
     cut_ms: i64,
     /// The first offset of each open transaction.
     open: BTreeMap<ProducerId, Offset>,
-    /// It exists from the first commit after the cut on.
+    /// The result so far. It is `None` until the scan meets a commit from after the restore point.
     point: Option<CutPoint>,
-    /// Once a commit is well after the cut, only the transactions that were open then can precede
-    /// the cut.
+    /// The producers whose markers the scan must still see. It is set at the first commit that is
+    /// well after the restore point, because only the transactions that are open then can have been
+    /// committed before the restore point.
     awaited: Option<BTreeSet<ProducerId>>,
 }
 
@@ -43,7 +50,8 @@ fn open_transactions(producers: &Producers) -> BTreeMap<ProducerId, Offset> {
 }
 
 impl Search {
-    /// Returns whether later batches can still change the point.
+    /// Applies the next batch to the search for the restored partition's end offset. Returns
+    /// whether later batches can still change the result.
     fn visit(&mut self, batch: RecordBatch<'_>) -> bool {
         let Some(producer) = batch.producer().filter(|_| batch.is_transactional()) else {
             return true;
@@ -84,7 +92,8 @@ impl Search {
 }
 
 impl Archive {
-    /// The producer state at the start of the object with this index, as far as the head has it.
+    /// Reads the producer state at the start of the data object with this index in `head` (the
+    /// partition's manifest). The state is empty for the first object.
     async fn producers_before(
         &self,
         id: TopicPartition,
@@ -97,8 +106,9 @@ impl Archive {
         }
     }
 
-    /// Returns `None` if the head has no transaction that was committed after the cut. Only objects
-    /// with a later timestamp and a transactional producer are downloaded.
+    /// Finds where a restore to the time `cut_ms` ends a partition. Returns `None` if the objects
+    /// in `head` (the partition's manifest) have no transaction that was committed after that time.
+    /// Only objects with a later timestamp and a transactional producer are downloaded.
     pub async fn cut_point(
         &self,
         id: TopicPartition,
@@ -113,8 +123,8 @@ impl Archive {
                     continue;
                 }
                 search.open = open_transactions(&self.producers_before(id, head, index).await?);
-                // A restore or an unclean leader may have aborted them without a marker in the
-                // bucket.
+                // A restore or an unclean leader may have aborted some of these open transactions
+                // without a marker in the bucket.
                 search.open.retain(|_, first| head.aborted.iter().all(|one| one.first != *first));
             }
             self.scan(id, entry, |batch| search.visit(batch)).await?;
@@ -128,7 +138,8 @@ impl Archive {
         Ok(search.point)
     }
 
-    /// The offset below which no restore from this cut on aborts a committed transaction.
+    /// The offset below which no restore to the time `cut_ms` or later aborts a committed
+    /// transaction.
     pub async fn settled_end(
         &self,
         id: TopicPartition,
@@ -142,7 +153,8 @@ impl Archive {
         Ok(open.into_values().fold(head.end, Offset::min))
     }
 
-    /// Uploads the objects that differ at this point, and returns the head that ends there.
+    /// Ends a partition at `point` for a restore. Uploads rewritten copies of the objects that
+    /// change, and returns a head object (the partition's manifest) that ends there.
     pub async fn cut_at(
         &self,
         id: TopicPartition,
@@ -170,7 +182,9 @@ impl Archive {
         Ok(head)
     }
 
-    /// Returns the entry of the new object, and the CRC of its last batch's header.
+    /// Uploads a copy of the object `source` that ends no later than `point.end`, and in which the
+    /// commit markers of `point.reverted` are abort markers. Returns the new object's manifest
+    /// entry, and the CRC of its last batch's header.
     async fn rewrite(
         &self,
         id: TopicPartition,
@@ -217,7 +231,8 @@ mod tests {
     use super::*;
     use model::{Compression, Producer};
 
-    /// The point of a log in which `N` is a record of producer N, and `N@MS` its commit marker.
+    /// Finds where a restore to the time 100 ms ends a log in which `N` is a record of producer N,
+    /// and `N@MS` is its commit marker with the timestamp MS. Returns the fields of the `CutPoint`.
     fn point_of(log: &str) -> Option<(i64, i64, Vec<i64>, usize)> {
         let mut search = Search { cut_ms: 100, open: BTreeMap::new(), point: None, awaited: None };
         let mut builder = BatchBuilder::default();
@@ -246,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_ends_after_the_last_commit_that_precedes_the_cut() {
+    fn restored_partition_ends_after_the_last_commit_that_precedes_the_restore_point() {
         assert_eq!(point_of("1 1@99 1 1@100 2"), None);
         assert_eq!(point_of("1 1@99 1 1@101 1 1@102"), Some((2, 3, vec![], 1)));
         assert_eq!(point_of("2 1 1@101 1 2@100 1@102"), Some((0, 5, vec![2], 1)));

@@ -5,7 +5,8 @@ use object_store::StoreError;
 use std::fmt;
 use storage::StorageError;
 
-/// A failed operation. None of these loses data: the operation is retried, or it stays stopped.
+/// The reason why an operation of tiered storage has failed. No such failure loses data: the
+/// operation is retried, or it stays stopped.
 #[derive(Clone, Debug)]
 pub enum Failure {
     /// The broker has no object store.
@@ -14,15 +15,16 @@ pub enum Failure {
     Store(StoreError),
     /// The object with this key is corrupt.
     Corrupt(String),
-    /// Another writer has taken over.
+    /// Another writer has taken over the data in the bucket, so this broker may not change it.
     Fenced(Fenced),
-    /// The bucket and the local log do not continue each other.
+    /// The state in the bucket is inconsistent with the broker's local state, such as its log.
     Mismatch(String),
-    /// The location lacks the identity that this cluster has recorded, or has another one.
+    /// The configured bucket location lacks the identity object that this cluster has recorded, or
+    /// has another one.
     Foreign(String),
     /// The local log failed.
     Local(String),
-    /// The partition has closed or changed its role.
+    /// The partition has closed, or its leader has changed.
     Ended,
 }
 

@@ -1,7 +1,9 @@
-//! The head of a partition: the list of its objects, which changes only by compare-and-swap.
+//! A partition's head object: the manifest in the bucket that lists the partition's data objects,
+//! and changes only by compare-and-swap.
 //!
-//! An object counts only while the head names it. A writer must claim the head before any other
-//! change, which makes every swap of an earlier writer fail, even one that is still in flight.
+//! A data object is part of the partition only while the head object lists it. A writer must claim
+//! the head object, by storing its own identity in it, before any other change. That makes every
+//! swap of an earlier writer fail, even one that is still in flight.
 
 use crate::encoding::{Decoder, Encoder};
 use crate::layout::ObjectName;
@@ -10,31 +12,34 @@ use partition::Aborted;
 
 const MAGIC: &[u8; 8] = b"WEIRHEAD";
 
-/// The leader that changes a head.
+/// Identifies the partition leader that changes a head object (the partition's manifest in the
+/// bucket).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Writer {
-    /// The number of restores before its cluster.
+    /// The number of restores from the bucket that preceded the leader's cluster.
     pub generation: u32,
     /// Its leader epoch.
     pub epoch: LeaderEpoch,
-    /// A random number of its process, which distinguishes brokers with cloned disks.
+    /// A random number of the leader's process, which distinguishes brokers with cloned disks.
     pub token: u64,
 }
 
-/// The reason why a writer may not claim a head.
+/// The reason why a leader may not take over a head object (the partition's manifest in the
+/// bucket).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fenced {
-    /// A cluster has been restored from the bucket.
+    /// Another cluster has been restored from the bucket, and now owns the data.
     Restored,
-    /// A leader with a higher epoch has claimed it.
+    /// A leader with a higher epoch has taken over the partition's manifest in the bucket.
     Deposed,
-    /// Another process has claimed it in the same epoch.
+    /// Another process has taken over the partition's manifest in the bucket in the same leader
+    /// epoch.
     Cloned,
     /// The topic has been deleted.
     Deleted,
 }
 
-/// One data object.
+/// The description of one data object in a head object (the partition's manifest in the bucket).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Its name, which includes its first offset.
@@ -43,26 +48,29 @@ pub struct Entry {
     pub end: Offset,
     /// The size of its chunks.
     pub data_bytes: u64,
-    /// The size of the producer snapshot, as of `end`, which follows them.
+    /// The size of the producer snapshot, which follows the chunks in the object and has the state
+    /// as of `end`.
     pub snapshot_bytes: u32,
     /// The size of the footer, which follows the snapshot.
     pub footer_bytes: u32,
     /// The largest timestamp of its batches.
     pub max_timestamp: i64,
-    /// When the segment of its last batch was last written, in milliseconds since the Unix epoch.
+    /// The last write time of the local segment that held the object's last batch, in milliseconds
+    /// since the Unix epoch.
     pub written_ms: i64,
 }
 
-/// The state of a partition in the bucket. Its entries cover `start..end` without gaps or overlaps,
-/// and only the first may begin before `start`.
+/// A partition's manifest in the bucket. The data objects that it lists cover the offsets
+/// `start..end` without gaps or overlaps, and only the first may begin before `start`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// The last writer that claimed it.
+    /// The last leader that took over this manifest for writing.
     pub writer: Writer,
-    /// Increases with each swap, because a store gives equal bytes equal ETags. It starts at the
-    /// time in milliseconds, so that a head also follows a lost predecessor.
+    /// A counter that increases with each compare-and-swap of this manifest, because a store gives
+    /// equal bytes equal ETags. It starts at the time in milliseconds, so that it also exceeds the
+    /// counter of an earlier manifest that was lost.
     pub sequence: u64,
-    /// The topic has been deleted. A head itself is never deleted.
+    /// Whether the topic has been deleted. The manifest object itself is never deleted.
     pub is_closed: bool,
     /// The log start offset.
     pub start: Offset,
@@ -111,7 +119,7 @@ impl Entry {
 }
 
 impl Head {
-    /// The state of a partition that has no head yet.
+    /// The empty manifest that stands for a partition that has none in the bucket yet.
     #[must_use]
     pub fn absent() -> Self {
         Self {
@@ -130,10 +138,11 @@ impl Head {
         }
     }
 
-    /// Whether this writer may claim the head.
+    /// Checks that this leader may take over the head object (the partition's manifest) for
+    /// writing.
     ///
     /// # Errors
-    /// The writer has been superseded.
+    /// The writer has been superseded, or the topic has been deleted.
     pub fn admits(&self, writer: Writer) -> Result<(), Fenced> {
         let last = self.writer;
         if last.generation > writer.generation {
@@ -154,9 +163,10 @@ impl Head {
         Ok(())
     }
 
-    /// Whether an object can never be named again, given that the swap to this head has succeeded
-    /// and that its writer has no upload in progress. Objects of later writers may be about to be
-    /// named.
+    /// Whether a data object can be deleted, because no version of this head object (the
+    /// partition's manifest) will list it again. This requires that the swap to this version has
+    /// succeeded, and that its writer has no upload in progress. Objects of later writers are kept,
+    /// because they may be about to be listed.
     #[must_use]
     pub fn is_garbage(&self, name: ObjectName) -> bool {
         let is_named = self.entry_at(name.base).is_some_and(|entry| entry.name == name);
@@ -165,13 +175,13 @@ impl Head {
         !is_named && is_earlier
     }
 
-    /// The entry that covers an offset.
+    /// The listed data object that covers an offset.
     #[must_use]
     pub fn entry_at(&self, offset: Offset) -> Option<&Entry> {
         self.entries_from(offset).first().filter(|entry| entry.base() <= offset)
     }
 
-    /// The entries that end after an offset.
+    /// The listed data objects that end after an offset.
     #[must_use]
     pub fn entries_from(&self, offset: Offset) -> &[Entry] {
         &self.entries[self.entries.partition_point(|entry| entry.end <= offset)..]
@@ -183,7 +193,8 @@ impl Head {
         self.epochs.last().map(|(epoch, _)| *epoch)
     }
 
-    /// Removes the records below `start`. A head without entries can also move backwards.
+    /// Raises the manifest's log start offset to `start`, and drops the objects that end at or
+    /// below it. If the manifest lists no objects, its start offset can also move backwards.
     pub fn start_at(&mut self, start: Offset) {
         if !self.entries.is_empty() && start <= self.start {
             return;
@@ -200,7 +211,8 @@ impl Head {
         }
     }
 
-    /// Removes the objects that end after `end`, and what the head knows of their offsets.
+    /// Removes the data objects that end after `end` from this manifest, together with their leader
+    /// epochs and aborted transactions.
     pub fn truncate(&mut self, end: Offset) {
         if end >= self.end {
             return;
@@ -214,10 +226,10 @@ impl Head {
         self.aborted.retain(|aborted| aborted.first < end);
     }
 
-    /// Adds an object that begins at `end`, with the leader epochs of its batches.
+    /// Adds a data object at the end of this manifest, with the leader epochs of its batches.
     ///
     /// # Panics
-    /// The object does not begin there.
+    /// The object does not begin at the manifest's end offset.
     pub fn append(&mut self, entry: Entry, epochs: &[(LeaderEpoch, Offset)], last_header_crc: u32) {
         assert!(entry.base() == self.end && entry.end > self.end, "objects follow each other");
         for &(epoch, start) in epochs {
@@ -250,7 +262,8 @@ impl Head {
         deleted.last().map_or(start, |entry| entry.end)
     }
 
-    /// Whether the entries cover exactly the offsets of the head.
+    /// Whether the listed data objects cover exactly this manifest's offsets `start..end`, without
+    /// gaps or overlaps.
     #[must_use]
     pub fn is_consistent(&self) -> bool {
         let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else {
@@ -263,7 +276,7 @@ impl Head {
             && self.epochs.last().is_some_and(|(_, start)| *start < self.end)
     }
 
-    /// The bytes of the object.
+    /// Encodes this manifest as it is stored in the bucket.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, Writer { generation, epoch, token }) = (Encoder::new(MAGIC), self.writer);
@@ -281,7 +294,7 @@ impl Head {
         out.finish()
     }
 
-    /// Returns `None` for a corrupt object.
+    /// Decodes a partition's manifest. Returns `None` if the bytes are corrupt.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut from = Decoder::new(MAGIC, bytes)?;

@@ -1,9 +1,9 @@
-//! What the bucket says about its partitions apart from their heads, for the case that a head is
-//! lost.
+//! The offset ranges that the bucket records for each partition outside its head object (the
+//! partition's manifest), for the case that the head object is lost.
 //!
-//! Leaders publish the range of each head with their progress, and a restore records where it has
-//! ended each partition. Without those ends, a repair could not tell the objects that a restore has
-//! dropped from those that it has kept.
+//! Leaders publish the offset range of each head object with their upload progress, and a restore
+//! records where it has ended each partition. Without those end offsets, a repair could not tell
+//! the objects that a restore has dropped from those that it has kept.
 
 use crate::Entry;
 use crate::Layout;
@@ -15,27 +15,31 @@ use model::{Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// One line of a restore's record: a partition, and the start and the end of its head.
+/// One line of the object in which a restore records its result: a partition, and its start and end
+/// offsets in the bucket after the restore.
 pub type RestoredRange = (String, i64, i64);
 type Ranges = BTreeMap<TopicPartition, Range<Offset>>;
 
-/// The key of the record of the restore that began a generation.
+/// The key of the object in which restore number `generation` has recorded each partition's offset
+/// range.
 #[must_use]
 pub fn restore_key(layout: &Layout, generation: u32) -> String {
     format!("{}restore-{generation}", layout.cut_prefix())
 }
 
-/// The recorded ranges. A head may have moved on since.
+/// The offset range of each partition in the bucket, as restores and leaders have recorded it
+/// outside the partition's manifest. The manifest may have changed since.
 #[derive(Default)]
 pub struct Holdings {
-    /// The last known range of each head.
+    /// The last known offset range of each partition in the bucket.
     pub ranges: Ranges,
-    /// The ranges that each restore has left, by its generation.
+    /// The offset range of each partition after each restore, with the number of that restore.
     restores: Vec<(u32, Ranges)>,
 }
 
 impl Holdings {
-    /// Reads the records that are intact.
+    /// Reads the partitions' offset ranges that restores and leaders have recorded in the bucket,
+    /// and skips corrupt objects.
     pub async fn read(archive: &Archive) -> Result<Self, Failure> {
         let mut holdings = Self::default();
         for generation in 1..=archive.generation {
@@ -58,13 +62,15 @@ impl Holdings {
         Ok(holdings)
     }
 
-    /// The offsets that a partition must have a head for, if any.
+    /// The last recorded offset range of a partition in the bucket, unless it is empty. A partition
+    /// with such a range must have a head object (its manifest).
     #[must_use]
     pub fn expected(&self, id: TopicPartition) -> Option<Range<Offset>> {
         self.ranges.get(&id).filter(|range| !range.is_empty()).cloned()
     }
 
-    /// Whether a later restore has ended the partition before this object's end.
+    /// Whether a restore after this data object's upload has dropped it, by ending the partition
+    /// before the object's end offset.
     #[must_use]
     pub fn is_dropped(&self, id: TopicPartition, entry: &Entry) -> bool {
         let later =

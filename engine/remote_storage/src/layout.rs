@@ -15,20 +15,20 @@ pub struct Layout {
 /// The name of a data object, which is never used twice. It shows which writer created the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
-    /// The writer's generation.
+    /// The number of restores from the bucket that preceded the cluster that wrote the object.
     pub generation: u32,
     /// The writer's leader epoch.
     pub epoch: LeaderEpoch,
     /// The first offset.
     pub base: Offset,
-    /// Distinguishes the attempts of one writer.
+    /// A random number, which distinguishes the upload attempts of one writer.
     pub random: u64,
 }
 
 /// What a key in a partition's directory names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionKey {
-    /// The head.
+    /// The head object (the partition's manifest).
     Head,
     /// A data object.
     Object(ObjectName),
@@ -95,7 +95,8 @@ impl Layout {
         format!("{}/identity", self.directory)
     }
 
-    /// The prefix of the objects from which the cut of a restore follows.
+    /// The key prefix of the objects from which the restore point (the time up to which a restore
+    /// keeps transactions) is computed.
     #[must_use]
     pub fn cut_prefix(&self) -> String {
         format!("{}/cut/", self.directory)
@@ -107,7 +108,7 @@ impl Layout {
         format!("{}/trash/", self.directory)
     }
 
-    /// The key of the description of such a topic.
+    /// The key of the description of a deleted topic whose objects are still kept.
     #[must_use]
     pub fn trash(&self, topic: TopicId) -> String {
         format!("{}{topic}", self.trash_prefix())
@@ -125,13 +126,14 @@ impl Layout {
         format!("{}/deleted/", self.directory)
     }
 
-    /// The marker of a topic that was purged on this day since the Unix epoch.
+    /// The key of the marker object which says that a deleted topic's objects were purged on `day`,
+    /// counted from the Unix epoch.
     #[must_use]
     pub fn deleted(&self, topic: TopicId, day: i64) -> String {
         format!("{}{topic}.{day}", self.deleted_prefix())
     }
 
-    /// The topic and the day of a marker's key.
+    /// Parses the key of a purged topic's marker object into the topic id and the day of the purge.
     #[must_use]
     pub fn parse_deleted(&self, key: &str) -> Option<(TopicId, i64)> {
         let (topic, day) = key.strip_prefix(&self.deleted_prefix())?.split_once('.')?;
@@ -144,13 +146,13 @@ impl Layout {
         format!("{}/{topic}/", self.directory)
     }
 
-    /// The prefix of a partition's head and objects.
+    /// The key prefix of a partition's manifest and data objects.
     #[must_use]
     pub fn partition_prefix(&self, id: TopicPartition) -> String {
         format!("{}{}/", self.topic_prefix(id.topic_id), id.partition.0)
     }
 
-    /// The key of a partition's `Head`.
+    /// The key of a partition's head object (its manifest, `Head`).
     #[must_use]
     pub fn head(&self, id: TopicPartition) -> String {
         self.partition_prefix(id) + HEAD
@@ -162,7 +164,8 @@ impl Layout {
         format!("{}{name}", self.partition_prefix(id))
     }
 
-    /// The meaning of a key. Other keys are not Weir's, and are never deleted.
+    /// Parses the key of a partition's manifest or data object. Returns `None` for any other key,
+    /// which is not part of a partition and is never deleted with it.
     #[must_use]
     pub fn parse(&self, key: &str) -> Option<(TopicPartition, PartitionKey)> {
         let mut parts = key.strip_prefix(&self.prefix())?.splitn(3, '/');

@@ -1,7 +1,9 @@
-//! Tiered storage without a broker: the formats in the bucket, their rules, and verified access.
+//! The part of tiered storage that does not depend on the broker: the formats in the bucket, their
+//! rules, and verified access.
 //!
 //! In: bytes from the object store, and facts about a log. Out: keys, bytes, decisions, and
-//! verified heads, footers and chunks. Never: a local log, or an assertion on bytes from the store.
+//! verified partition manifests (`Head`), footers and chunks. Never: a local log, or an assertion
+//! on bytes from the store.
 //!
 //! `cut`, `cut_point` and `commit_history` decide which transactions a restore keeps.
 #![forbid(unsafe_code)]

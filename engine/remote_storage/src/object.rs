@@ -1,4 +1,5 @@
-//! The index of a data object, which consists of chunks, a producer snapshot and this footer.
+//! The footer that indexes a data object in the bucket. A data object consists of chunks of
+//! batches, a producer snapshot and this footer.
 
 use crate::encoding::{Decoder, Encoder};
 use crate::head::Entry;
@@ -77,14 +78,15 @@ impl Footer {
         out.finish()
     }
 
-    /// Returns `None` unless the bytes are the intact footer of this entry.
+    /// Decodes the footer of the data object that `entry` describes. Returns `None` if the bytes
+    /// are corrupt or do not match `entry`.
     #[must_use]
     pub fn decode(bytes: &[u8], entry: &Entry) -> Option<Self> {
         let footer = Self::decode_of(bytes, entry.name)?;
         (footer.extent() == Some((entry.end, entry.data_bytes))).then_some(footer)
     }
 
-    /// The end offset and the size of the chunks.
+    /// The end offset of the object, and the total size of its chunks.
     pub(crate) fn extent(&self) -> Option<(Offset, u64)> {
         self.chunks.last().map(|last| (last.end, last.position + u64::from(last.bytes)))
     }

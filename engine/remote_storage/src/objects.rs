@@ -18,25 +18,27 @@ pub struct Archive {
     pub bucket: Rc<Bucket>,
     /// The keys of the cluster's directory.
     pub layout: Layout,
-    /// The number of restores before this cluster.
+    /// The number of restores from the bucket that preceded this cluster.
     pub generation: u32,
     /// Another cluster owns the directory, so this one may only read.
     pub is_fenced: bool,
-    /// In a rehearsal: the source's store, which has the objects of earlier generations. It is only
-    /// read.
+    /// In a restore rehearsal: the store of the source cluster, which has the objects from before
+    /// the restore. It is only read.
     pub source: Option<Rc<Bucket>>,
 }
 
-/// A head as the store had it. Without a version it is `Head::absent`.
+/// A head object (the partition's manifest) as it was last read from or written to the store, with
+/// its version. If the object is missing, it is `Head::absent` without a version.
 #[derive(Clone)]
 pub struct StoredHead {
-    /// The decoded head.
+    /// The decoded manifest of the partition.
     pub head: Rc<Head>,
-    /// The version that the next swap must name.
+    /// The object's version in the store, which the next compare-and-swap must name.
     pub version: Option<Version>,
 }
 
-/// Reads the `owner` in the directory of a cluster id.
+/// Reads the `owner` object, which says which cluster may write, from the bucket directory of a
+/// cluster id.
 pub async fn read_owner(
     bucket: &Bucket,
     cluster_id: &str,
@@ -56,7 +58,7 @@ impl Archive {
         let owner = Owner { home: id(), cluster_id: id(), generation: 0 };
         match bucket.swap(&layout.owner(), &owner.encode(), None).await {
             Ok(_) => Ok(Self { bucket, layout, generation: 0, is_fenced: false, source: None }),
-            // Another broker may have been first.
+            // Another broker may have created the `owner` object meanwhile.
             Err(error) => Ok(Self::open(bucket, cluster_id).await?.ok_or(error)?),
         }
     }
@@ -73,7 +75,8 @@ impl Archive {
         Ok(Some(Self { bucket, layout, generation, is_fenced, source: None }))
     }
 
-    /// Reads the identity. Directories of data format 6 may have none yet.
+    /// Reads the identity object, whose random id identifies the cluster's directory in the bucket.
+    /// Directories of data format 6 may have none yet.
     pub async fn identity(&self) -> Result<Option<Identity>, Failure> {
         let key = self.layout.identity();
         let Some((bytes, _)) = self.bucket.get(&key).await? else { return Ok(None) };
@@ -84,7 +87,7 @@ impl Archive {
         self.source.as_ref().filter(|_| name.generation < self.generation).unwrap_or(&self.bucket)
     }
 
-    /// Reads a partition's head.
+    /// Reads a partition's head object (its manifest) from the bucket.
     pub async fn head(&self, id: TopicPartition) -> Result<StoredHead, Failure> {
         let key = self.layout.head(id);
         let Some((bytes, version)) = self.bucket.get(&key).await? else {
@@ -94,8 +97,9 @@ impl Archive {
         Ok(StoredHead { head: Rc::new(head), version: Some(version) })
     }
 
-    /// Replaces the head `before` with `next`, in the name of `writer`. A claim is a swap without
-    /// any other change. After an error the swap may still take effect, until a later one has
+    /// Replaces the head object (the partition's manifest) `before` with `next` by
+    /// compare-and-swap, in the name of `writer`. A leader takes over the manifest with a swap that
+    /// changes nothing else. After an error the swap may still take effect, until a later one has
     /// succeeded.
     pub async fn swap(
         &self,

@@ -6,18 +6,19 @@ use model::TopicId;
 const MAGIC: &[u8; 8] = b"WEIROWNR";
 const IDENTITY_MAGIC: &[u8; 8] = b"WEIRIDNT";
 
-/// The content of an `owner` object.
+/// The content of an `owner` object, which says which cluster may write to a directory of the
+/// bucket.
 ///
 /// A restore writes the same content twice: into the directory of `home`, where it fences the
-/// earlier cluster, and into the directory of the new `cluster_id`, where that cluster finds its
-/// home.
+/// earlier cluster, and into the directory of the new `cluster_id`, where the new cluster learns
+/// which directory has its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The id of the cluster that created the directory with the data.
     pub home: String,
-    /// The id of the cluster that may write there.
+    /// The id of the cluster that may write to the directory with the data.
     pub cluster_id: String,
-    /// The number of restores.
+    /// The number of times that a cluster has been restored from the directory with the data.
     pub generation: u32,
 }
 
@@ -41,8 +42,9 @@ impl Owner {
     }
 }
 
-/// The content of an `identity` object. The cluster records the id too, so it notices another
-/// location, and a second cluster with the same cluster id notices that the directory is taken.
+/// The content of an `identity` object: a random id for a cluster's directory in the bucket. The
+/// cluster also records the id locally, so it detects that it is configured with another bucket
+/// location. A second cluster with the same cluster id detects that the directory is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// A random id, which a restore keeps.

@@ -1,4 +1,5 @@
-//! Rebuilds a head from its objects, and replaces lost objects with ones that skip their offsets.
+//! Rebuilds a head object (the partition's manifest in the bucket) from the partition's data
+//! objects, and replaces lost data objects with ones that skip their offsets.
 
 use crate::builder::{NewObject, ObjectBuilder, header_crc};
 use crate::failure::Failure;
@@ -12,11 +13,13 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The search for a footer reads this much of an object's end, and then the second amount.
+/// The search for a footer first reads 64 KiB from the end of an object, and 64 MiB if it finds no
+/// footer there.
 const TAIL_BYTES: [u64; 2] = [64 << 10, 64 << 20];
 
-/// Chooses the objects of a head. Failed uploads and compaction leave several with the same
-/// offsets. A missing range gets an entry without bytes.
+/// Chooses a contiguous sequence of the `found` data objects for a partition's rebuilt manifest.
+/// Failed uploads and compaction leave several objects with the same offsets. A missing offset
+/// range gets a placeholder entry without bytes.
 #[must_use]
 pub fn chain(mut found: Vec<Entry>) -> Vec<Entry> {
     let bases: Vec<Offset> = found.iter().map(Entry::base).collect();
@@ -30,7 +33,7 @@ pub fn chain(mut found: Vec<Entry>) -> Vec<Entry> {
     for entry in found {
         match chosen.last().copied() {
             Some(last) if entry.base() < last.end => continue,
-            // A restore has dropped the objects of its source from here on.
+            // This object predates a restore, which has dropped the source's objects from here on.
             Some(last)
                 if entry.base() > last.end && entry.name.generation < last.name.generation =>
             {
@@ -48,7 +51,8 @@ pub fn chain(mut found: Vec<Entry>) -> Vec<Entry> {
 }
 
 impl Archive {
-    /// The entry of an object of this size, unless its footer is corrupt.
+    /// Rebuilds the manifest entry of a data object with this name and size from its footer.
+    /// Returns `None` if the footer is corrupt.
     pub async fn entry_of(
         &self,
         id: TopicPartition,
@@ -83,8 +87,9 @@ impl Archive {
         Ok(None)
     }
 
-    /// The head of a chain. It reads the last chunk of each object, and all chunks of those in
-    /// which the leader epoch changes.
+    /// Builds a head object (the partition's manifest) that lists the contiguous data objects in
+    /// `chain`. It reads the last chunk of each object, and all chunks of those in which the leader
+    /// epoch changes.
     pub async fn head_of(&self, id: TopicPartition, chain: &[Entry]) -> Result<Head, Failure> {
         let (mut head, mut listed) = (Head::absent(), Vec::<Aborted>::new());
         head.start_at(chain.first().map_or(Offset::ZERO, Entry::base));
@@ -92,8 +97,8 @@ impl Archive {
             let (mut epochs, mut crc) = (Vec::new(), 0);
             if entry.data_bytes > 0 {
                 let footer = self.footer(id, entry).await?;
-                // A restore or an unclean leader has aborted these after the earlier footers were
-                // written.
+                // Finds the transactions that a restore or an unclean leader aborted after the
+                // footers of the earlier objects were written.
                 let is_late = |one: &&Aborted| one.first < entry.base() && !listed.contains(one);
                 head.aborted.extend(footer.aborted.iter().filter(is_late));
                 let mut visit = |batch: RecordBatch<'_>| {
@@ -116,7 +121,7 @@ impl Archive {
             }
             head.append(*entry, &epochs, crc);
         }
-        // This fences the leaders before the last one that has uploaded, but not that one.
+        // The writer's epoch fences all leaders before the last one that has uploaded an object.
         let last = chain.iter().map(|entry| (entry.name.generation, entry.name.epoch)).max();
         let (generation, epoch) = last.unwrap_or_default();
         head.writer =
@@ -210,7 +215,8 @@ fn skip_to(
 mod tests {
     use super::*;
 
-    /// The chain of objects that are given by generation, base, end and size.
+    /// Runs `chain` on objects given as (number of restores, base offset, end offset, size).
+    /// Returns the base offset, end offset and size of each chosen object.
     fn chained(objects: &[(u32, i64, i64, u64)]) -> Vec<(i64, i64, u64)> {
         let entry = |&(generation, base, end, data_bytes): &(u32, i64, i64, u64)| Entry {
             name: ObjectName { generation, epoch: LeaderEpoch(1), base: Offset(base), random: 0 },
@@ -226,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_chain_prefers_objects_that_are_continued_compacted_or_restored() {
+    fn manifest_rebuild_prefers_overlapping_objects_that_are_contiguous_compacted_or_restored() {
         let failed_upload = [(0, 0, 12, 9), (0, 0, 10, 9), (0, 10, 20, 9)];
         assert_eq!(chained(&failed_upload), [(0, 10, 9), (10, 20, 9)]);
         let compacted =

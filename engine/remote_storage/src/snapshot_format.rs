@@ -25,7 +25,7 @@ pub struct Stamp {
     pub offset: i64,
 }
 
-/// The first line.
+/// The first line of a state snapshot in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// How recent the state is.
@@ -66,7 +66,7 @@ pub enum MetadataEntry {
     Record(String),
 }
 
-/// What belongs to the cluster as a whole.
+/// The line of the metadata snapshot that has the cluster-wide state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterEntry {
     /// The highest leader epoch of any partition outside the internal topics.
@@ -202,7 +202,8 @@ fn checksum_line(bytes: &[u8]) -> String {
     format!("{:08x}\n", crc32c::checksum(bytes))
 }
 
-/// Splits a snapshot into its header and its content. Any bytes are allowed.
+/// Splits a snapshot into its header and its content. Arbitrary bytes cause an error, never a
+/// panic.
 pub fn decode(bytes: &[u8]) -> Result<(Header, &[u8]), Unreadable> {
     let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Unreadable::Corrupt)?;
     if checksum_line(body).as_bytes() != checksum {
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_is_not_mistaken_for_corruption() {
+    fn snapshot_with_a_newer_format_version_is_reported_as_newer_and_not_as_corrupt() {
         let body = "{\"version\":2,\"other\":[]}\n";
         let bytes = body.to_owned() + &checksum_line(body.as_bytes());
         assert_eq!(decode(bytes.as_bytes()), Err(Unreadable::Newer(2)));

@@ -1,8 +1,8 @@
-//! The key of one snapshot, whose object changes only by compare-and-swap.
+//! Writes a state snapshot to its fixed key in the bucket, only by compare-and-swap.
 //!
-//! Each snapshot replaces its predecessor, so none accumulate. The writer compares stamps first,
-//! and the swap fails if the object has changed since, so a stale broker cannot overwrite newer
-//! state.
+//! Each snapshot replaces its predecessor, so none accumulate. The writer first checks that the
+//! stored state is not more recent, and the swap fails if the object has changed since, so a stale
+//! broker cannot overwrite newer state.
 
 use crate::failure::Failure;
 use crate::snapshot_format::{self as format, Header, Stamp, Unreadable};
@@ -38,7 +38,7 @@ pub async fn read_entries<T: serde::de::DeserializeOwned>(
     read.map_err(|_| Failure::Corrupt(key.to_owned()))
 }
 
-/// What the object was when this writer last read or wrote it.
+/// The header, digest and version of a snapshot object when this writer last read or wrote it.
 struct Known {
     header: Header,
     /// The digest of the content, unless the object is missing or corrupt.
@@ -47,11 +47,12 @@ struct Known {
     verified_at: Nanos,
 }
 
-/// A writer's state for one key.
+/// The state of the writer of one snapshot object in the bucket.
 #[derive(Default)]
 pub struct Slot {
     known: Option<Known>,
-    /// A failed swap may still take effect until a later one has succeeded.
+    /// Whether the outcome of the last compare-and-swap is unknown. A failed swap may still take
+    /// effect until a later one has succeeded.
     is_in_doubt: bool,
 }
 
@@ -83,7 +84,7 @@ impl Slot {
         (stamp, taken_ms): (Stamp, i64),
         content: &[u8],
     ) -> Result<(), Failure> {
-        // Another leader may have written in the epochs between.
+        // The cached state counts only in its own epoch: another leader may have written since.
         let is_same_epoch =
             |known: &Known| Stamp { offset: stamp.offset, ..known.header.stamp } == stamp;
         let is_fresh = |known: &Known| clock::now() < known.verified_at + VERIFY_INTERVAL;
@@ -123,7 +124,7 @@ mod tests {
     use runtime::{Io, Runtime};
 
     #[test]
-    fn only_changed_content_of_a_writer_that_is_not_stale_replaces_a_snapshot() {
+    fn snapshot_is_not_replaced_by_unchanged_content_or_by_a_stale_writer() {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-slot").unwrap();
         let url = format!("file://{}", dir.path().display());
         let setting = |name: &str| (name == "weir.remote.storage.url").then(|| url.clone());
@@ -141,7 +142,7 @@ mod tests {
             assert_eq!(write(old, (0, 1, 5), "a").await, (true, 1, "a".to_owned()));
             assert_eq!(write(old, (0, 1, 6), "a").await, (true, 1, "a".to_owned()));
             assert_eq!(write(new, (0, 2, 3), "b").await, (true, 2, "b".to_owned()));
-            // The first attempt fails by its version, and the second by its stamp.
+            // The stale writer fails first on the object's version, then on its older epoch.
             for _ in 0..2 {
                 assert_eq!(write(old, (0, 1, 9), "c").await, (false, 2, "b".to_owned()));
             }

@@ -1,4 +1,5 @@
-//! Tests of the formats, and of the rules for claims, garbage and retention.
+//! Tests of the formats in the bucket, and of the rules for taking over a partition's manifest,
+//! deleting unlisted objects and retention.
 
 use crate::{Chunk, Entry, Fenced, Footer, Head, Layout, ObjectName, Owner, PartitionKey, Writer};
 use model::{LeaderEpoch, Offset, PartitionIndex, Retention, TopicId, TopicPartition, crc32c};
@@ -11,7 +12,8 @@ fn name(generation: u32, epoch: i32, base: i64) -> ObjectName {
     ObjectName { generation, epoch: LeaderEpoch(epoch), base: Offset(base), random: 7 }
 }
 
-/// Three objects with 10 offsets and 100 bytes each, from the times 1,000, 2,000 and 3,000.
+/// A partition's manifest that lists three objects with 10 offsets and 100 bytes each, from the
+/// times 1,000, 2,000 and 3,000 ms.
 fn head() -> Head {
     let mut head = Head { writer: writer(1, 5, 9), ..Head::absent() };
     for number in 0..3 {
@@ -32,7 +34,7 @@ fn head() -> Head {
 }
 
 #[test]
-fn only_a_later_writer_or_the_same_process_may_claim() {
+fn only_a_later_writer_or_the_same_process_may_take_over_a_partition_manifest() {
     let closed = Head { is_closed: true, ..head() };
     for (head, claimant, expected) in [
         (head(), writer(1, 5, 9), Ok(())),
@@ -49,7 +51,7 @@ fn only_a_later_writer_or_the_same_process_may_claim() {
 }
 
 #[test]
-fn garbage_is_unnamed_and_not_of_a_later_writer() {
+fn object_is_garbage_only_if_the_manifest_omits_it_and_no_later_writer_uploaded_it() {
     let mut head = head();
     head.start_at(Offset(15));
     let is_garbage = |(generation, epoch, base)| head.is_garbage(name(generation, epoch, base));
@@ -76,7 +78,7 @@ fn retention_deletes_whole_objects_from_the_start() {
 }
 
 #[test]
-fn a_head_stays_consistent_wherever_it_starts() {
+fn partition_manifest_stays_consistent_for_any_new_log_start_offset() {
     for start in 0..40 {
         let mut head = head();
         head.start_at(Offset(start));
@@ -92,7 +94,7 @@ fn a_head_stays_consistent_wherever_it_starts() {
 }
 
 #[test]
-fn keys_name_their_objects_and_nothing_else() {
+fn object_keys_round_trip_through_parsing_and_similar_foreign_keys_are_rejected() {
     let id = TopicPartition { topic_id: TopicId([0xfb; 16]), partition: PartitionIndex(3) };
     let (layout, name) = (Layout::of("../a b"), name(1, 2, 3));
     assert_eq!(layout.owner(), ".2e.2e.2fa.20b/owner");

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-/// Identifies one use of a slot. A later use of the same slot has a different ID.
+/// Identifies one wait for a response: the index of the reusable slot that will hold the response,
+/// and how often that slot was used before. A later use of the same slot has a different ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AnswerId(pub u64);
 
@@ -78,7 +79,7 @@ impl<T> Answers<T> {
         true
     }
 
-    /// The IDs of the open slots that hold no response.
+    /// The IDs of all waits whose response has not been delivered yet.
     #[must_use]
     pub fn open_ids(&self) -> Vec<AnswerId> {
         let slots = self.slots.borrow();

@@ -64,13 +64,15 @@ enum Source {
     Allocator,
     /// An anonymous mapping, which is unmapped on drop. An allocator might keep freed memory.
     System,
-    /// A mapping like `System` that returns to a pool, if that still exists.
+    /// An anonymous mapping that returns to this pool of spare chunks on drop, or is unmapped if
+    /// the pool no longer exists.
     Spare(Weak<SegQueue<Chunk>>),
-    /// A part of this extent.
+    /// The chunk is a part of an `Extent`, a larger huge-page allocation that several chunks share.
     Extent {
         extent_ref: Arc<Extent>,
     },
-    /// A part of the shared-memory tail cache that starts at `unit`.
+    /// The chunk is a part of the tail cache's shared-memory file. `unit` is the index of its first
+    /// 8 KiB allocation unit in that file.
     Lasting {
         memory: Arc<TailMemory>,
         header: NonNull<ChunkHeader>,
@@ -148,7 +150,7 @@ impl Drop for Chunk {
                 unsafe { libc::munmap(start.cast(), self.capacity) };
             }
             Source::Spare(ref pool) => {
-                // This is the last owner, so the new chunk is the only one with this mapping.
+                // The dropped chunk was the mapping's last owner, so `chunk` becomes its only one.
                 let chunk =
                     Self { start: self.start, capacity: self.capacity, source: Source::System };
                 if let Some(pool) = pool.upgrade() {
@@ -181,7 +183,8 @@ pub struct ChunkWriter {
     /// A copy of the chunk's address. An append to one of thousands of logs then touches only the
     /// bytes that it writes, and not the cache line with the chunk's reference count.
     start: NonNull<u8>,
-    /// The header that the next process reads, if the chunk is in shared memory.
+    /// If the chunk is in shared memory, its header (a label and a valid length), which the
+    /// restarted broker reads after a crash.
     header: Option<NonNull<ChunkHeader>>,
     capacity: u32,
     filled: u32,
@@ -253,7 +256,8 @@ impl ChunkWriter {
         Self::from_chunk(Arc::new(chunk))
     }
 
-    /// Writes a mapped chunk, which its last owner hands to `pool`.
+    /// Creates a writer for a memory-mapped chunk. When the last reference to the chunk is dropped,
+    /// its memory returns to `pool` for reuse.
     pub(crate) fn returning(mut chunk: Chunk, pool: Weak<SegQueue<Chunk>>) -> Self {
         assert!(matches!(chunk.source, Source::System), "only mappings return to a pool");
         chunk.source = Source::Spare(pool);
@@ -268,8 +272,8 @@ impl ChunkWriter {
             _ => None,
         };
         let writer = Self { chunk, start, header, capacity, filled: 0 };
-        // The published length is reset before any byte changes, so that the next process never
-        // reads new bytes under the old label.
+        // The length in the shared-memory header is reset before any byte changes, so that a broker
+        // that restarts after a crash never reads new bytes under the old label.
         writer.publish(0);
         writer
     }
@@ -280,7 +284,8 @@ impl ChunkWriter {
         self.header.is_some()
     }
 
-    /// The number of bytes that are published to the next process.
+    /// The number of bytes that the restarted broker could recover from this chunk after a crash,
+    /// as set by `publish`. It is 0 if the chunk is not in shared memory.
     #[must_use]
     pub fn published_bytes(&self) -> usize {
         // SAFETY: the header is in the shared-memory mapping, which the chunk keeps alive, and
@@ -299,15 +304,16 @@ impl ChunkWriter {
         }
     }
 
-    /// Preserves the published bytes for the next process. This process never reuses the memory.
+    /// If the chunk is in shared memory, keeps its published (recoverable) bytes for the next
+    /// broker process. This process never reuses the memory.
     fn preserve(&self) {
         if let Source::Lasting { memory, unit, .. } = &self.chunk.source {
             memory.preserve(*unit, self.capacity());
         }
     }
 
-    /// Sets the label that describes the contents to the next process. The published length is 0
-    /// until the next `publish`.
+    /// Writes the label in the chunk's shared-memory header, which describes the contents to a
+    /// broker that restarts after a crash. The recoverable length is 0 until the next `publish`.
     pub fn set_label(&mut self, label: &[u8; LABEL_BYTES]) {
         if let Some(header) = self.header {
             // SAFETY: the header is in the shared-memory mapping, which the chunk keeps alive.
@@ -566,7 +572,7 @@ impl ChunkPool {
             return Chunk::new(self.chunk_bytes);
         }
         let capacity = self.chunk_bytes.next_multiple_of(ALIGNMENT);
-        // With room for 16 chunks, little of an extent is left over.
+        // An extent (one huge-page allocation) fits at least 16 chunks, so little of it is unused.
         let extent_bytes = (16 * capacity).next_multiple_of(HUGE_PAGE_BYTES);
         let (extent, at) = match self.extent.take() {
             Some((extent, at)) if at + capacity <= extent_bytes => (extent, at),
@@ -585,7 +591,8 @@ impl ChunkPool {
         retired.or_else(|| (self.chunks_allocated < self.chunks_max).then(|| self.allocate()))
     }
 
-    /// Reuses a retired chunk that has no readers. At most 16 chunks are examined.
+    /// Returns a writer for a chunk that was given back to the pool and has no readers left. At
+    /// most 16 chunks are examined.
     pub fn take_retired(&mut self) -> Option<ChunkWriter> {
         for _ in 0..self.retired.len().min(16) {
             let mut chunk = self.retired.pop_front()?;
@@ -635,8 +642,8 @@ impl ChunkPool {
         }
     }
 
-    /// Removes a chunk from the pool permanently, so that its published bytes stay valid for the
-    /// next process.
+    /// Removes a shared-memory chunk from the pool permanently, so that the next broker process can
+    /// still recover the bytes that were published in it.
     pub fn preserve(&mut self, writer: &ChunkWriter) {
         writer.preserve();
         self.chunks_allocated -= usize::from(writer.capacity() == self.chunk_bytes);

@@ -12,7 +12,8 @@ use std::time::Duration;
 /// system call in which the thread also sleeps.
 pub struct BusyTime {
     cpu_clock: libc::clockid_t,
-    /// Absent if the kernel keeps no scheduler statistics. Then only running time counts.
+    /// The thread's `schedstat` file in /proc, which reports how long it has waited for a CPU. It
+    /// is `None` if the kernel keeps no scheduler statistics; then only running time counts.
     schedstat: Option<File>,
 }
 
@@ -26,7 +27,8 @@ impl BusyTime {
         Self { cpu_clock, schedstat: File::open("/proc/thread-self/schedstat").ok() }
     }
 
-    /// The total so far, or zero once the thread has ended.
+    /// The time for which the observed thread has run or has waited for a CPU so far, or zero once
+    /// the thread has ended.
     #[must_use]
     pub fn total(&self) -> Duration {
         self.running() + self.waiting()
@@ -60,7 +62,7 @@ mod tests {
     use crate::clock::thread_cpu;
 
     #[test]
-    fn another_thread_sees_the_work_of_the_observed_thread() {
+    fn busy_time_read_from_another_thread_includes_the_cpu_time_of_the_observed_thread() {
         let (busy, work) = (BusyTime::of_this_thread(), Duration::from_millis(20));
         let (before, until) = (busy.total(), thread_cpu() + work);
         while thread_cpu() < until {}

@@ -13,7 +13,7 @@ pub struct Counters {
     pub enters: u64,
     /// Write operations on files, each with one or more buffers.
     pub writes: u64,
-    /// The bytes submitted in those writes.
+    /// The bytes submitted in write operations on files.
     pub written_bytes: u64,
     /// Fsyncs, including writes with `RWF_DSYNC`.
     pub syncs: u64,
@@ -55,7 +55,8 @@ impl Counter {
     }
 }
 
-/// The head of the list of all counters. Those of threads that have ended stay in it.
+/// The first node of the linked list that holds the I/O counters of every event loop of this
+/// process. The counters of threads that have ended stay in the list.
 static FIRST: OnceLock<Arc<IoCounters>> = OnceLock::new();
 
 impl IoCounters {
@@ -98,7 +99,7 @@ impl IoCounters {
     }
 }
 
-/// The work of all event loops of this process so far.
+/// The sum of the I/O counters of all event loops that this process has created.
 #[must_use]
 pub fn process_io_counters() -> Counters {
     let mut sum = Counters::default();

@@ -25,7 +25,7 @@ impl Descriptor {
     /// `fd` is open, and nothing else closes it.
     #[allow(unsafe_code)]
     pub(crate) unsafe fn own(fd: RawFd) -> Arc<Self> {
-        // SAFETY: the caller guarantees it.
+        // SAFETY: the caller guarantees that `fd` is open and that nothing else closes it.
         let fd = unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) };
         Arc::new(Self { fd, device: OnceLock::new(), poller: AtomicU64::new(0) })
     }
@@ -35,11 +35,12 @@ impl Descriptor {
     }
 }
 
-/// An empty pipe, or one with the pages of one send.
+/// A kernel pipe for zero-copy sends. It is empty, or references the page cache pages of one send.
 pub(crate) struct Pipe {
     pub(crate) output: OwnedFd,
     pub(crate) input: OwnedFd,
-    /// The thread counts its pipes by the references to this.
+    /// A reference that is never read. The thread counts its open pipes by the number of these
+    /// references.
     pub(crate) _counted: Rc<()>,
 }
 

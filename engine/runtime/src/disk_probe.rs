@@ -9,20 +9,22 @@ use std::path::Path;
 use std::time::Duration;
 
 const SYNCS_MAX: u64 = 7;
-/// A slow disk gets fewer syncs.
+/// The measurement of a disk's sync time stops after this duration, so a slow disk gets fewer
+/// syncs.
 const TIME_MAX: Duration = Duration::from_millis(500);
 
 /// What the file system of a directory supports, and how fast it is.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskProbe {
-    /// Whether `File` can bypass the page cache there.
+    /// Whether the directory's file system supports direct I/O, which bypasses the page cache.
     pub has_direct_io: bool,
     /// The median time to append one block and make it durable.
     pub sync_time: Duration,
 }
 
 impl DiskProbe {
-    /// Blocks the calling thread for a few syncs.
+    /// Measures the sync time and the direct I/O support of the file system that holds `dir`, using
+    /// an unnamed temporary file. This blocks the calling thread for a few syncs.
     ///
     /// # Errors
     /// A write failed. The kind is `Unsupported` if the file system has no unnamed files.

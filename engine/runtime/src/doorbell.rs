@@ -24,7 +24,8 @@ impl Doorbell {
         self.sleeps.store(sleeps, Ordering::SeqCst);
     }
 
-    /// Orders the announcement before the final check for work.
+    /// A memory fence that orders a thread's announcement that it will sleep before its final check
+    /// for work.
     pub(crate) fn fence_before_recheck() {
         fence(Ordering::SeqCst);
     }

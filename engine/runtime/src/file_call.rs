@@ -5,7 +5,8 @@ use crate::op::{Op, Slot, retrying};
 use std::ffi::c_char;
 use std::os::fd::{AsRawFd, RawFd};
 
-/// The arguments of one file operation. Its pointers refer to heap memory that a slot owns.
+/// The arguments of one file operation. Its pointers refer to heap memory that the operation's
+/// `Slot` owns until the operation completes.
 pub(crate) enum FileCall {
     Read { fd: RawFd, into: *mut u8, len: usize, position: i64 },
     Write { fd: RawFd, pieces: *const libc::iovec, count: i32, position: i64, dsync: bool },
@@ -22,7 +23,8 @@ pub(crate) enum FileCall {
 unsafe impl Send for FileCall {}
 
 impl FileCall {
-    /// The call for a slot's operation, or `None` for a socket operation.
+    /// The blocking system call for the file operation that `slot` holds, or `None` if it holds a
+    /// socket operation.
     pub(crate) fn of(slot: &mut Slot) -> Option<Self> {
         Some(match &mut slot.op {
             Op::Read { fd, into, position, len_max } => {
@@ -98,7 +100,7 @@ impl FileCall {
             }
         });
         match *self {
-            // Linux before 4.7 and some sandboxes lack RWF_DSYNC; a write and a sync promise more.
+            // Linux before 4.7 and some sandboxes lack RWF_DSYNC; write and then fdatasync there.
             Self::Write { fd, pieces, count, position, dsync: true }
                 if result == -libc::EOPNOTSUPP || result == -libc::ENOSYS =>
             {
@@ -108,8 +110,8 @@ impl FileCall {
                 // SAFETY: the caller keeps the descriptor open.
                 match retrying(|| unsafe { libc::fdatasync(fd) } as isize) {
                     0 => written,
-                    // After a failed sync the kernel may have dropped earlier writes, too. That
-                    // must not look like a full disk, on which the caller would try again.
+                    // Report EIO: after a failed sync the kernel may have dropped earlier writes,
+                    // too. The error must not look like a full disk, which the caller retries.
                     _ => -libc::EIO,
                 }
             }

@@ -272,7 +272,8 @@ pub async fn replace_all(paths: &[PathBuf], bytes: &[u8]) -> io::Result<Vec<(Pat
     Ok(failed)
 }
 
-/// Writes these ranges of `bytes` into an existing file, gives it their length, and syncs it.
+/// Writes the given `ranges` of `bytes` to the same positions of an existing file, truncates the
+/// file if it is longer than `bytes`, and fsyncs it.
 ///
 /// # Errors
 /// As open(2), write(2) and fsync(2). The file may then be partly written.
@@ -290,10 +291,11 @@ pub async fn patch(path: &Path, bytes: &[u8], ranges: &[std::ops::Range<usize>])
     file.sync(false).await
 }
 
-/// Appends to a file durably. Returns false, and changes nothing, unless it has this length.
+/// Appends `bytes` to a file durably. Returns false, and changes nothing, unless the file's current
+/// size is `length`.
 ///
 /// # Errors
-/// The file may then have a part of the bytes.
+/// Opening, writing or syncing the file failed. The file may then have a part of the bytes.
 pub async fn append_at(path: &Path, length: u64, bytes: &[u8]) -> io::Result<bool> {
     let file = File::open(path, OpenOptions { write: true, ..OpenOptions::default() })?;
     if file.len()? != length {
@@ -406,7 +408,7 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     #[test]
-    fn directories_of_killed_processes_are_swept_and_no_others() {
+    fn sweep_removes_only_the_temporary_directories_of_killed_processes() {
         let parent = TemporaryDir::new(&std::env::temp_dir(), "sweeping").unwrap();
         let in_use = TemporaryDir::new(parent.path(), "data").unwrap();
         let make = |name: &str| {
@@ -418,7 +420,7 @@ mod tests {
         }
         std::fs::create_dir(parent.path().join("data-mine")).unwrap();
         for name in list(parent.path()).unwrap() {
-            // The "bb" lock file keeps its recent modification time.
+            // Backdate all lock files except that of "data-…bb", which must look too new to remove.
             if !name.contains("bb") && name.ends_with(IN_USE) {
                 let mut open = std::fs::OpenOptions::new();
                 let file = open.append(true).open(parent.path().join(name)).unwrap();

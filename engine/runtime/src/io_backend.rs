@@ -21,7 +21,7 @@ pub enum IoChoice {
 impl IoChoice {
     const ALL: [Self; 3] = [Self::Auto, Self::Uring, Self::Epoll];
 
-    /// The value of the setting.
+    /// The name of this I/O back end choice as the setting spells it: `auto`, `uring` or `epoll`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -66,12 +66,12 @@ impl IoBackend {
 static CHOICE: AtomicU8 = AtomicU8::new(IoChoice::Auto as u8);
 static FALLBACK: OnceLock<UringDenial> = OnceLock::new();
 
-/// Sets what `Io::Host` means for the runtimes that this process creates from now on.
+/// Sets the I/O back end for the runtimes that this process creates with `Io::Host` from now on.
 pub fn choose(choice: IoChoice) {
     CHOICE.store(choice as u8, Ordering::Relaxed);
 }
 
-/// The choice of this process.
+/// The I/O back end that was requested for this process with `choose`. The default is `Auto`.
 #[must_use]
 pub fn choice() -> IoChoice {
     IoChoice::ALL[usize::from(CHOICE.load(Ordering::Relaxed))]
@@ -93,7 +93,8 @@ pub fn fallback() -> Option<UringDenial> {
     FALLBACK.get().copied().filter(|_| choice() == IoChoice::Auto)
 }
 
-/// Switches this process to epoll if its choice and `error` allow that. Returns whether it did.
+/// Switches this process to epoll if the requested back end is `Auto` and `error` says that
+/// io_uring is denied. Returns whether it switched.
 pub(crate) fn fall_back(error: &RuntimeError) -> bool {
     let RuntimeError::UringDenied(denial) = error else { return false };
     let is_auto = choice() == IoChoice::Auto;
@@ -115,7 +116,8 @@ pub enum RuntimeError {
 }
 
 impl RuntimeError {
-    /// Classifies the failure to set up a ring.
+    /// Classifies the failure to set up an io_uring instance as a lack of resources or as a denial
+    /// of io_uring.
     pub(crate) fn of_ring(error: io::Error) -> Self {
         match error.raw_os_error() {
             Some(libc::EMFILE | libc::ENFILE) | None => Self::Setup(IoBackend::Uring, error),

@@ -28,7 +28,8 @@ pub(crate) const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 pub const LABEL_BYTES: usize = 60;
 /// Chunks are allocated in units of this size. Each unit has a `ChunkHeader`.
 pub(crate) const UNIT_BYTES: usize = 8 * 1024;
-/// A shard that holds less than this uses no huge page.
+/// The size of the initial part of a shard's shared-memory tail cache that uses small pages. A
+/// shard that caches less uses no huge page.
 const SMALL_PAGES_BYTES: usize = 1024 * 1024;
 const HEAD_BYTES: usize = 4096;
 const MAGIC: &[u8; 8] = b"WEIRTAIL";
@@ -41,10 +42,12 @@ const OWNER_AT: usize = 56;
 /// seconds. The value is 0 until then.
 const FOUND_AT: usize = HEAD_BYTES - 4;
 
-/// The description of a chunk that the next process reads.
+/// The header of a chunk of the shared-memory tail cache. It tells a broker that restarts after a
+/// crash how many bytes of the chunk are valid, and what they contain.
 #[repr(C)]
 pub(crate) struct ChunkHeader {
-    /// The published length, big-endian. If it is 0, the label has no meaning.
+    /// The number of valid (published) bytes in the chunk, big-endian. If it is 0, the label has no
+    /// meaning.
     bytes: AtomicU32,
     label: [u8; LABEL_BYTES],
 }
@@ -56,7 +59,8 @@ impl ChunkHeader {
         u32::from_be(self.bytes.load(Ordering::Relaxed)) as usize
     }
 
-    /// Publishes a length. The release store makes all earlier writes visible to a reader of it.
+    /// Stores the number of valid bytes of the chunk. The release store makes all earlier writes
+    /// visible to a reader of that number.
     pub(crate) fn set_bytes(&self, bytes: usize) {
         self.bytes.store((bytes as u32).to_be(), Ordering::Release);
     }
@@ -76,7 +80,7 @@ impl ChunkHeader {
 }
 
 impl RecoveredChunk {
-    /// The number of units that the chunk's bytes occupy.
+    /// The number of 8 KiB allocation units of the shared memory that the chunk's bytes occupy.
     pub(crate) fn units(&self) -> usize {
         self.bytes.len().div_ceil(UNIT_BYTES)
     }
@@ -84,17 +88,19 @@ impl RecoveredChunk {
 
 const FREE: u8 = 0;
 const TAKEN: u8 = 1;
-/// Preserved for the next process. This process never reuses the unit.
+/// The state of an allocation unit of the shared memory whose bytes are kept for the next broker
+/// process. This process never reuses the unit.
 const PRESERVED: u8 = 2;
-/// Free, and without pages: the file has a hole there.
+/// The state of an allocation unit of the shared memory that is free and has no pages: the tmpfs
+/// file has a hole there.
 const HOLE: u8 = 3;
 
 /// A chunk recovered from the shared memory of an earlier process.
 pub struct RecoveredChunk {
     pub(crate) unit: usize,
-    /// The label that the writer set.
+    /// The label that the earlier process stored in the chunk's header to describe its contents.
     pub label: [u8; LABEL_BYTES],
-    /// The published bytes.
+    /// The bytes of the chunk that the earlier process had marked as valid (published).
     pub bytes: Arc<[u8]>,
 }
 
@@ -102,9 +108,10 @@ pub struct RecoveredChunk {
 pub struct TailMemory {
     map: NonNull<u8>,
     map_bytes: usize,
-    /// The state of each unit: `FREE`, `TAKEN`, `PRESERVED` or `HOLE`.
+    /// The state of each 8 KiB allocation unit of the file: `FREE`, `TAKEN`, `PRESERVED` or `HOLE`.
     taken: Vec<AtomicU8>,
-    /// The position of the first unit in the mapping.
+    /// The byte position in the mapping at which the chunk data starts, after the file header and
+    /// the chunk headers.
     units_at: usize,
     path: PathBuf,
     owner: PathBuf,
@@ -122,7 +129,8 @@ unsafe impl Send for TailMemory {}
 // chunk that took it.
 unsafe impl Sync for TailMemory {}
 
-/// A range of units that `take` has allocated to a chunk.
+/// The consecutive allocation units of the shared memory that `TailMemory::take` has allocated to
+/// one chunk.
 pub(crate) struct Part {
     pub(crate) start: NonNull<u8>,
     pub(crate) header: NonNull<ChunkHeader>,
@@ -191,8 +199,8 @@ impl TailMemory {
         }
     }
 
-    /// Allocates a free part of `bytes` bytes. Returns `None` if there is none or the tmpfs is
-    /// full.
+    /// Allocates `bytes` bytes of consecutive free shared memory for a chunk. Returns `None` if
+    /// there is no such range or the tmpfs is full.
     pub(crate) fn take(&self, bytes: usize) -> Option<Part> {
         let count = bytes.div_ceil(UNIT_BYTES);
         let is_free = |unit: usize| matches!(self.state(unit), FREE | HOLE);
@@ -203,7 +211,7 @@ impl TailMemory {
             self.is_full.store(true, Ordering::Relaxed);
             return None;
         }
-        // Only the thread that owns the pool takes units. Other threads only free them.
+        // Only the thread that owns the chunk pool allocates memory units; others only free them.
         self.taken[unit..unit + count].iter().for_each(|unit| unit.store(TAKEN, Ordering::Relaxed));
         // SAFETY: `unit` is below the number of units for which the mapping was sized, so the
         // pointer is inside it.
@@ -211,7 +219,8 @@ impl TailMemory {
         Some(Part { start, header: self.header(unit), unit })
     }
 
-    /// Whether its file system has refused more pages since the last `release_free`.
+    /// Whether the tmpfs that holds the shared memory has refused to allocate pages since the last
+    /// `release_free`.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
@@ -221,9 +230,9 @@ impl TailMemory {
         self.taken[unit].load(Ordering::Acquire)
     }
 
-    /// Allocates the pages and labels of these units, because access to a page that a full tmpfs
-    /// cannot supply would kill the process. Beyond the first `SMALL_PAGES_BYTES`, it allocates up
-    /// to the end of a huge page.
+    /// Allocates the tmpfs pages for the data and the chunk headers of these allocation units,
+    /// because access to a page that a full tmpfs cannot supply would kill the process. Beyond the
+    /// first `SMALL_PAGES_BYTES`, it allocates up to the end of a huge page.
     fn allocate(&self, units: Range<usize>) -> io::Result<()> {
         let position = |unit: usize| self.units_at + unit * UNIT_BYTES;
         let is_huge = units.end * UNIT_BYTES > SMALL_PAGES_BYTES;
@@ -253,8 +262,8 @@ impl TailMemory {
         Ok(())
     }
 
-    /// Returns the pages of all free units to the system. Only the thread that takes parts calls
-    /// it.
+    /// Returns the pages of all free allocation units of the shared memory to the system. Only the
+    /// thread that allocates chunks with `take` calls it.
     pub fn release_free(&self) {
         self.is_full.store(false, Ordering::Relaxed);
         let (units, mut start) = (self.taken.len(), 0);
@@ -268,14 +277,16 @@ impl TailMemory {
         }
     }
 
-    /// Frees a part that is no longer used, unless it is preserved.
+    /// Frees the shared memory of a chunk that starts at the allocation unit `unit` and is no
+    /// longer used, unless the chunk is kept for the next broker process.
     pub(crate) fn give_back(&self, unit: usize, bytes: usize) {
         for unit in &self.taken[unit..unit + bytes.div_ceil(UNIT_BYTES)] {
             let _ = unit.compare_exchange(TAKEN, FREE, Ordering::Release, Ordering::Relaxed);
         }
     }
 
-    /// Preserves a part for the next process.
+    /// Keeps the shared memory of the chunk that starts at the allocation unit `unit` for the next
+    /// broker process. This process never reuses it.
     pub(crate) fn preserve(&self, unit: usize, bytes: usize) {
         let units = &self.taken[unit..unit + bytes.div_ceil(UNIT_BYTES)];
         units.iter().for_each(|unit| unit.store(PRESERVED, Ordering::Relaxed));
@@ -289,13 +300,15 @@ impl TailMemory {
         unsafe { self.map.add(HEAD_BYTES + unit * ChunkHeader::SIZE) }.cast()
     }
 
-    /// Resets the published length of the chunk at `unit` to 0. Only the simulation uses this.
+    /// Sets the valid length in the header of the chunk at `unit` to 0, so that the chunk is not
+    /// recovered. Only the simulation uses this.
     pub(crate) fn forget(&self, unit: usize) {
         // SAFETY: the header is inside the mapping, which lives as long as `self`.
         unsafe { self.header(unit).as_ref() }.set_bytes(0);
     }
 
-    /// Copies all published chunks. This is for the simulation, whose memory has no file.
+    /// Copies all chunks whose header has a nonzero valid length. This is for the simulation, whose
+    /// shared memory has no file.
     pub(crate) fn chunks(&self) -> Vec<RecoveredChunk> {
         let chunk = |unit: usize| {
             // SAFETY: the header is inside the mapping, which lives as long as `self`. The
@@ -323,7 +336,8 @@ impl Drop for TailMemory {
     }
 }
 
-/// The layout of the file: the position of the first unit, and the total size.
+/// The layout of a shared-memory tail cache file: the position at which the chunk data starts, and
+/// the total size.
 struct FileLayout {
     units_at: usize,
     bytes: usize,
@@ -463,8 +477,8 @@ impl Head {
     }
 }
 
-/// Frees the pages of the units `start..end` by punching a hole. An `end` of `None` means the end
-/// of the file.
+/// Frees the pages of the allocation units `start..end` of a tail cache file by punching a hole. An
+/// `end` of `None` means the end of the file.
 pub(crate) fn release_units(
     file: &File,
     units: usize,
@@ -485,7 +499,8 @@ pub(crate) fn release_units(
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// The time at which the file was first found orphaned. The first call records `now_s`.
+/// The Unix time in seconds at which a tail cache file was first found without a living owner
+/// process. The first call records `now_s` in the file's header.
 pub(crate) fn first_found_s(file: &File, now_s: u32) -> io::Result<u32> {
     let mut noted = [0; 4];
     file.read_exact_at(&mut noted, FOUND_AT as u64)?;
@@ -495,8 +510,8 @@ pub(crate) fn first_found_s(file: &File, now_s: u32) -> io::Result<u32> {
     }
 }
 
-/// Reads the published chunks of a file. A chunk's length is trusted only if `is_label` accepts its
-/// label.
+/// Reads the chunks of a tail cache file whose headers have a nonzero valid length. A chunk's
+/// length is trusted only if `is_label` accepts the label in its header.
 pub(crate) fn chunks_of(
     file: &File,
     units: usize,
@@ -532,7 +547,8 @@ pub(crate) fn open_own(path: &Path) -> io::Result<File> {
     if is_own { Ok(file) } else { Err(io::Error::other("the path belongs to another user")) }
 }
 
-/// Resets the published length of the chunk at `unit` to 0.
+/// Sets the valid length in the header of the chunk at `unit` of a tail cache file to 0, so that
+/// the chunk is not recovered.
 pub(crate) fn forget_in(file: &File, unit: usize) -> io::Result<()> {
     file.write_all_at(&[0; 4], (HEAD_BYTES + unit * ChunkHeader::SIZE) as u64)
 }

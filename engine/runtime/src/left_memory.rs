@@ -33,7 +33,7 @@ impl Run {
         u64::from_str_radix(text, 16).ok().map(Self)
     }
 
-    /// The run that created a tail cache file, if the file's name includes it.
+    /// The ID of the process run that created a tail cache file, if the file's name includes it.
     #[must_use]
     pub fn of(memory: &Path) -> Option<Self> {
         Self::parse(memory.file_name()?.to_str()?.strip_prefix(NAME)?.split_once('-')?.0)
@@ -118,7 +118,8 @@ impl OrphanedMemory {
         opened.collect()
     }
 
-    /// The files under `dir` that `find` skips regardless of their chunks, each with the reason.
+    /// The tail cache files under `dir` that `find` skips because they cannot be opened or their
+    /// header is invalid, each with the error.
     #[must_use]
     pub fn unusable(dir: &Path) -> Vec<(PathBuf, io::Error)> {
         let names = with_simulation(|_| Vec::new()).or_else(|| crate::fs::list(dir).ok());
@@ -151,7 +152,8 @@ impl OrphanedMemory {
         Ok(Self { path, owner, source: MemorySource::File { file, units } })
     }
 
-    /// The published chunks whose labels `is_label` accepts. A label may contain arbitrary bytes.
+    /// Reads the chunks with valid (published) bytes from the orphaned tail cache file, skipping
+    /// those whose label `is_label` rejects. A label may contain arbitrary bytes.
     ///
     /// # Errors
     /// As read(2).
@@ -181,8 +183,9 @@ impl OrphanedMemory {
         }
     }
 
-    /// The time since any process first called this for the file. The file's modification time only
-    /// shows when its owner started, because writes through a mapping do not update it.
+    /// How long the tail cache file is known to have been orphaned: the time since any process
+    /// first called this method for it. The file's modification time only shows when its owner
+    /// started, because writes through a mapping do not update it.
     #[must_use]
     pub fn orphaned_for(&self) -> Duration {
         let MemorySource::File { file, .. } = &self.source else { return Duration::ZERO };
@@ -191,7 +194,8 @@ impl OrphanedMemory {
         Duration::from_secs(now_s.saturating_sub(found_s).into())
     }
 
-    /// Frees all units except those of `chunks`, which must be all the published chunks, in order.
+    /// Frees all memory of the orphaned tail cache file except that of `chunks`, which must be all
+    /// of its chunks with valid bytes, in order.
     ///
     /// # Errors
     /// As fallocate(2).
@@ -250,8 +254,9 @@ mod tests {
     use crate::lasting::UNIT_BYTES;
     use std::os::unix::fs::{FileExt, MetadataExt};
 
-    /// The directory serves as the owner and holds its memory. In `/dev/shm` itself, a broker that
-    /// another test starts would remove the files.
+    /// Creates a test directory under `/dev/shm` that serves as the broker's log directory and also
+    /// holds its tail cache files. In `/dev/shm` itself, a broker that another test starts would
+    /// remove the files.
     fn directory() -> TemporaryDir {
         TemporaryDir::new(Path::new("/dev/shm"), "lasting").unwrap()
     }
@@ -283,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn published_bytes_are_recovered_after_owner_exits() {
+    fn bytes_published_in_shared_memory_are_recovered_after_the_owning_process_exits() {
         let dir = directory();
         let memory = make(dir.path(), dir.path(), None, 1 << 20).unwrap();
         let mut pool = ChunkPool::in_shared_memory(128 * 1024, &memory);

@@ -25,11 +25,14 @@ struct Inbox<M> {
     bell: Doorbell,
     /// The descriptor of the receiver's io_uring, or its thread ID under simulation.
     wake_target: AtomicU64,
-    /// What wakes its shard on the epoll back end. All shards of a mesh use the same back end.
+    /// The eventfd that wakes the receiving shard on the epoll back end. All shards of a process
+    /// use the same back end.
     event: OnceLock<Arc<WakeEvent>>,
-    /// The receiver normally allocates it, so that it is on the receiver's NUMA node.
+    /// The queue of messages for the receiving shard. That shard normally allocates it, so that it
+    /// is on the shard's NUMA node.
     queue: OnceLock<ArrayQueue<M>>,
-    /// Which senders sleep until the queue has room, and whether any does.
+    /// For each sending shard, a flag that is set while it sleeps until this inbox's queue has
+    /// room. `any_sender_waits` is set while any sender does.
     sender_waits: Vec<Doorbell>,
     any_sender_waits: Doorbell,
 }
@@ -41,25 +44,28 @@ impl<M> Inbox<M> {
 }
 
 struct Mesh<M> {
-    /// The inboxes of the shards, followed by that of the guest, if there is one.
+    /// The inboxes of the shards, followed by the inbox of the one thread that is not a shard, if
+    /// `mesh_with_guest` added it.
     inboxes: Vec<Inbox<M>>,
     shards: usize,
 }
 
-/// One shard's endpoint of the mesh, before its thread has attached to it.
+/// One shard's endpoint of the message queues between shards, before the shard's thread has turned
+/// it into a `Mailbox` with `attach`.
 pub struct MeshSeat<M> {
     mesh: Arc<Mesh<M>>,
     shard: usize,
 }
 
-/// Creates a mesh of mailboxes for `shards` shards.
+/// Creates the message queues between `shards` shards, and returns one endpoint for each shard.
 #[must_use]
 pub fn mesh<M: Send + 'static>(shards: usize) -> Vec<MeshSeat<M>> {
     seats(shards, shards)
 }
 
-/// Creates a mesh with one more seat, for a thread that is not a shard. The guest's number is
-/// `shards`, and `Mailbox::shards` does not count it.
+/// Creates the message queues between `shards` shards and one more thread that is not a shard.
+/// Returns the shards' endpoints and that thread's endpoint. The extra thread's index is `shards`,
+/// and `Mailbox::shards` does not count it.
 #[must_use]
 pub fn mesh_with_guest<M: Send + 'static>(shards: usize) -> (Vec<MeshSeat<M>>, MeshSeat<M>) {
     let mut seats = seats(shards, shards + 1);
@@ -87,7 +93,8 @@ pub struct Mailbox<M> {
     spilled: RefCell<Vec<VecDeque<M>>>,
     receiver: RefCell<Option<Waker>>,
     room: crate::notify::Notify,
-    /// The number of messages in `spilled`.
+    /// The number of outgoing messages that wait in `spilled` because their receiver's queue was
+    /// full.
     spilled_count: Cell<usize>,
 }
 
@@ -140,7 +147,7 @@ impl<M: Send + 'static> Mailbox<M> {
         self.spilled_count.get() == 0
     }
 
-    /// Waits until `has_room`.
+    /// Waits until every message that this shard has sent is in its receiver's queue.
     pub async fn until_room(&self) {
         self.room.until(|| self.has_room().then_some(())).await;
     }

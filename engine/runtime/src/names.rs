@@ -72,7 +72,7 @@ fn no_address() -> io::Error {
     io::Error::new(ErrorKind::NotFound, "the host name resolves to no address")
 }
 
-/// Returns `None` on a real back end.
+/// Looks up `host` in the simulated DNS table. Returns `None` if the thread is not simulated.
 fn simulated(host: &str, port: u16) -> Option<io::Result<Vec<SocketAddr>>> {
     let entry =
         with_simulation(|simulation| simulation.place()?.shared.names.borrow().get(host).cloned())?;

@@ -114,7 +114,8 @@ pub(crate) enum SlotState {
     Done(i32),
 }
 
-/// Owns one operation. Slots are boxed, so that the kernel's pointers into them stay valid.
+/// Owns one I/O operation and its buffers while the operation is in flight. Slots are boxed, so
+/// that the kernel's pointers into them stay valid.
 pub(crate) struct Slot {
     pub(crate) op: Op,
     pub(crate) state: SlotState,
@@ -128,7 +129,8 @@ pub(crate) struct Slot {
     pub(crate) sent_bytes: usize,
 }
 
-/// The slots of one thread. They are added on demand and reused without allocation.
+/// The table of one thread's I/O operations in flight, with one `Slot` for each. Slots are added on
+/// demand and reused without allocation.
 #[derive(Default)]
 pub(crate) struct Slots {
     slots: Vec<Box<Slot>>,
@@ -164,8 +166,8 @@ impl Slots {
         &mut self.slots[index as usize]
     }
 
-    /// Records the result of an operation and returns its waker. An orphaned slot is released
-    /// instead.
+    /// Records the result of an I/O operation and returns the waker of its task. If the operation's
+    /// future was dropped, its slot is released instead.
     pub(crate) fn complete(&mut self, index: u32, result: i32) -> Option<Waker> {
         let slot = &mut self.slots[index as usize];
         match slot.state {
@@ -238,7 +240,8 @@ pub(crate) unsafe fn owned(result: RawFd) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(result) })
 }
 
-/// Advances the operation's writer by the number of bytes read or received.
+/// After a read or a receive, marks the `result` bytes that the kernel wrote to the operation's
+/// buffer as filled.
 pub(crate) fn advance_writer(slot: &mut Slot, result: i32) {
     if let Op::Read { into, .. } | Op::Receive { into, .. } = &mut slot.op
         && result > 0

@@ -20,9 +20,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-/// Another program, such as a backup, can reload evicted pages unnoticed. Verifications expire.
+/// The time after which a file's ranges in the page cache no longer count as verified. They expire
+/// because another program, such as a backup, can reload evicted pages unnoticed.
 const VERIFIED_FOR: Duration = Duration::from_secs(10 * 60);
-/// The most disjoint ranges that a file remembers.
+/// The maximum number of disjoint verified byte ranges that a `CachedFile` remembers.
 const RANGES_MAX: usize = 256;
 
 /// Decides whether the bytes of a range are still the ones that were verified.
@@ -31,9 +32,11 @@ pub type Check = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 /// A read-only file of this thread. Its bytes must not change while anyone can send them.
 pub struct CachedFile {
     shared: Arc<Shared>,
-    /// Sorted ranges that neither overlap nor touch.
+    /// The byte ranges of the file whose pages were verified. They are sorted, and neither overlap
+    /// nor touch.
     verified: RefCell<Vec<Range<u64>>>,
-    /// The generation to which `verified` belongs.
+    /// The value of the invalidation counter `Shared::generation` when the ranges in `verified`
+    /// were recorded. They are valid only while the counter keeps this value.
     generation: Cell<u64>,
     expires_at: Cell<Nanos>,
     /// Whether all other reads of the file bypass the page cache. Otherwise they could reload an
@@ -43,7 +46,8 @@ pub struct CachedFile {
 
 struct Shared {
     file: File,
-    /// An increment outdates all verifications, including those of every `FileRange`.
+    /// An invalidation counter. After an increment, no byte range of the file counts as verified
+    /// any more, including every existing `FileRange`.
     generation: AtomicU64,
 }
 
@@ -123,7 +127,9 @@ impl CachedFile {
         Ok(Self { shared, verified, generation, expires_at, is_only_reader })
     }
 
-    /// As [`File::read_at`].
+    /// Reads through the page cache, as [`File::read_at`] does. If a verified page of the range was
+    /// evicted, all verifications of the file are invalidated first, because the read reloads that
+    /// page.
     pub async fn read_at(
         &self,
         into: ChunkWriter,
@@ -190,7 +196,8 @@ impl CachedFile {
 }
 
 impl Drop for CachedFile {
-    /// Reads through another descriptor would not outdate the ranges that are still to be sent.
+    /// Invalidates the verification of the ranges that are still to be sent, because a later read
+    /// through another descriptor could reload their pages unnoticed.
     fn drop(&mut self) {
         self.shared.outdate();
     }
@@ -212,8 +219,9 @@ impl FileRange {
         (self.shared.file.raw_fd(), self.shared.file.descriptor())
     }
 
-    /// Whether the page cache still has the verified pages. A reader outdates the range before it
-    /// reloads a page, so the generation is compared last.
+    /// Whether the page cache still has the pages that were verified for this range. A reader
+    /// increments the file's invalidation counter (`generation`) before it reloads a page, so that
+    /// counter is compared last.
     pub(crate) fn is_verified(&self) -> bool {
         is_resident(self.shared.file.raw_fd(), &self.positions)
             && self.shared.generation.load(SeqCst) == self.generation

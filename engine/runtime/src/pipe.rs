@@ -13,10 +13,11 @@ use std::rc::Rc;
 
 /// The default of `fs.pipe-max-size`.
 const PIPE_BYTES: libc::c_int = 1024 * 1024;
-/// A smaller pipe, which is what a user beyond `fs.pipe-user-pages-soft` gets, is slower than a
-/// copy.
+/// The smallest pipe capacity that is used for zero-copy sends. A smaller pipe, which is what a
+/// user beyond `fs.pipe-user-pages-soft` gets, is slower than a copy.
 const PIPE_BYTES_MIN: libc::c_int = 64 * 1024;
-/// Each pipe takes two descriptors, and a peer that does not read keeps its pipe.
+/// The maximum number of pipes that one thread has for zero-copy sends. Each pipe takes two
+/// descriptors, and a peer that does not read keeps its pipe in use.
 const PIPES_MAX: usize = 16;
 const SPARE_PIPES_MAX: usize = 4;
 
@@ -61,7 +62,7 @@ impl Pipes {
 impl Pipe {
     /// Moves up to `bytes` to a socket, without waiting for it. Returns how many it has taken.
     pub(crate) fn drain_into(&self, socket: RawFd, bytes: usize) -> io::Result<usize> {
-        // splice(2) has no flag for this. The socket's other operations never depend on the mode.
+        // splice(2) has no flag to make the socket non-blocking. Its other calls ignore this mode.
         let set_non_blocking = |on: libc::c_int| {
             // SAFETY: the request reads one int. It cannot fail on an open socket.
             unsafe { libc::ioctl(socket, libc::FIONBIO, &raw const on) };

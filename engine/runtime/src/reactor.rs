@@ -44,15 +44,15 @@ impl From<IoBackend> for Io {
     }
 }
 
-/// Checks that this process can set up a ring.
+/// Checks that this process can set up an io_uring instance.
 ///
 /// # Errors
-/// The cause and the remedy.
+/// The error names the cause and the remedy.
 pub fn check_uring() -> Result<(), RuntimeError> {
     Ring::new().map(drop)
 }
 
-/// The maximum number of tasks that run in one turn.
+/// The maximum number of tasks that run in one iteration of the event loop.
 const TASKS_PER_TURN_MAX: usize = 4096;
 const CLOCK_CHECK_TASKS: usize = 16;
 /// After this time the loop polls for I/O, even if tasks are still ready.
@@ -60,12 +60,13 @@ const TURN_MAX: Duration = Duration::from_millis(1);
 
 /// The main future of a thread in a simulated `World`.
 pub(crate) enum Main {
-    /// The function that creates the future. It is called on the simulated thread's first turn.
+    /// The thread has not run yet. The variant holds the function that creates its main future,
+    /// which is called in the simulated thread's first event loop iteration.
     NotStarted(Option<Box<dyn FnOnce() -> Body>>),
     Started(Body),
 }
 
-/// The outcome of one turn of a thread in a simulated `World`.
+/// The outcome of one event loop iteration of a thread in a simulated `World`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
     /// The thread has more work to do immediately.
@@ -88,7 +89,7 @@ impl Runtime {
     /// The back end cannot be set up. The error message includes the remedy.
     pub fn new(io: Io) -> Result<Self, RuntimeError> {
         if !matches!(io, Io::Simulated(_)) {
-            // The probe forks, which is cheap only before the process has filled its caches.
+            // This seccomp check forks, which is cheap only before the process fills its caches.
             crate::uring_denial::filter_kills_mincore();
         }
         let backend = match io {
@@ -249,7 +250,8 @@ impl Runtime {
         turn
     }
 
-    /// The time of the thread's next completion or timer, on the world's clock.
+    /// The time of the simulated thread's next I/O completion or timer, on the global clock of the
+    /// simulated `World`.
     pub(crate) fn next_at(&self) -> Option<Nanos> {
         let timer = self.core.timers.borrow_mut().next_at();
         match &*self.core.backend.borrow() {
@@ -309,8 +311,8 @@ impl Runtime {
 
 impl Drop for Runtime {
     fn drop(&mut self) {
-        // Drop the futures first, which orphans their slots. Then drain the back end, and only then
-        // free the slots.
+        // Drop the futures first, which abandons their I/O operations. Then wait until the back end
+        // has finished those operations, and only then free their buffers.
         replace_core(Some(Rc::clone(&self.core)));
         let tasks = std::mem::take(&mut *self.core.tasks.borrow_mut());
         drop(tasks);

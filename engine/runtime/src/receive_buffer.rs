@@ -10,12 +10,14 @@ const LARGE_FRAME_BYTES: usize = 128 * 1024;
 const SMALL_CHUNK_BYTES: usize = 16 * 1024;
 /// The maximum number of small chunks kept for reuse.
 const SMALL_SPARE_MAX: usize = 64;
-/// A client processes one response while it receives the next.
+/// The maximum number of chunks for oversized frames that are kept for reuse. It is 2, because a
+/// client processes one response while it receives the next.
 const OVERSIZED_SPARE_MAX: usize = 2;
 /// A receive or frame of at least this size puts a connection in bulk mode, which uses large
 /// chunks.
 const BULK_BYTES: usize = SMALL_CHUNK_BYTES / 2;
-/// Bulk mode ends after this many consecutive smaller receives.
+/// A connection switches from large receive chunks (bulk mode) back to small ones after this many
+/// consecutive receives below `BULK_BYTES`.
 const BULK_MODE_RECEIVES: u8 = 16;
 
 /// The receive chunks of a thread's connections, in two sizes. With only large chunks, 200
@@ -49,7 +51,8 @@ impl ReceivePool {
         }
     }
 
-    /// Keeps the chunks of `make_room_for_all`, for a client that receives many such frames.
+    /// Makes the pool reuse the chunks that `make_room_for_all` allocates for frames that exceed a
+    /// large chunk. This is for a client that receives many oversized frames.
     pub fn reuse_oversized(&mut self) {
         self.oversized.get_or_insert_with(|| ChunkPool::new(ALIGNMENT, usize::MAX, 0));
     }
@@ -99,7 +102,8 @@ impl ReceivePool {
 pub struct ReceiveBuffer {
     writer: Option<ChunkWriter>,
     taken: usize,
-    /// The number of small receives until bulk mode ends, or 0 outside bulk mode.
+    /// The number of small receives left until the connection switches from large chunks (bulk
+    /// mode) back to small ones, or 0 outside bulk mode.
     bulk_receives_left: u8,
 }
 
@@ -218,7 +222,8 @@ impl ReceiveBuffer {
         }
     }
 
-    /// Lends the writer to a receive operation.
+    /// Removes the buffer's chunk writer, so that a receive operation can own and fill it.
+    /// `give_back` restores it.
     pub(crate) fn lend(&mut self) -> ChunkWriter {
         self.writer.take().expect("one receive at a time")
     }

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 const NAME: &str = "reserve";
 const FIRST_LOAN_BYTES: u64 = 16 * 1024;
-/// Each further attempt gets this many times more.
+/// Each time that a write fails again for lack of space, the reserve file releases this many times
+/// more bytes than for the previous attempt.
 const LOAN_GROWTH: u64 = 4;
 
 /// The file `reserve` of a directory.
@@ -25,7 +26,7 @@ fn whole_blocks_in(bytes: u64) -> u64 {
 }
 
 impl ReserveFile {
-    /// The reserve of this directory, which need not exist yet.
+    /// Refers to the file in `dir` that reserves disk space. The file need not exist yet.
     #[must_use]
     pub fn in_dir(dir: &Path) -> Self {
         Self { path: dir.join(NAME) }
@@ -65,12 +66,13 @@ impl ReserveFile {
         if len >= bytes || self.space()?.1 < 2 * (bytes - len) {
             return Ok(len >= bytes);
         }
-        // From 0, because two loans at once can leave a hole.
+        // Allocate from position 0, because two concurrent `lend` calls can leave a hole.
         File::create(&self.path, false).await?.allocate(0, bytes).await.map(|()| true)
     }
 
-    /// Runs `work`, and again with more and more of the reserve while it fails for lack of space.
-    /// The last `kept_bytes` are not lent.
+    /// Runs `work`. While it fails for lack of disk space, this shrinks the reserve file by growing
+    /// amounts and runs it again, and afterwards takes the space back. The file is not shrunk below
+    /// `kept_bytes`.
     ///
     /// # Errors
     /// The last error of `work`.
@@ -89,7 +91,7 @@ impl ReserveFile {
             };
             if released == 0 {
                 if lent > 0 {
-                    // After a failure, the next `fill` makes up for it.
+                    // If the reserve file cannot grow back now, the next `fill` restores it.
                     let _ = Box::pin(self.take_back(lent)).await;
                 }
                 return result;
@@ -103,7 +105,7 @@ impl ReserveFile {
         let rest = whole_blocks_in(len.saturating_sub(bytes).max(kept_bytes)).min(len);
         if rest < len {
             file.set_len(rest)?;
-            // Journaling file systems reuse the blocks only after this.
+            // Journaling file systems reuse the truncated blocks only after an fsync.
             let _ = file.sync(false).await;
         }
         Ok(len - rest)

@@ -16,12 +16,15 @@ use std::sync::{Arc, LazyLock};
 use std::task::Waker;
 use std::time::Duration;
 
-/// The tag of completions that have no slot: wake-ups from other rings, and cancellations.
+/// The `user_data` of io_uring completions that belong to no task's I/O operation: wake-ups from
+/// other threads' rings, and cancellations.
 const NO_SLOT: u64 = u64::MAX;
-/// The tag of the ring's timeout. `ALARM_NOT_MOVED` tags a failure to move it to an earlier time.
+/// The `user_data` of the io_uring timeout that ends a wait at the next timer deadline.
+/// `ALARM_NOT_MOVED` marks a failure to move that timeout to an earlier time.
 const ALARM: u64 = u64::MAX - 1;
 const ALARM_NOT_MOVED: u64 = u64::MAX - 2;
-/// The tag of a wake-up that failed. The low bits are the descriptor of its target.
+/// The `user_data` flag of a failed attempt to wake another thread's ring. The low 32 bits are the
+/// descriptor of that ring.
 const WAKE_FAILED: u64 = 1 << 32;
 const ENTRIES: u32 = 256;
 
@@ -31,7 +34,7 @@ pub(crate) struct Ring {
     /// per wait would program the CPU's timer twice per wake-up, which is a hypervisor call in a
     /// virtual machine.
     alarm: Option<Nanos>,
-    /// The relative timeout that the kernel reads when the alarm is submitted.
+    /// The duration that the kernel reads when the ring's timeout operation is submitted.
     alarm_in: Box<types::Timespec>,
     wait_flags: EnterFlags,
     pub(crate) counters: Arc<IoCounters>,
@@ -62,7 +65,7 @@ impl Ring {
         self.ring.as_raw_fd()
     }
 
-    /// Queues the operation of a slot. The next `enter` submits it to the kernel.
+    /// Queues the I/O operation that `slot` holds. The next `enter` submits it to the kernel.
     pub(crate) fn push(&mut self, index: u32, slot: &mut Slot, file: Option<&Arc<Descriptor>>) {
         // The kernel resolves the descriptor of fsync and fallocate only on its worker thread.
         slot.descriptor = file.filter(|_| !slot.op.is_on_socket()).cloned();
@@ -95,19 +98,20 @@ impl Ring {
         self.push_entry(&entry.user_data(failed).flags(squeue::Flags::SKIP_SUCCESS));
     }
 
-    /// Requests cancellation of a slot's operation.
+    /// Requests cancellation of the I/O operation with this slot index.
     pub(crate) fn cancel(&mut self, index: u32) {
         let entry = opcode::AsyncCancel::new(u64::from(index)).build();
         self.push_entry(&entry.user_data(NO_SLOT));
     }
 
-    /// Arms the alarm so that a wait ends by the deadline. Returns false if the caller must not
-    /// wait now. An earlier alarm stays armed and causes one spurious wake-up.
+    /// Arms the ring's kernel timeout so that a wait ends by the deadline. Returns false if the
+    /// caller must not wait now. A timeout that is already armed for an earlier time stays armed
+    /// and causes one spurious wake-up.
     fn wake_by(&mut self, Deadline { at, left_ns }: Deadline) -> bool {
         if left_ns > 0 && self.alarm.is_none_or(|set| at < set) {
             if !self.ring.submission().is_empty() {
-                // The alarm would be late by the duration of the sends queued before it, and those
-                // end a wait immediately anyway.
+                // The timeout would fire late by the duration of the sends queued before it, and
+                // their completions end a wait immediately anyway.
                 return false;
             }
             // The timeout is relative, because the kernel's clock differs from the process's in a
@@ -159,7 +163,8 @@ impl Ring {
         }
     }
 
-    /// Moves completions into their slots and collects the wakers of their tasks.
+    /// Stores the result of each io_uring completion with its operation in `slots`, and collects
+    /// the wakers of the waiting tasks.
     pub(crate) fn reap(&mut self, slots: &mut Slots, wake: &mut Vec<Waker>) {
         let mut still_asleep = Vec::new();
         for entry in self.ring.completion() {
@@ -167,9 +172,9 @@ impl Ring {
             match entry.user_data() {
                 NO_SLOT => {}
                 ALARM => self.alarm = None,
-                // The alarm is about to fire. If it does not, the next wait tries again.
+                // The timeout was not moved as it is about to fire. If not, the next wait retries.
                 ALARM_NOT_MOVED => self.alarm = self.alarm.map(|_| Nanos(u64::MAX)),
-                // The target's doorbell is already reset, so no other sender would wake it.
+                // Retry a failed wake-up, as no other sender sees the target as asleep any more.
                 failed @ WAKE_FAILED.. => {
                     if matches!(-entry.result(), libc::ENOMEM | libc::EOVERFLOW | libc::EAGAIN) {
                         still_asleep.push((failed as u32).cast_signed());
@@ -204,8 +209,9 @@ impl Ring {
     }
 }
 
-/// The kernel cancels a file operation when it cannot start a worker thread for it, as under
-/// `ulimit -u` or `pids.max`. That is no disk failure, so this thread performs the operation.
+/// Performs a cancelled file operation as a blocking call on this thread. The kernel cancels a file
+/// operation when it cannot start a worker thread for it, as under `ulimit -u` or `pids.max`, and
+/// that is no disk failure.
 #[cold]
 fn run_without_worker(slot: &mut Slot) -> Option<i32> {
     let call = (slot.state == SlotState::InFlight).then(|| FileCall::of(slot))??;
@@ -214,8 +220,8 @@ fn run_without_worker(slot: &mut Slot) -> Option<i32> {
     Some(unsafe { call.run() })
 }
 
-/// Whether rings can truncate files. This is probed rather than tried, because an operation that
-/// the kernel does not know ends the submission of those behind it.
+/// Whether this kernel's io_uring can truncate files. This is probed rather than tried, because an
+/// operation that the kernel does not know ends the submission of the operations queued behind it.
 pub(crate) static RINGS_TRUNCATE: LazyLock<bool> = LazyLock::new(|| {
     let mut probe = io_uring::Probe::new();
     let registered = IoUring::new(1).and_then(|ring| ring.submitter().register_probe(&mut probe));
@@ -314,7 +320,7 @@ mod tests {
     fn a_wake_up_that_failed_for_lack_of_memory_is_sent_again() {
         let (Ok(mut sender), Ok(mut target)) = (Ring::new(), Ring::new()) else { return };
         for (errno, wake_ups) in [(libc::EBADFD, 0), (libc::ENOMEM, 1)] {
-            // The target posts the completion that the kernel would post for the failure.
+            // The target ring posts the completion that the kernel would post for a failed wake-up.
             let failed = WAKE_FAILED | u64::from(target.raw_fd().cast_unsigned());
             let failure =
                 opcode::MsgRingData::new(types::Fd(sender.raw_fd()), -errno, failed, None);

@@ -24,7 +24,8 @@ pub struct Socket {
     is_simulated: bool,
     /// Closes a real socket once no operation uses it.
     descriptor: Option<Arc<Descriptor>>,
-    /// The slot of the pending receive, if there is one.
+    /// The index of the pending receive in the thread's table of I/O operations, if there is one.
+    /// `interrupt` uses it to cancel the receive.
     receiving: Cell<Option<u32>>,
     receives: Cell<u64>,
     /// The number of sends started. `is_sending` is set while the last one is pending.
@@ -40,8 +41,8 @@ pub struct Listener {
     descriptor: Option<Arc<Descriptor>>,
 }
 
-/// Clears `Socket::receiving` when a receive completes or is dropped, because another operation may
-/// then reuse its slot.
+/// A guard that clears `Socket::receiving` when a receive completes or is dropped, because another
+/// I/O operation may then reuse the index that is stored there.
 struct Receiving<'a>(&'a Cell<Option<u32>>);
 
 impl Drop for Receiving<'_> {

@@ -15,7 +15,7 @@ pub const SPARE_CHUNK_BYTES: usize = 1024 * 1024;
 /// A spare chunk is freed if no caller has needed it for this time.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
 
-/// The chunks that have returned.
+/// A pool of 1 MiB chunks whose last reader has dropped them, and that any thread can reuse.
 #[derive(Default)]
 pub struct SpareChunks {
     chunks: Arc<SegQueue<Chunk>>,
@@ -25,7 +25,8 @@ pub struct SpareChunks {
 }
 
 impl SpareChunks {
-    /// The memory that `take` holds for this many bytes.
+    /// The memory that a chunk from `take(bytes)` occupies. A request for more than half of
+    /// `SPARE_CHUNK_BYTES` is rounded up to at least that size.
     #[must_use]
     pub fn held_for(bytes: usize) -> usize {
         if bytes > SPARE_CHUNK_BYTES / 2 { bytes.max(SPARE_CHUNK_BYTES) } else { bytes }
@@ -38,7 +39,7 @@ impl SpareChunks {
             let chunk = self.chunks.pop().unwrap_or_else(|| Chunk::new(SPARE_CHUNK_BYTES));
             ChunkWriter::returning(chunk, Arc::downgrade(&self.chunks))
         } else {
-            // Spare memory gives way to chunks of other sizes.
+            // Free at least as much spare memory as this chunk of another size will allocate.
             self.free(bytes.div_ceil(SPARE_CHUNK_BYTES));
             ChunkWriter::to_fill(bytes)
         };
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_of_other_sizes_displace_spare_ones() {
+    fn allocating_a_chunk_of_another_size_frees_spare_chunks() {
         let spare = with_spare(5);
         drop(spare.take(100));
         assert_eq!(spare.chunks.len(), 4);
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn trimming_frees_only_what_a_whole_period_did_not_need() {
+    fn trim_frees_only_the_spare_chunks_that_were_unused_for_a_whole_period() {
         let spare = with_spare(5);
         spare.trim(Nanos(0));
         drop([spare.take(SPARE_CHUNK_BYTES), spare.take(SPARE_CHUNK_BYTES)]);

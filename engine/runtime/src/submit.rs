@@ -1,4 +1,5 @@
-//! The futures of I/O operations. Dropping such a future only orphans its slot; see `op`.
+//! The futures of I/O operations. Dropping such a future does not free the operation's buffers: its
+//! slot keeps them until the operation completes; see `op`.
 
 use crate::descriptor::Descriptor;
 use crate::op::{Op, SlotState};
@@ -18,13 +19,15 @@ pub(crate) fn submit(op: Op) -> Submitted {
     submit_on(None, op)
 }
 
-/// Submits an operation on a file or a socket. Simulated ones have no descriptor.
+/// Submits an I/O operation on a file or a socket. `descriptor` is `None` for a simulated file or
+/// socket.
 pub(crate) fn submit_on(descriptor: Option<&Arc<Descriptor>>, op: Op) -> Submitted {
     Submitted { index: Some(with_core(|core| core.submit(descriptor, op))) }
 }
 
 impl Submitted {
-    /// The index of the operation's slot, or `None` after the future has resolved.
+    /// The index of the operation in the thread's table of I/O operations, or `None` after the
+    /// future has resolved.
     pub(crate) fn index(&self) -> Option<u32> {
         self.index
     }

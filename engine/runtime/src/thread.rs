@@ -54,10 +54,12 @@ pub fn on_shortage(report: fn()) {
     let _ = ON_SHORTAGE.set(report);
 }
 
-/// A shortage of threads has occurred and has not been passed to `ON_SHORTAGE` yet.
+/// Whether a file operation got no worker thread and the callback in `ON_SHORTAGE` has not been
+/// called yet.
 static IS_SHORTAGE_DUE: AtomicBool = AtomicBool::new(false);
 
-/// The back end calls this while it is borrowed, so the registered function runs later, in
+/// Records, once per process, that a file operation got no worker thread. The I/O back end calls
+/// this while it is borrowed, so the callback that `on_shortage` registered runs later, in
 /// `deliver_shortage`.
 pub(crate) fn report_shortage() {
     static REPORTED: AtomicBool = AtomicBool::new(false);

@@ -20,7 +20,8 @@ enum Kind {
     Simulated(Rc<Shared>, CoreId),
 }
 
-/// What a reserved thread is given: a function that makes its future.
+/// The work that is sent to a thread that was started in advance: a function that creates the
+/// thread's main future.
 type Work = Box<dyn FnOnce() -> Body + Send>;
 
 /// A thread that has its runtime and waits for its work.

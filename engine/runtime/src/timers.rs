@@ -15,8 +15,9 @@ pub(crate) struct Timers {
     cancelled: usize,
 }
 
-/// The waker of a timer. `generation` counts the uses of the entry, so that a future whose timer
-/// has fired cannot change the waker of the next user.
+/// A reusable table entry that holds the waker of one timer. `generation` counts how often the
+/// entry was reused, so that a future whose timer has fired cannot change the waker of the entry's
+/// next timer.
 #[derive(Default)]
 struct Entry {
     generation: u32,

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_cores_of_one_node_come_first() {
+    fn cpus_are_sorted_by_numa_node_with_sibling_hyperthreads_last() {
         let mut cpus: Vec<usize> = (0..8).collect();
         sort(&mut cpus, |cpu| cpu / 2, |cpu| cpu / 2 % 2);
         assert_eq!(cpus, [0, 4, 2, 6, 1, 5, 3, 7]);

@@ -35,7 +35,7 @@ impl<K: Ord + Clone> Turns<K> {
         Turn { turns: Rc::clone(self), name, ticket }
     }
 
-    /// Whether any `Turn` exists for `name`.
+    /// Whether any task holds or waits for the lock of the key `name`.
     #[must_use]
     pub fn has_queue(&self, name: &K) -> bool {
         let queues = self.queues.borrow();
@@ -44,7 +44,8 @@ impl<K: Ord + Clone> Turns<K> {
 }
 
 impl<K: Ord> Turn<K> {
-    /// Waits until all earlier entries have left the queue.
+    /// Waits until this task holds the key's lock, which is when all tasks that queued for the key
+    /// earlier have dropped their `Turn`.
     pub async fn wait(&self) {
         let first = || {
             let queues = self.turns.queues.borrow();
@@ -74,7 +75,7 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     #[test]
-    fn turns_of_one_key_run_in_order_and_skip_dropped_turns() {
+    fn per_key_lock_is_granted_in_arrival_order_and_skips_dropped_waiters() {
         let turns: Rc<Turns<u8>> = Rc::default();
         let cx = &mut Context::from_waker(Waker::noop());
         let (first, gone, last) = (turns.take(1), turns.take(1), turns.take(1));

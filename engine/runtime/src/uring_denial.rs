@@ -9,13 +9,14 @@ const SYSCTL: &str = "/proc/sys/kernel/io_uring_disabled";
 /// The reason why io_uring could not be set up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UringDenial {
-    /// A seccomp filter denies its system calls.
+    /// A seccomp filter denies the io_uring system calls.
     Seccomp,
-    /// The sysctl `kernel.io_uring_disabled` denies it.
+    /// The sysctl `kernel.io_uring_disabled` denies the use of io_uring.
     Sysctl,
     /// The kernel is older than 6.1, or was built without io_uring.
     OldKernel,
-    /// The system call does not exist, and a filter may be pretending that.
+    /// `io_uring_setup` returned ENOSYS under a seccomp filter, so either the kernel has no
+    /// io_uring or the filter denies it.
     SeccompOrOldKernel,
     /// A ring would exceed the limit on locked memory.
     LockedMemory,
@@ -30,7 +31,9 @@ impl UringDenial {
         Self::classify(errno, has_seccomp_filter(), sysctl)
     }
 
-    /// The sysctl exists only in kernels that have io_uring.
+    /// Determines why io_uring is denied from the errno of its setup, whether a seccomp filter is
+    /// active, and the value of the sysctl `kernel.io_uring_disabled`. That sysctl exists only in
+    /// kernels that have io_uring.
     fn classify(errno: i32, has_filter: bool, sysctl: Option<u8>) -> Self {
         match (errno, has_filter, sysctl) {
             (libc::EPERM, _, Some(1..)) => Self::Sysctl,
@@ -42,7 +45,7 @@ impl UringDenial {
         }
     }
 
-    /// What enables io_uring.
+    /// The action that the operator must take to make io_uring available.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
@@ -115,7 +118,8 @@ fn ring_cannot_be_entered() -> bool {
     }
 }
 
-/// Whether a child process is killed in `fails`, or gets true. It may make only raw system calls.
+/// Runs `fails` in a forked child process, and returns whether it returned true or the child was
+/// killed. `fails` may make only raw system calls.
 fn fails_in_child(fails: fn() -> bool) -> bool {
     // SAFETY: the child makes only raw system calls on its own stack, and then exits.
     let child = unsafe { libc::fork() };
@@ -137,7 +141,7 @@ mod tests {
     use super::UringDenial::{self, *};
 
     #[test]
-    fn each_environment_gets_its_own_cause() {
+    fn io_uring_denial_cause_is_derived_from_errno_seccomp_filter_and_sysctl() {
         for (environment, errno, has_filter, sysctl, cause) in [
             ("Docker", libc::EPERM, true, Some(0), Seccomp),
             ("Docker on Linux 6.1", libc::EPERM, true, None, Seccomp),

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 pub struct Volume {
     /// The path that was examined: the directory itself, or its nearest existing ancestor.
     pub existing: PathBuf,
-    /// Equal for directories on the same file system.
+    /// The device ID (`st_dev`), which is equal for directories on the same file system.
     pub device: u64,
     /// The size of the file system; 0 if it does not report one.
     pub total_bytes: u64,
@@ -20,8 +20,8 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Returns `None` if the path cannot be examined, or leads through something that is no
-    /// directory.
+    /// Examines the file system that holds `dir`, or its nearest existing ancestor. Returns `None`
+    /// if the path cannot be examined, or leads through something that is no directory.
     #[must_use]
     pub fn of(dir: &Path) -> Option<Self> {
         let absolute = std::path::absolute(dir).ok()?;
@@ -29,7 +29,7 @@ impl Volume {
         let (existing, metadata) = absolute.ancestors().find_map(found)?;
         let (total_bytes, _) = crate::fs::space(&existing).ok().filter(|_| metadata.is_dir())?;
         let name = CString::new(existing.as_os_str().as_bytes()).ok()?;
-        // Creating a file and removing it again would change the directory.
+        // Ask for write access with eaccess, because creating a file would change the directory.
         // SAFETY: `name` is terminated.
         let denied = unsafe { libc::eaccess(name.as_ptr(), libc::W_OK | libc::X_OK) } < 0;
         let writable = if denied { Err(io::Error::last_os_error()) } else { Ok(()) };

@@ -7,27 +7,29 @@ use crate::clock::{self, Nanos};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Turns of at least this duration are counted.
+/// Event loop iterations of at least this duration are counted as long.
 const LONG: Duration = Duration::from_millis(2);
-/// The bucket thresholds in milliseconds. The first equals `LONG`.
+/// The thresholds, in milliseconds, of the histogram of long event loop iterations. The first
+/// equals `LONG`.
 pub const LENGTHS_MS: [u64; 6] = [2, 10, 50, 200, 1000, 5000];
 
 static LONGER: [AtomicU64; LENGTHS_MS.len()] = [const { AtomicU64::new(0) }; LENGTHS_MS.len()];
 
-/// The number of turns that reached each threshold of `LENGTHS_MS`, over all threads since startup.
+/// The number of event loop iterations whose duration reached each threshold of `LENGTHS_MS`, over
+/// all threads since startup.
 #[must_use]
 pub fn long_turns() -> [u64; LENGTHS_MS.len()] {
     std::array::from_fn(|number| LONGER[number].load(Ordering::Relaxed))
 }
 
-/// The clock that measures turns. Debug builds use the thread's CPU time, at one system call per
-/// turn, because test machines often deschedule threads. Release builds use elapsed time, which is
-/// what clients experience.
+/// The clock that measures event loop iterations. Debug builds use the thread's CPU time, at one
+/// system call per iteration, because test machines often deschedule threads. Release builds use
+/// elapsed time, which is what clients experience.
 pub(crate) fn clock() -> Nanos {
     if cfg!(debug_assertions) { clock::thread_cpu() } else { clock::now() }
 }
 
-/// Records the duration of a turn.
+/// Counts an event loop iteration under each threshold of `LENGTHS_MS` that its duration reached.
 pub(crate) fn on_turn(began: Nanos, ended: Nanos) {
     let ns = ended.since(began);
     if ns < LONG.as_nanos() as u64 {

@@ -17,9 +17,11 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The maximum random duration of a normal turn.
+/// The maximum random virtual time, in nanoseconds, that a normal event loop iteration of a
+/// simulated thread takes.
 const TURN_NS: u64 = 15_000;
-/// One in this many turns takes up to `PREEMPTED`.
+/// One in this many event loop iterations of a simulated thread takes up to `PREEMPTED`, as if the
+/// thread had been preempted.
 const PREEMPTED_ONE_IN: u64 = 300;
 const PREEMPTED: Duration = Duration::from_millis(3);
 /// The maximum latency of a wake-up between two threads of a machine.
@@ -43,7 +45,8 @@ struct Thread {
     is_ready: bool,
     /// The time at which a wake-up from another thread arrives.
     woken_at: Option<Nanos>,
-    /// The time at which the thread's last turn ends.
+    /// The virtual time at which the simulated thread's last event loop iteration ends. The thread
+    /// does not run again before it.
     busy_until: Nanos,
     /// The time of the thread's next completion or timer. It is cached, because querying every
     /// thread at every step is slow.
@@ -98,13 +101,14 @@ impl World {
         self.shared.names.borrow_mut().insert(name.to_owned(), addresses.to_vec());
     }
 
-    /// The world's clock.
+    /// The current virtual time on the simulation's global clock.
     #[must_use]
     pub fn now(&self) -> Nanos {
         self.shared.now.get()
     }
 
-    /// A hash of all network and disk events so far, which is equal for equal histories.
+    /// A hash of all network and disk events so far. Two simulation runs with the same sequence of
+    /// events have the same hash.
     #[must_use]
     pub fn trace(&self) -> u64 {
         let disks = self.machines.iter().map(|machine| machine.disk.trace());

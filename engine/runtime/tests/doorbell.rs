@@ -13,7 +13,8 @@ use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::sync::{Arc, Notify};
 use loom::thread;
 
-/// One shard of a two-shard mesh. Its queue has weaker ordering guarantees than the real one.
+/// A model of one of two shards that exchange messages. Its queue has weaker ordering guarantees
+/// than the real mailbox queue.
 struct Shard {
     /// Models the io_uring: a wake-up stays pending until it is consumed.
     ring: Notify,

@@ -33,8 +33,8 @@ const SINGLE_FILE_OPERATIONS: [&str; 6] = ["open", "stat", "list", "read", "mkdi
 /// What a storage error affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorScope {
-    /// Nothing permanently: the same operation may succeed later, as after a full disk or too many
-    /// open files.
+    /// The error has no lasting effect: the same operation may succeed later, as after a full disk
+    /// or too many open files.
     Transient,
     /// One partition. The others in the directory stay online.
     Partition,

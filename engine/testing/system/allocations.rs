@@ -39,7 +39,7 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
         ("listeners", "127.0.0.1:0"),
         ("weir.shards", "2"),
         ("weir.shards.active.min", "2"),
-        // The cache grows on demand, so the cold phase must fill it.
+        // The tail cache grows on demand, so it is small enough for the warm-up to fill it.
         ("weir.tail.cache.bytes", "4194304"),
     ];
     let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -26,9 +26,11 @@ use wire::{ApiKey, WireError};
 const UNAUTHENTICATED_BYTES_MAX: usize = 512 * 1024;
 /// A connection that has not authenticated within this time is closed.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
-/// A connection may start one re-authentication in this time, unless its sessions are shorter.
+/// The minimum time between two SASL re-authentications of one connection. Half of the session
+/// lifetime applies instead if that is shorter.
 const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
-/// The cap of 34 years keeps the expiry of a session within the clock's range.
+/// The maximum SASL session lifetime, about 34 years. The cap keeps the expiry time within the
+/// clock's range.
 const SESSION_MS_MAX: u64 = 1 << 40;
 
 /// The limits of SASL authentication on one listener.
@@ -171,8 +173,8 @@ impl Login {
         matches!(self.state, State::Authenticating { .. })
     }
 
-    /// Why the client's token was rejected. Many clients disconnect before the second step of the
-    /// rejection, so the caller reports the failure after the first.
+    /// Why the client's OAUTHBEARER token was rejected. A rejection takes two SASL steps, and many
+    /// clients disconnect before the second, so the caller reports the failure after the first.
     #[must_use]
     pub fn rejection(&self) -> Option<&str> {
         match &self.state {
@@ -235,8 +237,9 @@ impl Login {
         frame_bytes(bytes, max.min(self.limits.frame_bytes_max))
     }
 
-    /// What the connection must wait for before it passes this frame to `on_frame`: its turn to
-    /// re-authenticate, or the key of its token. An ordinary request never waits.
+    /// Returns the wait, if any, that must end before the connection passes this frame to
+    /// `on_frame`: the rate limit on re-authentication, or the fetch of the signing key of an
+    /// OAUTHBEARER token. An ordinary request never waits.
     #[inline]
     pub fn pause_before<'a>(
         &'a mut self,
@@ -244,7 +247,7 @@ impl Login {
     ) -> Option<Pin<Box<dyn Future<Output = ()> + 'a>>> {
         let is_handshake = payload.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes());
         if is_handshake && let Some((mechanism, Some(_))) = self.session {
-            // Kafka rejects an early attempt. A delay bounds the rate without failing the client.
+            // Kafka rejects an early re-authentication. Delaying it bounds the rate and fails none.
             let session = self.limits.session(mechanism).unwrap_or(Duration::MAX);
             let starts_at = self.may_reauthenticate_at.max(clock::now());
             self.may_reauthenticate_at = starts_at + REAUTHENTICATION_INTERVAL.min(session / 2);

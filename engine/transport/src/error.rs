@@ -5,7 +5,8 @@ use std::fmt;
 /// A failed TLS handshake, or a violation of the SASL protocol. It ends the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdmissionError {
-    /// The peer closed the connection during the handshake, as a port probe does.
+    /// The peer closed the connection during the TLS handshake, as a TCP health check or a port
+    /// scanner does.
     Closed,
     /// The handshake did not complete within this number of seconds.
     TimedOut(u64),

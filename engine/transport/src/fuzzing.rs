@@ -8,7 +8,8 @@ use crate::trust::path::validate;
 use crate::trust::revocation::RevocationLists;
 use crate::trust::warnings::problems;
 
-/// Reads a PEM, JKS or PKCS12 store. Without a store password, it gets past the integrity check.
+/// Parses the bytes as a PEM, JKS or PKCS12 keystore, without and with a store password. Without
+/// one, the integrity check is skipped, so mutated input reaches the rest of the parser.
 pub fn store(bytes: &[u8]) {
     let key_password = Some("secret");
     let _ = stores::read(bytes, Purpose::Keystore { store_password: None, key_password });

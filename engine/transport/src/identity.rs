@@ -67,15 +67,16 @@ impl Identities {
         if entries.is_empty() {
             return Err(format!("{label}: {reason}"));
         }
-        // A keystore often keeps an expired entry beside its replacement.
+        // Put valid certificates first: a keystore often keeps an expired one with its successor.
         entries.sort_by_key(|entry| {
             parsed_chain(entry).next().and_then(|leaf| leaf.validity_problem()).is_some()
         });
         Ok(Some(Self { label, entries }))
     }
 
-    /// The earliest expiry in the chains that peers can get, in seconds since the Unix epoch. Of
-    /// the entries with the same key algorithm, only the first is ever presented.
+    /// The earliest expiry in the certificate chains that can be presented to peers, in seconds
+    /// since the Unix epoch. Of the keystore entries with the same key algorithm, only the first is
+    /// ever presented.
     pub(crate) fn expiry_unix_seconds(&self) -> Option<i64> {
         let is_presented = |(index, entry): &(usize, &Arc<CertifiedKey>)| {
             self.entries[..*index]
@@ -99,7 +100,8 @@ fn parsed_chain(entry: &CertifiedKey) -> impl Iterator<Item = Certificate> {
     entry.cert.iter().filter_map(|der| Certificate::parse(der))
 }
 
-/// Pairs a key with its certificate. The check of rustls is not used, because it rejects version 1.
+/// Pairs a private key with the certificate that has its public key, and builds the chain. The
+/// key-match check of rustls is not used, because it rejects X.509 version 1 certificates.
 fn certified_key(entry: KeyEntry) -> Result<CertifiedKey, &'static str> {
     let KeyEntry { key, mut certificates } = entry;
     if certificates.is_empty() {
@@ -114,7 +116,8 @@ fn certified_key(entry: KeyEntry) -> Result<CertifiedKey, &'static str> {
     Ok(CertifiedKey::new(chain_of(leaf, certificates), key))
 }
 
-/// Orders the issuers after the leaf, and drops the certificates that belong to other entries.
+/// Builds a certificate chain: the leaf, followed by its issuers. Certificates that belong to other
+/// keystore entries are dropped.
 fn chain_of(
     leaf: CertificateDer<'static>,
     others: Vec<CertificateDer<'static>>,
@@ -145,7 +148,8 @@ impl ResolvesServerCert for Identities {
 }
 
 impl ResolvesClientCert for Identities {
-    /// Prefers an entry whose issuer the server lists as trusted.
+    /// Selects the client certificate to present. It prefers a keystore entry whose issuer the
+    /// server lists as trusted.
     fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let is_listed = |certificate: Certificate| {
             let issuer = DistinguishedName::in_sequence(&certificate.issuer.content);

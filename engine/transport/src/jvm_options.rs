@@ -18,13 +18,14 @@ const REFUSED: [&str; 5] = [
     "jdk.tls.client.maxInboundCertificateChainLength",
     "jdk.tls.server.maxInboundCertificateChainLength",
 ];
-/// Algorithms that Weir does not have, in upper case. Java's `DH` and `ECDH` are key exchanges that
-/// exclude ECDHE.
+/// The TLS versions and algorithms that Weir does not implement, in upper case, so disabling them
+/// has no effect. Java's `DH` and `ECDH` are key exchanges that exclude ECDHE.
 const ABSENT: &str = "SSLV2 SSLV2HELLO SSLV3 TLSV1 TLSV1.1 DTLSV1.0 DTLSV1.2 RC2 RC4 DES DES40 3DES \
     DESEDE CBC CCM CAMELLIA ARIA SEED IDEA ANON NULL EXPORT MD2 MD4 MD5 RIPEMD160 SHA1 SHA-1 SHA224 \
     SHA-224 SHA3-224 SHA3-256 SHA3-384 SHA3-512 HMACMD5 HMACSHA1 DSA DSS DH DHE DIFFIEHELLMAN ECDH \
     KRB5 PSK SRP";
-/// The parts of a cipher suite's name that disable only suites.
+/// The fragments of cipher suite names that, as an entry of a JVM list of disabled algorithms, only
+/// remove the cipher suites whose names contain them.
 const SUITE_PARTS: &str =
     "AES_128_GCM AES_256_GCM CHACHA20_POLY1305 CHACHA20-POLY1305 ECDHE_RSA ECDHE_ECDSA";
 
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn restrictions_are_obeyed_and_the_defaults_of_java_remove_nothing() {
+    fn jvm_tls_restrictions_remove_suites_and_groups_but_java_defaults_remove_none() {
         let (suites, groups) = remaining("").unwrap();
         let defaults = "SSLv3, TLSv1, TLSv1.1, DTLSv1.0, RC4, DES, MD5withRSA, DH keySize < 1024, \
                         EC keySize < 224, 3DES_EDE_CBC, anon, NULL, ECDH, TLS_RSA_*, \
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restriction_that_cannot_be_obeyed_is_an_error_that_names_it() {
+    fn jvm_tls_restriction_that_cannot_be_enforced_fails_with_an_error_that_names_it() {
         for (words, named) in [
             ("-Djdk.tls.server.protocols=TLSv1.1", "jdk.tls.server.protocols"),
             ("-Djdk.tls.disabledAlgorithms=TLSv1.2,TLSv1.3", "jdk.tls.disabledAlgorithms"),

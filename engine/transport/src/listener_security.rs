@@ -48,7 +48,7 @@ pub struct ListenerSecurity {
 }
 
 impl std::fmt::Debug for ListenerSecurity {
-    /// Omits secrets.
+    /// Formats the listener's security protocol and SASL mechanisms, without any secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {:?}", self.protocol.name(), self.sasl)
     }
@@ -91,14 +91,16 @@ impl ListenerSecurity {
         self.tokens.as_ref()
     }
 
-    /// As `Reloadable::reload`, for the keystore and truststore. A listener without TLS returns
-    /// `None`.
+    /// Reloads the listener's keystore, truststore and CRLs if their files have changed. Returns
+    /// whether it reloaded them, or why the changed files are unusable. A listener without TLS
+    /// returns `None`.
     #[must_use]
     pub fn reload_tls(&self) -> Option<Result<bool, String>> {
         self.tls.as_ref().map(|tls| tls.reload())
     }
 
-    /// As `Reloadable::is_stale`.
+    /// Whether `reload_tls` would read the listener's TLS files again, because they have changed or
+    /// a failed reload is due for a retry.
     #[must_use]
     pub fn is_tls_stale(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.is_stale())
@@ -122,8 +124,9 @@ impl ListenerSecurity {
         ))
     }
 
-    /// Fails until the listener has been able to authenticate clients. A later outage does not
-    /// count, because it would take every node out of service at once, with all its listeners.
+    /// The listener's readiness check. It fails until the listener has once been able to
+    /// authenticate clients. A later loss of OAuth keys or of current CRLs does not fail it,
+    /// because that would take every node out of service at once, with all its listeners.
     ///
     /// # Errors
     /// The listener has never had an OAuth key, or never had current CRLs.

@@ -16,13 +16,15 @@ enum Rule {
     Replace {
         anchored: Regex,
         pattern: Regex,
-        /// `None` is a replacement that Java rejects. As in Kafka, only matching clients fail.
+        /// The rule's parsed replacement text, or `None` if Java would reject it. In that case, as
+        /// in Kafka, only the clients whose names match the rule fail to authenticate.
         replacement: Option<Vec<Piece>>,
         convert_case: fn(&str) -> String,
     },
 }
 
-/// One element of a replacement.
+/// One element of a mapping rule's replacement text: a literal character, or a reference to a regex
+/// capture group.
 #[derive(Clone, Copy, Debug)]
 enum Piece {
     Literal(char),
@@ -117,7 +119,7 @@ fn translate_pattern(java: &str) -> Result<String, &'static str> {
                 pattern.extend(chars.next());
                 continue;
             }
-            // Java knows more line terminators, which its dot does not match.
+            // Java's `.` excludes more line terminators than the regex library's, so list them all.
             '.' if !is_in_class && !java.contains("(?s") => {
                 pattern.push_str("[^\\n\\r\u{85}\u{2028}\u{2029}]");
                 continue;
@@ -151,7 +153,7 @@ fn parse_replacement(text: &str, pattern: &Regex) -> Option<Vec<Piece>> {
                 Piece::Group(pattern.capture_names().position(|group| group == Some(name))?)
             }
             '$' if digit(rest)? <= groups => {
-                // A reference takes as many digits as still name a group.
+                // As in Java, `$12` takes as many digits as still give an existing group number.
                 let mut group = 0;
                 while let Some(next) =
                     digit(chars.as_str()).filter(|next| group * 10 + next <= groups)
@@ -196,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replacements_follow_java() {
+    fn principal_mapping_rules_apply_replacements_as_java_regexes_do() {
         for (rules, expected) in [
             ("", Some("CN=Ann,OU=Dev")),
             ("RULE:^CN=(.*),OU=Ops$/$1/ ,, DEFAULT,", Some("CN=Ann,OU=Dev")),
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dot_matches_no_line_terminator_of_java() {
+    fn dot_in_a_principal_mapping_pattern_does_not_match_any_java_line_terminator() {
         let rules = NameRules::read("RULE:^CN=([a-z]*).*$/$1/").unwrap();
         assert_eq!(rules.name("CN=admin 2").as_deref(), Ok("admin"));
         assert!("\n\r\u{85}\u{2028}".chars().all(|c| rules.name(&format!("CN=admin{c}")).is_err()));

@@ -78,7 +78,7 @@ mod tests {
     use rcgen::{CertificateParams, DnType, DnValue, KeyPair};
 
     #[test]
-    fn an_owner_is_called_as_by_java() {
+    fn certificate_subject_is_formatted_as_the_same_distinguished_name_as_in_java() {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CountryName, "DE");

@@ -38,7 +38,8 @@ impl Verifier {
 pub struct PeerCertificate {
     verifier: Verifier,
     path: Vec<Issued>,
-    /// The newest version of the verifier's files that does not revoke the path.
+    /// The newest reload count of the TLS files at which the CRLs were found not to revoke the
+    /// peer's certificate chain.
     checked_version: AtomicU64,
 }
 
@@ -65,8 +66,8 @@ impl PeerCertificate {
         Ok(Some(Self { verifier, path, checked_version }))
     }
 
-    /// Whether the current CRLs revoke the certificate or one of its CAs. Between two reloads, this
-    /// only compares two numbers.
+    /// Whether the current CRLs revoke the peer's certificate or one of its CAs. If the TLS files
+    /// were not reloaded since the last check, this only compares two reload counts.
     #[must_use]
     pub fn is_revoked(&self) -> bool {
         let version = self.verifier.version();

@@ -12,13 +12,15 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// `now` checks the files at most once in this time. Unusable files are read again after it.
+/// `Reloadable::now` checks the TLS files for changes at most once in this interval. Files that
+/// failed to load are read again after the same interval.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
-/// Builds the reloadable value from the settings.
+/// A function that builds a TLS configuration from the `ssl.*` settings and the files that they
+/// name.
 type Make<T> = fn(&BTreeMap<String, String>) -> Result<Arc<T>, String>;
-/// The inode, length and change time of each watched file. A copy can preserve the modification
-/// time.
+/// The inode, length and change time (ctime) of each watched TLS file, to detect changes. The
+/// modification time is not used, because copying a file can preserve it.
 type Stamp = Vec<Option<(u64, u64, i64, i64)>>;
 
 /// A value that is built from files and rebuilt when they change.
@@ -26,15 +28,17 @@ pub struct Reloadable<T> {
     properties: BTreeMap<String, String>,
     make: Make<T>,
     state: Mutex<State<T>>,
-    /// Increases after each replacement of the value.
+    /// The number of times that the value was rebuilt from changed files.
     version: AtomicU64,
 }
 
 struct State<T> {
     value: Arc<T>,
-    /// The files as the last attempt to build the value found them.
+    /// The inode, length and change time of each watched file at the last attempt to build the
+    /// value.
     stamp: Stamp,
-    /// The error of that attempt, and the time of the next one.
+    /// If the last attempt to build the value from the files failed, its error and the time of the
+    /// next attempt.
     failure: Option<(String, Nanos)>,
     looked_at: Nanos,
 }
@@ -49,12 +53,13 @@ fn stamp_of(properties: &BTreeMap<String, String>) -> Stamp {
 }
 
 impl<T> Reloadable<T> {
-    /// Builds the first value.
+    /// Builds the value from the files for the first time, and records their state to detect later
+    /// changes.
     ///
     /// # Errors
     /// The error of `make`.
     pub fn new(properties: &BTreeMap<String, String>, make: Make<T>) -> Result<Self, String> {
-        // The stamp comes first, so that a change during the read is noticed later.
+        // Record the files' metadata first, so that a change while they are read is noticed later.
         let stamp = stamp_of(properties);
         let state =
             State { value: make(properties)?, stamp, failure: None, looked_at: clock::now() };
@@ -65,18 +70,20 @@ impl<T> Reloadable<T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The value, without a check of the files.
+    /// The current TLS configuration, without checking whether its files have changed.
     pub(crate) fn current(&self) -> Arc<T> {
         Arc::clone(&self.state().value)
     }
 
-    /// A number that differs after the value has been replaced.
+    /// The number of times that the value was rebuilt from changed files. Callers compare it to
+    /// detect a reload.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(SeqCst)
     }
 
-    /// The value, after a reload if the files have not been checked recently. If they are unusable,
-    /// the previous value stays in use and `report` gets the cause.
+    /// Returns the current TLS configuration, after reloading it if its files have changed. The
+    /// files are checked at most every 30 s. If they are unusable, the previous configuration stays
+    /// in use and `report` gets the cause.
     pub fn now(&self, report: impl FnOnce(&str)) -> Arc<T> {
         let looked_at = self.state().looked_at;
         if clock::now() >= looked_at + LOOK_EVERY
@@ -127,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_changes_is_read_again_and_a_bad_one_changes_nothing() {
+    fn changed_keystore_file_is_reloaded_and_an_invalid_one_keeps_the_previous_value() {
         let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "renewed").unwrap();
         let file = dir.path().join("file");
         let simulation = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();

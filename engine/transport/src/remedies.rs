@@ -10,7 +10,7 @@ pub fn describe_error(error: &io::Error) -> String {
     format!("{}{error}{}", if is_tls { "TLS: " } else { "" }, advice(error))
 }
 
-/// The end of the description of an untrusted certificate.
+/// The advice that is appended to the error message about an untrusted certificate.
 pub const TRUSTSTORE_REMEDY: &str =
     "; set ssl.truststore.location to a truststore with the issuing CA";
 

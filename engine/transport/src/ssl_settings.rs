@@ -45,7 +45,8 @@ impl<'p> Source<'p> {
         }
     }
 
-    /// Parses the inline text or the content of the file. An error starts with the label.
+    /// Parses the setting's inline text, or the content of the file that it names. An error message
+    /// starts with the setting's name, and its path if it has one.
     pub(crate) fn parse<T>(
         self,
         parser: impl FnOnce(&[u8]) -> Result<T, String>,

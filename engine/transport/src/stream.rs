@@ -29,7 +29,8 @@ pub struct Stream {
 struct Tls {
     session: RefCell<Session>,
     received: Received,
-    /// Present on a client's stream if CRLs apply to the server.
+    /// The server's verified certificate, which is checked for revocation before each send and
+    /// receive. It is present only on a client's stream whose truststore has CRLs.
     server: Option<Box<PeerCertificate>>,
 }
 
@@ -172,8 +173,8 @@ impl Stream {
         self.flush(tls).await
     }
 
-    /// As `send`, with each range of a file before the piece with its index. Both vectors come back
-    /// empty.
+    /// Sends the in-memory `pieces` interleaved with file ranges: each `(index, range)` in `files`
+    /// is sent just before `pieces[index]`. Both vectors are left empty.
     ///
     /// # Errors
     /// As `Socket::send_file`.

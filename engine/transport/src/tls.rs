@@ -152,7 +152,8 @@ fn check_store_types(properties: &Properties) -> Result<(), String> {
     Ok(())
 }
 
-/// For this setting alone, an empty value differs from no value: it turns the verification off.
+/// Whether `ssl.endpoint.identification.algorithm` enables host name verification. For this setting
+/// alone, an empty value differs from no value: it turns the verification off.
 fn verifies_host_name(properties: &Properties) -> Result<bool, String> {
     let name = "ssl.endpoint.identification.algorithm";
     match properties.get(name).map(|value| value.trim().to_ascii_lowercase()).as_deref() {

@@ -12,13 +12,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Tokens with unknown keys cause at most one fetch in this time.
+/// The minimum time between two fetches of the OAuth key set (JWKS) that tokens with an unknown
+/// signing key cause.
 pub const UNKNOWN_KEY_FETCH_INTERVAL: Duration = Duration::from_secs(5);
-/// How long an authentication waits for that fetch.
+/// The longest time that an authentication waits for the OAuth key set (JWKS) to be fetched again,
+/// if its token names an unknown signing key.
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(8);
 const FETCH_POLL: Duration = Duration::from_millis(50);
 
-/// The rules and the current keys of one listener.
+/// Validates the OAUTHBEARER tokens of one listener. It holds the rules for their claims and the
+/// identity provider's current signing keys.
 pub struct TokenValidator {
     rules: TokenRules,
     keys: Mutex<Arc<KeySet>>,

@@ -192,7 +192,8 @@ fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// An unexpected argument that is not a flag is often the rest of an unquoted secret.
+/// Removes the text of an unexpected argument that is not a flag from a usage error, because such
+/// an argument is often the rest of an unquoted secret.
 fn hide_stray_value(error: &mut clap::Error) {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     let is_flag = argument.starts_with('-') && !argument.starts_with("---");
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn old_names_are_aliases_of_the_standard_names() {
+    fn old_command_and_flag_names_parse_as_aliases_of_the_standard_names() {
         for name in ["recover-quorum", "decide-alone"] {
             let matches = parse(&format!("weir {name} dir"));
             assert_eq!(matches.subcommand_name(), Some("recover-quorum"));

@@ -13,7 +13,8 @@ pub fn write(command: clap::Command, dir: &Path) -> Result<(), String> {
     written.map_err(|error| format!("{}: {error}; name a writable directory", dir.display()))
 }
 
-/// The generator omits the description of a flag that `-h` hides, unless it is the long help.
+/// Copies each flag's help to its long help, in all subcommands. Otherwise the man page generator
+/// omits the description of a flag that `-h` hides.
 fn with_long_help(command: clap::Command) -> clap::Command {
     command.mut_subcommands(with_long_help).mut_args(|argument| {
         match argument.get_long_help().or(argument.get_help()).cloned() {

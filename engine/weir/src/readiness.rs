@@ -6,8 +6,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{self, UnixDatagram};
 
-/// Prints the bound addresses. With `node_of_image`, it also prints the texts of Kafka's log that
-/// the modules of Testcontainers wait for.
+/// Prints the bound addresses. If `node_of_image` has a node ID, as it does in the container image,
+/// it also prints the lines of Kafka's log that the modules of Testcontainers wait for.
 pub(crate) fn print(
     addresses: &[SocketAddr],
     metrics: Option<SocketAddr>,

@@ -94,7 +94,7 @@ async fn decide_alone(dir: &Path, execute: bool) -> Result<(), String> {
         );
     }
     for (id, address) in &others {
-        // Any listener counts, including one that requires TLS.
+        // Any process that listens at the address counts as a live voter, even if it requires TLS.
         if within(CONNECT_TIMEOUT, listens(address)).await == Some(true) {
             return Err(format!(
                 "controller {id} is also a voter and still responds at {address}; stop it before \
@@ -147,7 +147,7 @@ async fn remove(dirs: &[&Path], note: &str) -> Result<(), String> {
 }
 
 async fn rejoin(dirs: &[&Path], from_snapshot: bool, execute: bool) -> Result<(), String> {
-    // A metadata.log.dir of its own holds a controller's log and no superblock.
+    // A separate metadata.log.dir is no data directory: it has a metadata log but no superblock.
     let is_data = |dir: &&Path| !quorum::has_log_in(dir) || dir.join("superblock.0").exists();
     let data: Vec<&Path> = dirs.iter().copied().filter(is_data).collect();
     let _locks = lock(&data).await?;
@@ -200,7 +200,7 @@ async fn rejoin(dirs: &[&Path], from_snapshot: bool, execute: bool) -> Result<()
             say!("The old metadata log is in {}.", controller.retire().await?.display());
         }
     }
-    // This comes last, because it is what stops the broker from following older metadata.
+    // Removed last, because this file is what stops the broker from accepting older metadata.
     remove(&data, METADATA_SEEN).await?;
     say!(
         "Done. Start the node with the current controllers in controller.quorum.bootstrap.servers."

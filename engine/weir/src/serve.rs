@@ -159,7 +159,8 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
     result.map_or_else(|why| fail(1, format, &why), |()| ExitCode::SUCCESS)
 }
 
-/// The log format for an error in the configuration, as far as the invalid settings show it.
+/// Returns the log format in which to report an invalid configuration: the one that the settings
+/// request, as far as they can be read, and otherwise text.
 fn requested_format(args: &ArgMatches, sources: Option<&Sources>) -> Format {
     let flag = args.get_one::<String>(LOG_FORMAT).map(String::as_str);
     let text = sources.and_then(|sources| sources.get(LOG_FORMAT)).or(flag);
@@ -254,7 +255,8 @@ pub(crate) fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
     Ok(sources)
 }
 
-/// Kafka's container images turn `KAFKA_*` variables into settings, and users expect that here.
+/// Returns a warning that names the `KAFKA_*` settings in the environment if `--from-env` is not
+/// given. Kafka's container images always read such variables, and users expect that here.
 pub(crate) fn unread_environment(args: &ArgMatches) -> Option<String> {
     let is_setting = |variable: &String| {
         let name = variable.strip_prefix("KAFKA_CFG_").or(variable.strip_prefix("KAFKA_"));

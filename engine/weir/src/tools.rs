@@ -1,4 +1,5 @@
-//! `weir inspect` and `weir repair`: data directories of stopped nodes.
+//! `weir inspect` and `weir repair`, which decode, check and repair the data directories of stopped
+//! nodes.
 
 use model::{TopicId, TopicName, TopicPartition};
 use runtime::{Io, Runtime};
@@ -153,7 +154,7 @@ async fn repair_dir(
             if is_corrupt(found.partition) {
                 say!("  skipped: the partition is also corrupt; run --truncate first");
             } else if !in_memory.of(found.partition).is_empty() || is_hidden(dir, &in_memory) {
-                // The records in the tail cache would not continue a shorter segment.
+                // Emptying batches shortens the segment, leaving a gap before the cached records.
                 say!(
                     "  the tail cache may hold records of the partition, so nothing was removed; \
                      start and stop the broker, then repair as the broker's user"

@@ -16,10 +16,12 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 const TOLERANCE: f64 = 0.05;
-/// A stall of the machine moves a latency, but does not do so in every attempt.
+/// The maximum number of runs of an accuracy case. A case with a wrong figure is repeated, because
+/// a stall of the machine can distort a latency, but not in every run.
 const ATTEMPTS: usize = 3;
 
-/// An agent in a child process. Dropping it kills the process.
+/// A `loadgen agent` child process, which generates load for this one. Dropping it kills the
+/// process.
 struct Agent {
     child: Child,
     address: String,
@@ -45,7 +47,7 @@ impl Drop for Agent {
     }
 }
 
-/// One figure of one run.
+/// One figure of a run's `result.json`, compared with the value that it is known to have.
 #[derive(serde::Serialize)]
 struct Checked {
     figure: String,
@@ -54,7 +56,8 @@ struct Checked {
     is_right: bool,
 }
 
-/// The figure at a path of `result.json`. For the series, it is that of the median second.
+/// Returns the number at a dot-separated path of `result.json`. For a path under `series`, the
+/// per-second timeline, it returns the median over the measured seconds.
 fn figure(result: &Value, path: &str) -> Option<f64> {
     let Some(name) = path.strip_prefix("series.") else {
         return result.pointer(&format!("/{}", path.replace('.', "/")))?.as_f64();
@@ -99,7 +102,8 @@ async fn check(
     Ok((case.truth)(link.counts()).into_iter().map(number).chain(words).collect())
 }
 
-/// Runs the cases whose names contain `only`, each alone and with two agents.
+/// Runs the accuracy test cases whose names contain `only`, each once in this process alone and
+/// once with two `loadgen agent` processes.
 pub(super) async fn run(
     only: &str,
     session: &Session,

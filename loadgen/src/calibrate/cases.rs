@@ -1,4 +1,5 @@
-//! The cases of the accuracy test: a link, a load, and the figures that follow from the two.
+//! The cases of loadgen's accuracy test. Each has the settings of a proxy that delays, limits or
+//! drops traffic, a load, and the figures that loadgen must then report.
 
 use crate::calibrate::link::{Counts, Shape};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,10 +10,12 @@ pub(super) const COMMON: &str = "--record-size 1000 --partitions 2 --producers 2
                                  --acks 1 --duration 5s --warmup 0s --rate 1000 --quiet";
 const SECONDS: f64 = 5.0;
 const BANDWIDTH: f64 = 1e6;
-/// Small requests, so that those in flight are a small part of a run.
+/// The loadgen flags for few and small requests, so that the records in flight are a small part of
+/// a run.
 const NARROW: &str = "--max-in-flight 3 --batch-size 4096";
 
-/// The path of a figure in `result.json` and its true value. In `series`, the median second counts.
+/// The expected figures of a test case: each one's path in `result.json`, and its true value. A
+/// path under `series` means the median over the measured seconds.
 pub(super) type Truth = Vec<(String, f64)>;
 
 pub(super) struct Case {
@@ -39,19 +42,22 @@ fn uniform(latency: &str, low: f64, high: f64) -> Truth {
     under(&format!("latency.{latency}"), &shares.map(|(name, at)| (name, low + at * (high - low))))
 }
 
-/// The rates of a run in which this many records per second get through.
+/// The expected throughput figures of a run that sends, acknowledges and consumes `per_s` records
+/// per second.
 fn carried(per_s: f64) -> Truth {
     let rates = ["sent_per_s", "acknowledged_per_s", "consumed_per_s"].map(|name| (name, per_s));
     let series = ["sent_per_s", "acked_per_s", "consumed_per_s"].map(|name| (name, per_s));
     [under("throughput", &rates), under("series", &series)].concat()
 }
 
-/// The records per second that fit through the limited link.
+/// The records per second that fit through the test proxy at its bandwidth limit, given the request
+/// bytes per record that it counted.
 fn capacity(link: &Counts) -> f64 {
     BANDWIDTH * count(&link.records) / count(&link.request_bytes).max(1.0)
 }
 
-/// A round trip takes 200 ms. A record also waits for the next fetch, which takes up to that long.
+/// The expected figures when the test proxy delays each direction by 100 ms, so that a round trip
+/// takes 200 ms. A record also waits for the next fetch, which takes up to 200 ms more.
 fn delayed(link: &Counts) -> Truth {
     let records = ["offered_records", "sent_records", "acknowledged_records", "consumed_records"];
     let batches = [
@@ -81,7 +87,8 @@ fn delayed(link: &Counts) -> Truth {
     .concat()
 }
 
-/// The record of second t leaves at t × 2,000 / capacity.
+/// The expected figures when 2,000 records/s are offered to a test proxy that carries fewer. A
+/// record that is scheduled at second t passes the proxy at t × 2,000 / capacity.
 fn overloaded(link: &Counts) -> Truth {
     let (per_s, rate) = (capacity(link), 2000.0);
     let last_ms = 1e3 * SECONDS * (rate / per_s - 1.0);
@@ -96,13 +103,15 @@ fn overloaded(link: &Counts) -> Truth {
     .concat()
 }
 
-/// A fifth of the records wait between 0 and 1 s.
+/// The expected latencies when the test proxy stalls for 1 s of a 5 s run: a fifth of the records
+/// wait between 0 and 1 s.
 fn stalled(_: &Counts) -> Truth {
     let tail = [("p90_ms", 500.0), ("p95_ms", 750.0), ("p99_ms", 950.0), ("max_ms", 1000.0)];
     [under("latency.produce", &tail), under("latency.end_to_end", &tail)].concat()
 }
 
-/// The consumers take half of the rate. The last lag sample of the measurement is at 4.75 s.
+/// The expected figures when the consumers read at half of the produce rate. The last lag sample of
+/// the measurement is at 4.75 s.
 fn lagging(_: &Counts) -> Truth {
     let lag = [
         ("max_records", 2375.0),

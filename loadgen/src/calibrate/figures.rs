@@ -36,7 +36,8 @@ fn collect(root: &Value, object: &Value, prefix: &str, rows: &mut Vec<(String, S
     }
 }
 
-/// The cases that check a figure, or a part of it.
+/// Returns the comma-separated names of the accuracy test cases that check the `result.json` field
+/// at `path`, or a field below it.
 fn checked_by(path: &str) -> String {
     let is_it = |checked: &str| match path.strip_prefix("HISTOGRAM") {
         Some(field) => checked.starts_with("latency.") && checked.ends_with(field),

@@ -1,6 +1,8 @@
-//! A link in front of a broker, with a known bandwidth, delay, stall, loss and burst period.
+//! A TCP proxy (the link) in front of a broker, with a known bandwidth, delay, stall, loss and
+//! burst period.
 //!
-//! It forwards whole Kafka frames and counts them, so that a run's figures have a truth.
+//! It forwards whole Kafka frames and counts them, so that the true values of a run's figures are
+//! known.
 
 use crate::exit::Failure;
 use model::{Offset, RecordBatch};
@@ -26,23 +28,25 @@ use wire::produce::{ProduceRequest, ProduceResult, put_response};
 const CHUNK_BYTES: usize = 256 * 1024;
 const FRAME_BYTES_MAX: usize = 100 << 20;
 
-/// What the link does. The default forwards everything at once.
+/// The delay, bandwidth limit and faults that the test proxy applies. The default forwards
+/// everything at once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Shape {
     /// The delay of every frame, in each direction.
     pub(super) delay: Duration,
     /// The bytes per second of all produce requests together.
     pub(super) bandwidth: Option<f64>,
-    /// Produce requests wait between these times after the first one.
+    /// The start and end of a stall in which Produce requests are held back, both measured from the
+    /// first Produce request.
     pub(super) stall: Option<(Duration, Duration)>,
     /// Produce responses arrive only at multiples of this period.
     pub(super) bursts: Option<Duration>,
-    /// Every produce request with this ordinal is acknowledged and dropped. Only one may be in
-    /// flight.
+    /// With `Some(n)`, the proxy acknowledges every n-th Produce request itself and drops it. The
+    /// producer may then have only one request in flight.
     pub(super) loses_every: Option<u64>,
 }
 
-/// What has passed the link.
+/// Counters of the Produce and Fetch traffic that the test proxy has received.
 #[derive(Default)]
 pub(super) struct Counts {
     pub(super) requests: AtomicU64,
@@ -61,7 +65,7 @@ struct Shared {
     is_closed: AtomicBool,
 }
 
-/// A running link. Dropping it closes its connections.
+/// A running test proxy in front of a broker. Dropping it closes its connections.
 pub(super) struct Link {
     pub(super) address: SocketAddr,
     shared: Arc<Shared>,
@@ -142,7 +146,8 @@ async fn read_frames(from: &Socket, mut visit: impl FnMut(SharedBytes)) {
 struct Shaper {
     shape: Shape,
     shared: Arc<Shared>,
-    /// The time of the first produce request, and that at which the link is free for the next.
+    /// The arrival time of the first Produce request, from which the stall is timed. `free_at` is
+    /// the time at which the proxy is free to forward the next one.
     first: Cell<Option<Nanos>>,
     free_at: Cell<Nanos>,
 }
@@ -186,7 +191,8 @@ impl Shaper {
         broker.shutdown();
     }
 
-    /// Counts a request. Returns when it leaves, and the response if it is to be lost.
+    /// Counts a request. Returns the time at which the proxy forwards it and, for a Produce request
+    /// that the proxy drops, a forged success response.
     fn on_request(&self, payload: &[u8], produces: &Cell<bool>) -> (Nanos, Option<Vec<u8>>) {
         let (now, counts) = (clock::now(), &self.shared.counts);
         let Ok((key, header, body)) = RequestHeader::read(payload) else { return (now, None) };

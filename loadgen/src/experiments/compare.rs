@@ -63,7 +63,8 @@ struct Metric {
     more_is_better: bool,
 }
 
-/// A percentile, unless it mostly measures loadgen's own delay.
+/// Returns the latency percentile with this name, such as `p99`, or `None` if it mostly measures
+/// loadgen's own delay.
 fn reliable_percentile(latency: &LatencyFound, name: &str) -> Option<f64> {
     latency.named().find(|(other, _)| *other == name && !latency.is_spoiled(name))?.1
 }

@@ -97,7 +97,8 @@ fn exit_status(cells: &[Cell], brokers: u32) -> ExitStatus {
     }
 }
 
-/// One cell before it is measured: a run without a fault, and then one run for each of `FAULTS`.
+/// The runs to perform for one combination of acks, durability level and keys: a run without a
+/// fault, and then one run for each of `FAULTS`.
 struct Combination {
     acks: &'static str,
     level: &'static str,
@@ -139,7 +140,8 @@ impl Combination {
     }
 }
 
-/// The durability levels to measure. An external cluster keeps its own.
+/// The values of `weir.durability` to measure. For an external cluster, whose setting is not
+/// changed, the only value is `as it is`.
 fn levels(base: &Args) -> Result<Vec<&'static str>, Failure> {
     if base.bootstrap_server.is_some() {
         return Ok(vec!["as it is"]);
@@ -173,7 +175,7 @@ fn combinations(base: &Args) -> Result<Vec<Combination>, Failure> {
     if base.replay.is_some() {
         return Err(Failure::usage("durability chooses the keys of its records; omit --replay"));
     }
-    // A file does not narrow the combinations, because a run's scenario.toml sets every option.
+    // Only a typed flag selects one value, because a saved scenario.toml sets every option.
     for name in ["acks", "key"].into_iter().filter(|name| !is_typed(name)) {
         applicability::unused(base, name, "durability varies it; only a flag selects one value");
     }

@@ -36,7 +36,8 @@ pub(crate) struct MixArgs {
 }
 
 impl MixArgs {
-    /// The run of each load, after a check that they can share one cluster.
+    /// Returns the run options of each `--load`, after checking that the loads can share one
+    /// cluster.
     fn variants(&self) -> Result<Vec<Variant>, Failure> {
         let loads = self.loads.iter().map(|text| Variant::of_text(&self.run, text));
         let loads: Vec<Variant> = loads.collect::<Result<_, _>>()?;

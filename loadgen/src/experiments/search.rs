@@ -69,7 +69,7 @@ impl SearchArgs {
             run.assert.push(DEFAULT_OBJECTIVE.parse().expect("an objective"));
         }
         (run.quiet, run.dry_run, run.metrics_listen) = (true, false, None);
-        // The slope that shows a growing lag needs enough samples.
+        // Do not replay a recording, and sample the lag often enough to tell whether it grows.
         run.replay = None;
         run.lag_interval = run.lag_interval.min(run.duration / LAG_SAMPLES);
         run
@@ -390,7 +390,8 @@ pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus
     })
 }
 
-/// Brackets, bisects and confirms. Returns the confirmed rate, if any.
+/// Runs trials that double or halve the rate, then bisect, and then repeat the highest passing
+/// rate. Returns the rate that passed all of these confirmation runs, if any.
 async fn find_confirmed_rate(
     searching: &mut TrialRunner<'_>,
     search: &mut Search,
@@ -585,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_is_bracketed_from_above_and_below() {
+    fn rate_search_ends_with_passing_and_failing_rates_within_5_percent_of_the_cluster_limit() {
         for (limit, from) in [(73_000.0, 10_000.0), (900.0, 10_000.0), (2_500_000.0, 1_000.0)] {
             let (search, trials) = find(limit, f64::INFINITY, from);
             let (passed, (failed, reported)) = (search.passed().unwrap(), search.failed.unwrap());

@@ -87,7 +87,7 @@ fn combinations(vary: &[Vary]) -> Vec<Vec<(String, String)>> {
     all
 }
 
-/// One combination and the medians of its runs.
+/// One combination of the varied option values, and the median figures of its runs.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(crate) struct Point {
     pub(crate) values: Vec<(String, String)>,
@@ -114,8 +114,9 @@ pub(crate) struct Point {
 }
 
 impl Point {
-    /// The medians of the runs that measured the cluster, also if it was overloaded, or else of
-    /// all.
+    /// Summarizes the runs of one combination of option values by their medians. It uses the runs
+    /// that gave a result about the cluster, including overloaded ones, or all runs if there is no
+    /// such run.
     fn of(values: Vec<(String, String)>, all: &[RunResult]) -> Self {
         let valid: Vec<RunResult> = all.iter().filter(|r| r.is_result()).cloned().collect();
         let is_invalid = all.iter().all(|run| !run.invalid.is_empty());
@@ -158,7 +159,8 @@ impl Point {
     }
 }
 
-/// The run of each combination. A wrong value is refused before the first run starts.
+/// Returns the run options for each combination of the `--vary` values. An invalid value is
+/// rejected here, before the first run starts.
 fn variants(args: &SweepArgs) -> Result<Vec<Variant>, Failure> {
     let command = flags::command();
     let mut varied = Vec::new();
@@ -278,8 +280,8 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<ExitStatus,
     })
 }
 
-/// The columns after `text_columns` are numbers: they lose their thousands separators, and a
-/// missing number is an empty cell.
+/// Formats a table as CSV. The columns after the first `text_columns` are numbers: they lose their
+/// thousands separators, and a missing number is an empty cell.
 fn csv_table(head: &[&str], rows: &[Vec<String>], text_columns: usize) -> String {
     let number = |cell: &String| if cell == "-" { String::new() } else { cell.replace(',', "") };
     let rows = rows.iter().map(|row| {
@@ -289,7 +291,8 @@ fn csv_table(head: &[&str], rows: &[Vec<String>], text_columns: usize) -> String
     std::iter::once(csv::row(head)).chain(rows).collect()
 }
 
-/// The cells of a point: the varied values, the verdict and the figures.
+/// The table row of one combination of option values: those values, the verdict and the median
+/// figures.
 fn row(p: &Point) -> Vec<String> {
     let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
     let mut row: Vec<String> = p.values.iter().map(|(_, value)| value.clone()).collect();

@@ -5,7 +5,7 @@ use crate::verdict::result::{Outcome, RunResult};
 
 const SIGNIFICANT: f64 = 0.05;
 
-/// The number of runs of A and of B with each ending.
+/// The number of runs with each outcome, for the configurations A and B of `loadgen compare`.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub(super) struct Tally {
     /// Runs that say something about the cluster.
@@ -17,7 +17,8 @@ pub(super) struct Tally {
     invalid: [u32; 2],
 }
 
-/// The chance that B gets at least this many of all failures if both sides are alike (Fisher).
+/// Fisher's one-sided exact test: the probability that configuration B has at least `b` of the `a +
+/// b` failed runs if A and B fail equally often.
 fn fisher([a, b]: [u32; 2], [runs_a, runs_b]: [u32; 2]) -> f64 {
     let choose = |n: u32, k: u32| -> f64 {
         (0..k).map(|at| f64::from(n.saturating_sub(at)) / f64::from(at + 1)).product()
@@ -43,7 +44,8 @@ impl Tally {
         self.invalid.iter().sum()
     }
 
-    /// The exit status that these counts demand, whatever the latencies are.
+    /// The exit status that the run outcomes force regardless of latencies, if any: a run failed
+    /// record verification, or configuration B failed to keep up more often than A.
     pub(super) fn ending(&self) -> Option<ExitStatus> {
         let [(a, runs_a), (b, runs_b)] = [0, 1].map(|at| (self.fell_behind[at], self.measured[at]));
         if self.failed_verification != [0, 0] {
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_of_b_is_a_regression_and_any_loss_fails() {
+    fn compare_reports_regression_if_side_b_is_often_overloaded_and_fails_on_any_record_loss() {
         let overloaded = |failures| ending(failures, ExitStatus::Invalid);
         assert_eq!(overloaded([0, 4]), Some(ExitStatus::Regression));
         assert_eq!(overloaded([0, 2]), Some(ExitStatus::Inconclusive));

@@ -120,7 +120,8 @@ impl Format {
         }
     }
 
-    /// The note length at which the encoded order takes `bytes` in total.
+    /// The length of the padding field `note` at which the encoded sample document takes `bytes` in
+    /// total.
     pub(crate) fn note_bytes(
         self,
         order: &Order<'_>,
@@ -153,7 +154,7 @@ mod tests {
         Order { id: 300, created_unix_ms: 1, customer: 7, state: "paid", total: 1.5, note: "ab" };
 
     #[test]
-    fn each_format_matches_its_specification() {
+    fn sample_order_encodes_to_the_expected_json_avro_and_protobuf_bytes() {
         let mut json = Vec::new();
         Format::Json.put(&mut json, &ORDER);
         let read: serde_json::Value = serde_json::from_slice(&json).unwrap();

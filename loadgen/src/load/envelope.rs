@@ -66,8 +66,9 @@ impl Envelope {
     }
 }
 
-/// Makes the envelope at the front of a value incompressible, or restores it. Most of its bytes are
-/// the same in every record, so they are masked with a sequence that its checksum seeds.
+/// Makes the envelope (loadgen's verification fields at the front of a record value)
+/// incompressible; a second call restores it. Most of its bytes are the same in every record, so
+/// they are XORed with a pseudo-random sequence that its checksum seeds.
 pub(crate) fn scramble(value: &mut [u8]) {
     let (fields, checksum) = value[..ENVELOPE_BYTES].split_at_mut(36);
     let mut state = u64::from(u32::from_be_bytes((&*checksum).try_into().expect("4 bytes")));
@@ -106,7 +107,7 @@ impl<'r> Enveloped<'r> {
             if let Some(envelope) = Envelope::read(head, length) {
                 return Some(Self { envelope, head, is_scrambled: false, covered });
             }
-            // A header's name is cheaper to compare than an envelope is to restore.
+            // Skip the unscrambling if the first header holds the envelope; that check is cheaper.
             if record.headers().next().and_then(Result::ok).is_none_or(|first| !named(&first))
                 && let Some(envelope) = Envelope::read(&restored(head), length)
             {
@@ -133,7 +134,7 @@ impl<'r> Enveloped<'r> {
     }
 }
 
-/// The plain form of a scrambled envelope.
+/// Returns a copy of a record's envelope bytes with the XOR mask of `scramble` removed.
 fn restored(head: &[u8]) -> [u8; ENVELOPE_BYTES] {
     let mut head: [u8; ENVELOPE_BYTES] = head.try_into().expect("the length of an envelope");
     scramble(&mut head);

@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zipf_ranks_have_their_weights() {
+    fn zipf_sampler_draws_each_rank_with_its_theoretical_frequency() {
         for s in [0.8, 1.0, 1.3] {
             let (n, draws) = (50, 400_000);
             let zipf = Zipf::new(n, s);
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_from_windows_has_the_same_lines() {
+    fn lines_of_drops_the_byte_order_mark_carriage_returns_and_empty_lines() {
         let lines: Vec<_> = lines_of("\u{feff}a\r\n\r\nb\r\n".as_bytes()).collect();
         assert_eq!(lines, [b"a", b"b"]);
     }

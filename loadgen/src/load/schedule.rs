@@ -148,8 +148,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Builds the plan. The warm-up runs at the profile's initial rate, and the last piece never
-    /// ends.
+    /// Builds the plan of the rate over time. The warm-up runs at the rate profile's initial rate,
+    /// and the last linear piece of the rate curve never ends.
     pub(crate) fn new(profile: &Profile, rate: f64, warmup_s: f64, seconds: f64) -> Self {
         let mut corners = profile.pieces(rate, seconds);
         if corners.is_empty() {
@@ -181,7 +181,8 @@ impl Plan {
     }
 
     /// The time at which `record` (from 0) is due, in seconds after the start. `cursor` caches the
-    /// piece of the previous call, so `record` must not decrease between calls.
+    /// linear piece of the rate curve that the previous call used, so `record` must not decrease
+    /// between calls.
     fn seconds_of(&self, cursor: &mut usize, record: f64) -> f64 {
         if let Some((recording, speed)) = &self.replayed {
             return recording.seconds_of(record as u64) / speed;
@@ -269,12 +270,13 @@ impl Schedule {
         self.plan.is_some()
     }
 
-    /// The position of the next record in the whole plan, from 0.
+    /// The position of this producer's next record among the scheduled records of all producers,
+    /// from 0.
     pub(crate) fn number(&self) -> u64 {
         self.record as u64
     }
 
-    /// The scheduled send time of the next record, or `now` if there is no plan.
+    /// The scheduled send time of the next record, or `now` if the producer is unthrottled.
     pub(crate) fn due(&mut self, now: Nanos) -> Nanos {
         match &self.plan {
             None => now,
@@ -348,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn every_profile_schedules_the_expected_total_and_shape() {
+    fn every_rate_profile_schedules_the_expected_records_in_total_and_in_the_first_half() {
         for (profile, total, first_half) in [
             ("ramp:0..10k", 20_000, 5_000),
             ("ramp:10k..0", 20_000, 15_000),

@@ -12,7 +12,8 @@ const MIN_BYTES: u32 = ENVELOPE_BYTES as u32;
 /// The number of samples used to estimate the mean of a distribution without a closed form.
 const MEAN_DRAWS: u32 = 100_000;
 
-/// The distribution of value sizes in bytes, including the envelope (`--record-size`).
+/// The distribution of value sizes in bytes (`--record-size`). A size includes the envelope, which
+/// holds the record's origin, sequence number, scheduled send time and checksum.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Sizes {
     Fixed(u32),
@@ -173,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_keep_their_mean_and_bounds() {
+    fn sampled_record_sizes_match_the_mean_and_maximum_of_their_distribution() {
         for (text, mean) in [
             ("1Ki", 1024.0),
             ("uniform:100..300", 200.0),

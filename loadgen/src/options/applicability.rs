@@ -19,7 +19,7 @@ use serde_json::Value;
 enum Scope {
     /// Each run can have its own value.
     Run,
-    /// Runs that share a cluster share the value.
+    /// Runs against the same cluster must use the same value of the option.
     Cluster,
     /// All runs of a command share the value.
     Command,
@@ -59,7 +59,7 @@ use Need::{
 };
 use Scope::{Cluster, Command, Run, SingleRun};
 
-/// Every option of a run.
+/// Every option of a run, as (long name, scope, conditions under which the option has an effect).
 const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("scenario", Run, &[]),
     ("workload", Run, &[]),
@@ -155,7 +155,8 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("quiet", Run, &[]),
 ];
 
-/// Options whose default is a quantity like any other, so that typing it is a request as well.
+/// Options that count as requested even if the user passes their default value as a flag, because
+/// that default is an ordinary quantity. Such a flag still causes a warning if it has no effect.
 const QUANTITIES: [&str; 3] = ["rate", "record-size", "duration"];
 
 impl Need {
@@ -261,7 +262,8 @@ pub(crate) fn ignored(name: &str, why: &str) {
     status!("loadgen: --{name} has no effect, and the run continues: {why}");
 }
 
-/// Warns of an option that the command does not apply, unless a file gives it its default.
+/// Warns of an option that the command does not apply, if the user passed it as a flag or a file
+/// sets it to a value other than its default.
 pub(crate) fn unused(base: &Args, name: &str, why: &str) {
     if is_typed(name) {
         ignored(name, why);
@@ -297,7 +299,8 @@ pub(crate) fn check_several(base: &Args, runs: &[Variant]) -> Result<(), Failure
     check_needs(base, runs)
 }
 
-/// Warns of a run that describes another cluster than the one that all runs share.
+/// Warns of each cluster option that one run sets to another value than `base`, because all runs
+/// share one cluster.
 pub(crate) fn check_shared_cluster(base: &Args, runs: &[Variant]) {
     let (shared, defaults) = (base.values(), flags::defaults());
     for run in runs {
@@ -316,7 +319,8 @@ fn first_unmet(needs: &[Need], run: &Args) -> Option<(Need, &'static str)> {
     needs.iter().find_map(|need| Some((*need, need.unmet(run)?)))
 }
 
-/// An option is accepted if at least one of the runs for which it was set applies it.
+/// Warns of each option that has no effect in any of the runs for which it was set. Fails if such
+/// an option is an `--assert` flag whose objective cannot be measured.
 fn check_needs(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
     let (shared, defaults) = (base.values(), flags::defaults());
     let runs: Vec<(&Variant, Values)> = runs.iter().map(|run| (run, run.args.values())).collect();
@@ -329,7 +333,7 @@ fn check_needs(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
         };
         let mut flagged = vec![runs.iter().filter(|(run, _)| run.typed.contains(name)).collect()];
         if is_typed(name) {
-            // A run adds to a list, but replaces any other value.
+            // A run's own flags extend a list option of `base`, but replace any other option.
             let value = shared.get(name);
             let keeps =
                 |values: &Values| value.is_some_and(Value::is_array) || values.get(name) == value;

@@ -22,7 +22,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Unit tests parse flags in their own process, where the developer's variables must not count.
+/// The prefix of the environment variables that set options. It is empty except in unit tests,
+/// which parse flags in their own process and must ignore the developer's `LOADGEN_*` variables.
 pub(crate) const VARIABLE_PREFIX: &str = if cfg!(test) { "UNIT_TEST_" } else { "" };
 
 fn variable(name: &str) -> String {
@@ -481,7 +482,8 @@ impl Args {
         self.producers.map_or(default, |n| n as usize)
     }
 
-    /// The racks that each need a producer, because producers send only to their own.
+    /// The number of racks that each need a producer, because a rack-aware producer sends only to
+    /// leaders in its own rack. It is 1 without `--rack-aware-partitioner`.
     pub(crate) fn producer_racks(&self) -> usize {
         let racks = self.client_rack.as_ref().filter(|_| self.rack_aware_partitioner);
         racks.map_or(1, |racks| racks.split(',').count())
@@ -596,7 +598,7 @@ impl Args {
         Some(Arc::new(Plan::new(&self.rate_profile, rate, warmup, self.duration.as_secs_f64())))
     }
 
-    /// The values of the options, including those that a result does not record.
+    /// The values of the options by long name, including output options that result.json omits.
     pub(crate) fn values(&self) -> serde_json::Map<String, serde_json::Value> {
         let recorded = serde_json::to_value(self).expect("options are serializable");
         let text = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
@@ -610,15 +612,17 @@ impl Args {
         [recorded, others].iter().filter_map(|all| all.as_object().cloned()).flatten().collect()
     }
 
-    /// Whether envelopes must look random, because a codec would otherwise shrink records that are
-    /// meant to be incompressible.
+    /// Whether each record's envelope (origin, sequence number and send time) must be masked to
+    /// look random, because a codec would otherwise shrink records that are meant to be
+    /// incompressible.
     pub(crate) fn scrambles_envelopes(&self) -> bool {
         let by_broker = self.topic_config.iter().any(|one| one.starts_with("compression.type="));
         let is_compressed = by_broker || self.compression_type != Compression::None;
         is_compressed && self.payload == PayloadKind::Random && self.compressibility == 0.0
     }
 
-    /// Checks the processes and files that parsing does not look at.
+    /// Checks that the `--payload` file and the `--broker-pid` processes exist, which parsing does
+    /// not check.
     pub(crate) fn check_inputs(&self) -> Result<(), String> {
         if let PayloadKind::File(path) = &self.payload {
             std::fs::metadata(path).map_err(|error| format!("--payload {path}: {error}"))?;
@@ -754,7 +758,8 @@ impl Args {
         Ok(())
     }
 
-    /// A warm-up that sends all records would leave nothing to measure.
+    /// Rejects a `--num-records` so low that the warm-up would send all records and leave nothing
+    /// to measure.
     fn check_record_limit(&self) -> Result<(), String> {
         let Some((limit, plan)) = self.num_records.zip(self.plan()) else { return Ok(()) };
         let warmup_records = plan.records(self.warmup.longest().as_secs_f64()).ceil();
@@ -845,7 +850,7 @@ fn codec_name<S: serde::Serializer>(codec: &Compression, serializer: S) -> Resul
     serializer.serialize_str(codec.name())
 }
 
-/// Serializes only the file's path, because its contents are secret.
+/// Serializes only the path of the `--command-config` file, because its contents are secret.
 fn file_of<S: serde::Serializer>(config: &Option<CommandConfig>, to: S) -> Result<S::Ok, S::Error> {
     serde::Serialize::serialize(&config.as_ref().map(|config| &config.path), to)
 }

@@ -47,8 +47,8 @@ pub(crate) fn parse_run(flags: impl IntoIterator<Item = OsString>) -> Result<Arg
     parse_behind(Vec::new(), flags)
 }
 
-/// Parses `front`, then the files that `flags` name, then `flags`. The last value of an option
-/// wins.
+/// Parses a run's options from the flags in `front`, then from the files that `flags` name, then
+/// from `flags`. The last value of an option wins.
 fn parse_behind(
     front: Vec<String>,
     flags: impl IntoIterator<Item = OsString>,
@@ -68,13 +68,14 @@ pub(crate) fn with_flags(args: &Args, flags: &[String]) -> Result<Args, Failure>
     let mut run = parse_behind(scenario::flags_of(args), flags.iter().map(OsString::from))?;
     run.quiet = args.quiet;
     run.omb_json |= args.omb_json;
-    // The URL may contain a password, so it is not among the serialized options.
+    // The schema registry URL may contain a password, so it is not among the serialized options.
     run.schema_registry = run.schema_registry.or_else(|| args.schema_registry.clone());
     Ok(run)
 }
 
 impl Variant {
-    /// The run with the options of `base` and then these flags. It prints no progress of its own.
+    /// Derives a run from the options of `base`, overridden by `flags`. The run prints no progress
+    /// of its own.
     pub(crate) fn of_flags(base: &Args, flags: &[String]) -> Result<Self, Failure> {
         let typed = given::names_in(&command(), flags);
         let mut flags = flags.to_vec();
@@ -87,7 +88,8 @@ impl Variant {
         Ok(Self { args, typed })
     }
 
-    /// The same for a text of flags, or for the path of a scenario file.
+    /// Derives a run from the options of `base`, overridden by `text`, which is either flags
+    /// separated by whitespace or the path of a scenario file.
     pub(crate) fn of_text(base: &Args, text: &str) -> Result<Self, Failure> {
         let is_path =
             text.to_ascii_lowercase().ends_with(".toml") && !text.trim().starts_with("--");
@@ -167,13 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn a_consume_rate_is_a_delay() {
+    fn consume_rate_and_consumer_delay_both_set_the_delay_per_record() {
         assert_eq!(parsed("--consume-rate 5k").unwrap().record_delay_ns(), 200_000);
         assert_eq!(parsed("--consumer-delay 50us").unwrap().record_delay_ns(), 50_000);
     }
 
     #[test]
-    fn bytes_per_second_become_records() {
+    fn a_rate_in_bytes_per_second_is_converted_to_records_per_second() {
         let args = parsed("--rate 50MB --record-size 984 --key uniform:5").unwrap();
         assert_eq!(args.records_per_s(), Some(50_000.0));
     }

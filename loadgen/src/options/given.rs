@@ -11,7 +11,8 @@ pub(crate) type Names = BTreeSet<String>;
 thread_local! {
     /// The options that were set for the command that this thread parsed last.
     static GIVEN: RefCell<Names> = const { RefCell::new(Names::new()) };
-    /// Those of them that are on the command line itself.
+    /// The options of the last parsed command that are on the command line itself, and not only in
+    /// a file.
     static TYPED: RefCell<Names> = const { RefCell::new(Names::new()) };
 }
 
@@ -54,7 +55,7 @@ pub(crate) fn find<'c>(command: &'c clap::Command, name: &str) -> Option<&'c cla
     })
 }
 
-/// The options of a command that these words name.
+/// The long names of the options of `command` that appear as flags in `words`.
 pub(crate) fn names_in(command: &clap::Command, words: &[String]) -> Names {
     let names = words.iter().filter_map(|word| word.strip_prefix("--")?.split('=').next());
     names.filter_map(|name| Some(find(command, name)?.get_long()?.to_owned())).collect()
@@ -65,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_option_is_given_even_at_its_default_value_or_by_its_alias() {
+    fn an_option_counts_as_set_by_the_user_even_at_its_default_value_or_by_its_alias() {
         for line in ["loadgen --throughput 10000", "loadgen compare --rate=10000 a b"] {
             crate::cli::parse(line.split(' ').map(Into::into)).unwrap();
             assert!(is_given("rate") && is_typed("rate"), "{line}");

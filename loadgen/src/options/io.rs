@@ -2,17 +2,19 @@
 
 use runtime::io_backend::{self, IoBackend, IoChoice};
 
-/// Commands without the options of a run, such as `agent` and `record`, read only this variable.
+/// The environment variable that selects the I/O back end. Commands without an `--io` flag, such as
+/// `agent` and `record`, read only this variable.
 pub(crate) const VARIABLE: &str = "LOADGEN_IO";
 
-/// The choice that the environment makes.
+/// The I/O back end that the environment variable `LOADGEN_IO` selects, if it is set.
 pub(crate) fn from_environment() -> Result<Option<IoChoice>, String> {
     let Some(text) = std::env::var_os(VARIABLE) else { return Ok(None) };
     let choice = text.to_string_lossy().parse();
     choice.map(Some).map_err(|why| format!("{VARIABLE}={text:?}: {why}"))
 }
 
-/// The back end of a run's producers and consumers. Runs of one process may differ in it.
+/// The I/O back end (io_uring or epoll) of a run's producers and consumers. Runs in one process may
+/// use different back ends.
 pub(crate) fn backend_of(choice: Option<IoChoice>) -> IoBackend {
     match choice {
         Some(IoChoice::Uring) => IoBackend::Uring,
@@ -21,7 +23,8 @@ pub(crate) fn backend_of(choice: Option<IoChoice>) -> IoBackend {
     }
 }
 
-/// The same, as the argument of `Runtime::new`. With `auto`, a thread that gets no ring uses epoll.
+/// Converts the `--io` choice to the argument of `Runtime::new`. With `auto`, a thread that cannot
+/// set up io_uring uses epoll.
 pub(crate) fn io_of(choice: Option<IoChoice>) -> runtime::Io {
     match choice {
         Some(IoChoice::Auto) | None => runtime::Io::Host,
@@ -39,7 +42,7 @@ pub(crate) fn explain(error: &runtime::RuntimeError) -> String {
     }
 }
 
-/// Writes the option to a result as its flag takes it.
+/// Serializes the `--io` choice for a result file, as the text that the flag accepts.
 pub(crate) fn serialize<S: serde::Serializer>(
     choice: &Option<IoChoice>,
     to: S,

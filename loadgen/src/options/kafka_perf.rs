@@ -150,7 +150,8 @@ struct NamedEndToEnd {
 }
 
 impl Connected {
-    /// The properties of the file, and then those of the command line.
+    /// The client properties from the `--command-config` file, followed by those from the command
+    /// line.
     fn pairs(&self) -> Result<Pairs, String> {
         let mut pairs = Pairs::new();
         if let Some(path) = &self.command_config {
@@ -299,8 +300,9 @@ impl EndToEndPerf {
 }
 
 const TRANSACTIONAL_ID: &str = "transactional.id";
-/// Kafka's tool sends each record after it has received the previous one. loadgen sends on a
-/// schedule instead, at a rate low enough that records do not overlap.
+/// The flags that emulate kafka-e2e-latency. That tool sends each record after it has received the
+/// previous one. loadgen sends on a schedule instead, at a rate low enough that records do not
+/// overlap.
 const END_TO_END: [&str; 6] = [
     "--rate=200",
     "--linger-ms=0",

@@ -9,10 +9,12 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// In `--command-config`, this precedes the path of a driver file.
+/// The prefix that marks a value of `--command-config` as the path of an OpenMessaging Benchmark
+/// driver file.
 pub(super) const DRIVER: &str = "driver:";
 const SECTIONS: [&str; 3] = ["commonConfig", "consumerConfig", "producerConfig"];
-/// A fork of the benchmark commits at most once in this time.
+/// A driver property from a fork of the OpenMessaging Benchmark: the minimum time between two
+/// offset commits.
 const COMMIT_LINGER: &str = "offsetCommitLingerMs";
 /// The limit of `--producers` and `--consumers`.
 const CLIENTS_MAX: u64 = 100_000;
@@ -53,7 +55,8 @@ impl Fields {
         Ok(Self(fields))
     }
 
-    /// Takes a scalar. Quotes make no difference, as in the benchmark itself.
+    /// Removes the scalar field `name` and returns it as text. Quotes make no difference, as in the
+    /// OpenMessaging Benchmark itself.
     fn text(&mut self, name: &str) -> Result<Option<String>, String> {
         match self.0.remove(name) {
             None | Some(Value::Null) => Ok(None),
@@ -95,7 +98,8 @@ impl Fields {
         properties::parse(&text).and_then(pairs_of).map_err(|why| format!("{name}: {why}"))
     }
 
-    /// Refuses the remaining fields, except those that leave a feature of a fork turned off.
+    /// Fails if an untranslated field remains, unless its value is false or empty. Such a value
+    /// only leaves a feature of a fork of the benchmark turned off.
     fn finish(self, remedy: &str) -> Result<(), String> {
         let is_off = |value: &Value| match value {
             Value::Bool(is_on) => !is_on,
@@ -184,7 +188,8 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Transl
     Ok(to)
 }
 
-/// The benchmark counts clients for each topic. A client of loadgen uses all topics.
+/// Translates a workload's numbers of topics, partitions, groups and clients. The OpenMessaging
+/// Benchmark counts clients per topic, whereas a client of loadgen uses all topics.
 fn topics_and_clients(fields: &mut Fields, to: &mut Translation) -> Result<(), String> {
     let topics = fields.count("topics")?;
     if let Some(topics) = topics {
@@ -255,7 +260,8 @@ fn payload(workload: &Path, name: &str) -> Result<PathBuf, String> {
     })
 }
 
-/// The behaviour of the benchmark, and of its Java client 3.6, where a driver sets nothing else.
+/// The flags that reproduce the defaults of the OpenMessaging Benchmark and of its Java client 3.6,
+/// for the settings that a driver file leaves unset.
 fn upstream_defaults(pairs: &mut Pairs) -> Translation {
     let value =
         |name: &str| Some(pairs.iter().rfind(|pair| pair.0 == name)?.1.to_ascii_lowercase());
@@ -271,7 +277,7 @@ fn upstream_defaults(pairs: &mut Pairs) -> Translation {
     to
 }
 
-/// The TLS and SASL settings of a driver.
+/// The TLS and SASL settings in an OpenMessaging Benchmark driver file.
 pub(super) fn security(text: &str) -> Result<Pairs, String> {
     let (mut fields, mut pairs) = (Fields::parse(text, &environment)?, Pairs::new());
     for name in SECTIONS {
@@ -334,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_gets_the_commits_and_the_defaults_of_the_upstream_benchmark() {
+    fn driver_file_gets_the_offset_commit_and_producer_defaults_of_the_omb_benchmark() {
         let flags = |text: &str| driver(text).unwrap().flags.join(" ");
         assert_eq!(
             flags("consumerConfig: enable.auto.commit=false"),
@@ -400,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_and_harmless_fields_do_not_change_a_workload() {
+    fn quotes_and_fields_without_effect_do_not_change_the_flags_of_a_workload_file() {
         let plain = "topics: 4\nproducersPerTopic: 2\nconsumerPerSubscription: 3\n\
                      useRandomizedPayloads: true\nrandomBytesRatio: 0.5\n";
         let expected = read(plain).unwrap();
@@ -415,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_workload_with_too_many_clients_shares_its_topics() {
+    fn workload_over_the_client_limit_uses_its_per_topic_consumer_count_as_the_total() {
         let found = read("topics: 50000\nconsumerPerSubscription: 4").unwrap();
         assert!(found.flags.contains(&"--consumers=4".to_owned()), "{found:?}");
         assert!(found.notes[0].contains("200000 consumers"), "{found:?}");
@@ -434,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_of_kafka_becomes_flags() {
+    fn kafka_driver_file_translates_to_flags_and_a_pulsar_driver_is_rejected() {
         let text = "name: Kafka\ndriverClass: io.openmessaging.benchmark.driver.kafka.KafkaBenchmarkDriver\n\
                     replicationFactor: 3\ntopicConfig: |\n  min.insync.replicas=2\ncommonConfig: |\n  bootstrap.servers=a:1\n\
                     producerConfig: |\n  acks=all\n  linger.ms=1\nconsumerConfig: |\n  auto.offset.reset=earliest\n";

@@ -11,7 +11,8 @@ impl Pids {
         &self.0
     }
 
-    /// Refuses an ID without a process, whose usage would be reported as zero.
+    /// Fails if a listed process does not exist, because its resource usage would be reported as
+    /// zero.
     pub(crate) fn check_running(&self) -> Result<(), String> {
         match self.0.iter().find(|pid| runtime::process::usage(**pid).is_none()) {
             None => Ok(()),
@@ -46,7 +47,7 @@ impl FromStr for Pids {
     }
 }
 
-/// A single ID is a number, and several IDs are the text that the option takes.
+/// Serializes a single process ID as a number, and several as a comma-separated string.
 impl serde::Serialize for Pids {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match self.0[..] {
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_single_id_stays_a_json_number() {
+    fn one_pid_serializes_as_a_json_number_and_several_as_a_string() {
         let json = |text: &str| serde_json::to_string(&text.parse::<Pids>().unwrap()).unwrap();
         assert_eq!(json("7"), "7");
         assert_eq!(json("7, 8"), "\"7,8\"");
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_without_a_process_is_refused() {
+    fn a_broker_pid_without_a_running_process_is_refused() {
         let own = std::process::id();
         assert_eq!(Pids::from(own).check_running(), Ok(()));
         let why = Pids(vec![own, u32::MAX]).check_running().unwrap_err();

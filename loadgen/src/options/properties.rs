@@ -19,7 +19,8 @@ impl Translation {
         self.flags.push(format!("--{name}={value}"));
     }
 
-    /// Sets the record size, which must leave room for the envelope.
+    /// Sets `--record-size`, raised if necessary to fit the envelope that holds each record's
+    /// sequence number and checksum.
     pub(crate) fn set_record_size(&mut self, bytes: u64) {
         let least = crate::load::envelope::ENVELOPE_BYTES as u64;
         self.set("record-size", bytes.max(least));
@@ -51,7 +52,8 @@ const FLAGS: [(&str, &str); 17] = [
     ("max.poll.interval.ms", "max-poll-interval-ms"),
     ("auto.commit.interval.ms", "auto-commit-interval-ms"),
 ];
-/// The same for properties whose value is a keyword in any case.
+/// Client properties whose value is a case-insensitive keyword, each with the flag that takes the
+/// same keyword in lower case.
 const KEYWORD_FLAGS: [(&str, &str); 4] = [
     ("acks", "acks"),
     ("compression.type", "compression-type"),
@@ -104,7 +106,8 @@ pub(crate) fn pairs_of_file(bytes: &[u8]) -> Result<Pairs, String> {
     Ok(pairs)
 }
 
-/// Translates client properties. One that does not apply causes a note.
+/// Translates client properties into flags. A property that loadgen's client does not have causes a
+/// note to the user.
 pub(crate) fn translate(pairs: &[(String, String)]) -> Result<Translation, String> {
     let mut translation = Translation::default();
     for (at, (name, value)) in pairs.iter().enumerate() {
@@ -127,7 +130,7 @@ fn translate_one(name: &str, value: &str, to: &mut Translation) -> Result<(), St
         |known: &&str| name == *known || (known.ends_with('.') && name.starts_with(known));
     let (keyword, shown) = (value.to_ascii_lowercase(), property_name(name));
     match (name, flag_in(&FLAGS), flag_in(&KEYWORD_FLAGS)) {
-        // Both sizes give every record a batch of its own.
+        // `batch.size=0` becomes 1, because both sizes give every record a batch of its own.
         ("batch.size", Some(flag), _) if value == "0" => to.set(flag, 1),
         (_, Some(flag), _) => to.set(flag, value),
         (_, _, Some(flag)) => to.set(flag, keyword),
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_property_is_applied_ignored_or_refused() {
+    fn a_client_property_becomes_a_flag_or_is_ignored_or_refused() {
         let found = translated("metadata.max.age.ms=1 acks=ALL send.buffer.bytes=1").unwrap();
         assert_eq!(found.flags, ["--acks=all"]);
         assert!(found.notes.len() == 1 && found.notes[0].contains("send.buffer.bytes"));

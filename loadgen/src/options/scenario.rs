@@ -19,11 +19,12 @@ use std::path::Path;
 /// The flags whose value is a file of options.
 const FILES: [&str; 3] = ["--scenario", "--driver", "--workload"];
 
-/// A command line with the flags that its files stand for.
+/// A command line into which the flags from its scenario, driver and workload files were inserted.
 #[derive(Debug)]
 pub(crate) struct Expanded {
     pub(crate) line: Vec<OsString>,
-    /// The flags of each file, after the option that names the file.
+    /// For each file, the option that names it (such as `--scenario a.toml`) and the flags that the
+    /// file translates to.
     files: Vec<(String, Vec<String>)>,
 }
 
@@ -56,7 +57,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     redaction::register(&args);
     let command = selected(command, &args);
     let mut files = Vec::new();
-    // The parser refuses these options for a command that has no runs.
+    // The parser refuses `--scenario`, `--driver` and `--workload` for a command without runs.
     for flag in FILES.into_iter().filter(|flag| given::find(command, &flag[2..]).is_some()) {
         for path in files_of(&args, flag) {
             let file = format!("{flag} {path}");
@@ -87,8 +88,8 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     Ok(Expanded { line, files })
 }
 
-/// The flags that an earlier plan was created with. They still apply unless the current command
-/// line overrides them.
+/// The flags that created the capacity plan in the plan.json at `path`. They still apply unless the
+/// current command line overrides them.
 fn flags_of_plan(path: &str) -> Result<Vec<String>, String> {
     let named = |why: String| format!("--from {path}: {why}");
     let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
@@ -148,7 +149,7 @@ fn of_toml(text: &str, command: &clap::Command) -> Result<Translation, String> {
         notes.push("ignoring broker-pid, because the process no longer exists".to_owned());
     }
     let flags = flags(table.iter());
-    // The mask must never become a password. A tag has no effect on the run.
+    // A redaction placeholder must not be used as a password. Tags do not affect the run.
     match flags.iter().find(|flag| !flag.starts_with("--tag=") && was_redacted(flag)) {
         Some(flag) => Err(format!(
             "the secret in {} was redacted; replace {REDACTED} with its value",
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn line_ends_and_a_byte_order_mark_do_not_change_a_file() {
+    fn line_endings_and_a_byte_order_mark_do_not_change_the_flags_read_from_a_file() {
         for (option, text) in [
             ("--scenario", "# A comment\nrate = 5\npartitions = 3\n"),
             ("--workload", "producerRate: 5\npartitionsPerTopic: 3\n"),
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_from_a_plan_keeps_its_options_unless_overridden() {
+    fn plan_command_reuses_the_options_of_an_earlier_plan_json_unless_overridden() {
         let requested = |line: &str| {
             let line = line.split_whitespace().map(OsString::from);
             match crate::cli::parse(line).unwrap().command {

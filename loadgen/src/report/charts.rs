@@ -10,8 +10,8 @@ const TOP: f64 = 26.0;
 const BOTTOM: f64 = 40.0;
 /// A logarithmic axis omits values below this fraction of its largest value.
 const LOG_SHARE_MIN: f64 = 1e-6;
-/// The maximum number of points in a line. A longer line is downsampled to the maximum of each
-/// stretch.
+/// The maximum number of points in a chart line. A longer line is split into groups of consecutive
+/// points, and only the highest point of each group is drawn.
 const POINTS_MAX: usize = 600;
 
 /// A palette that most colour-blind readers can distinguish (Okabe, Ito 2008).
@@ -57,7 +57,8 @@ pub(crate) enum Scale {
     /// Linear from exactly the lowest to the highest value, as used for time.
     Exact,
     Log,
-    /// Logarithmic in the remaining tail, so that p90, p99 and p99.9 are equally spaced.
+    /// A percentile axis that is logarithmic in 100 minus the percentile, so that p90, p99 and
+    /// p99.9 are equally spaced.
     Percentile,
 }
 
@@ -464,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn thinning_keeps_the_peaks_and_names_are_escaped() {
+    fn downsampling_a_line_keeps_its_peak_and_chart_labels_are_html_escaped() {
         let mut points: Vec<(f64, f64)> = (0..10_000).map(|n| (f64::from(n), 1.0)).collect();
         points[7_777].1 = 99.0;
         assert!(thin(&points).len() <= POINTS_MAX && thin(&points).iter().any(|p| p.1 == 99.0));

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_quoted_and_numbers_stay_numbers() {
+    fn csv_row_escapes_formulas_and_separators_and_leaves_numbers_unchanged() {
         assert_eq!(row(["-1", "-2.5e3", "a", ""]), "-1,-2.5e3,a,\n");
         assert_eq!(row(["=1+1", "-1+1", " @a", "-inf"]), "'=1+1,'-1+1,' @a,'-inf\n");
         assert_eq!(row(["\"q", "a,b", "\t=1\n"]), "\"\"\"q\",\"a,b\",\\t=1\\n\n");

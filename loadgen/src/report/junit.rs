@@ -10,7 +10,8 @@ use model::text::printable;
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// The state of a test case. A failure is a finding about the cluster; an error is a lack of one.
+/// The state of a JUnit test case. `Failure` means that the run found a problem with the cluster,
+/// and `Error` means that the run reached no conclusion.
 #[derive(Clone, Copy, PartialEq)]
 enum State {
     Passed,
@@ -93,7 +94,8 @@ fn cases(result: &RunResult) -> Vec<Case> {
     [run(result), verification(result)].into_iter().chain(objectives).collect()
 }
 
-/// Whether the measurement is sound and the cluster carried the load.
+/// Builds the JUnit case `run`, which reports whether the measurement is valid and the cluster kept
+/// up with the load.
 fn run(result: &RunResult) -> Case {
     let state = match result.outcome() {
         _ if result.exit_code == ExitStatus::Success as i32 => State::Passed,
@@ -133,7 +135,8 @@ fn objective(objective: &Objective) -> Case {
     Case { name: objective.objective.clone(), state, message: summary::objective_line(objective) }
 }
 
-/// XML 1.0 forbids control characters and two noncharacters, even as character references.
+/// Escapes text for XML. Control characters and the noncharacters U+FFFE and U+FFFF are replaced,
+/// because XML 1.0 forbids them even as character references.
 fn escape(text: &str) -> String {
     charts::escape(&printable(text)).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
 }
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn each_objective_is_a_case_and_names_stay_text() {
+    fn each_objective_becomes_a_junit_test_case_and_names_are_xml_escaped() {
         let result = with_objectives(&["PASS", "FAIL", "INCONCLUSIVE"]);
         let xml = document(&[("a\"<b>&\x1b\u{ffff}", &result), ("second", &result)]);
         assert!(xml.contains("name=\"loadgen\" tests=\"10\" failures=\"2\" errors=\"2\""), "{xml}");

@@ -30,7 +30,7 @@ pub(crate) fn code(text: &str) -> String {
     if escaped == text { format!("`{text}`") } else { escaped }
 }
 
-/// A table.
+/// Renders a Markdown table with the column headings `head`, and escapes every cell.
 pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let head: Vec<_> = head.iter().map(|cell| escape(cell)).collect();
     let mut out = format!("| {} |\n|{}\n", head.join(" | "), "---|".repeat(head.len()));
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_cannot_form_markup() {
+    fn escaped_text_cannot_form_html_or_markdown_markup() {
         assert_eq!(escape("<b>\\|[a](b)\n"), r"&lt;b>\\\|\[a\](b)\\n");
         assert_eq!(code("p99<=5ms"), "`p99<=5ms`");
         assert_eq!(code("`<i>"), r"\`&lt;i>");

@@ -123,8 +123,8 @@ fn latency(result: &RunResult, body: &mut String) {
     stages(result, body);
 }
 
-/// The axis starts at the power of ten below the lowest median, which leaves its height to the
-/// tail.
+/// Draws the chart of latency by percentile. The latency axis starts at the power of ten below the
+/// lowest median, so that most of the chart's height shows the tail latencies.
 pub(super) fn percentile_chart(result: &RunResult) -> String {
     let latency = &result.latency;
     let medians = [&latency.end_to_end, &latency.produce, &latency.service].map(|of| of.p50_ms);
@@ -159,7 +159,8 @@ fn throughput(result: &RunResult, body: &mut String) {
     );
 }
 
-/// On a phone, the class `latency` keeps only the columns p50, p99, p99.9 and max.
+/// Renders the HTML table of latency percentiles. On a phone, its CSS class `latency` keeps only
+/// the columns p50, p99, p99.9 and max.
 fn latency_table(rows: &[Vec<String>]) -> String {
     let mut head = vec!["ms"];
     head.extend(PERCENTILES.iter().map(|(name, _)| *name));

@@ -7,7 +7,8 @@ use crate::verdict::result::{FaultFound, Objective, Outcome, Product, RunResult,
 /// Metadata is polled five times in this period, so a longer gap means that no broker responded.
 const METADATA_GAP_S: f64 = 1.0;
 
-/// A statement that a reader needs before any figure.
+/// A sentence about the run, such as a failure or throttling, that a report shows before its
+/// figures.
 pub(crate) struct Finding {
     pub(crate) text: String,
     /// Whether it describes a failure rather than a circumstance of the run.
@@ -90,7 +91,8 @@ pub(crate) fn load_line(result: &RunResult) -> String {
     )
 }
 
-/// The options that the load line mentions only if they are set.
+/// Describes the less common options, such as headers and transactions, which the one-line workload
+/// description mentions only if they are set.
 fn uncommon_options(result: &RunResult) -> String {
     let set = |name: &str| {
         let value = result.option(name);
@@ -107,7 +109,8 @@ fn uncommon_options(result: &RunResult) -> String {
     out
 }
 
-/// The verdict for readers. Unlike the JSON field, it names overload and throttling.
+/// The verdict as reports word it. Unlike the `verdict` field of result.json, it names overload and
+/// throttling.
 pub(crate) fn verdict(result: &RunResult) -> &str {
     match result.outcome() {
         Outcome::Overloaded => "THE CLUSTER DID NOT KEEP UP",
@@ -144,7 +147,7 @@ pub(crate) fn faults_in_brief(result: &RunResult) -> Option<String> {
     })
 }
 
-/// The findings, with failures first.
+/// The sentences about the run that a report shows before its figures, with failures first.
 pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
     let errors = result.measurement_errors().map(|why| format!("INVALID: {why}"));
     let failures = (verification_failure(result).into_iter())
@@ -217,7 +220,8 @@ fn shortfall(result: &RunResult) -> Option<String> {
     ))
 }
 
-/// Overload or a quota explains an incomplete drain, but loss remains unverified.
+/// The finding that loss is unverified because consumers did not catch up within `--drain-timeout`,
+/// if overload or a quota explains their lag.
 fn undrained(result: &RunResult) -> Option<String> {
     let is_it = |reason: &String| reason.starts_with(NOT_DRAINED);
     let is_explained = result.invalid.iter().any(is_it) && !result.measurement_errors().any(is_it);
@@ -225,7 +229,8 @@ fn undrained(result: &RunResult) -> Option<String> {
     is_explained.then(|| text.to_owned())
 }
 
-/// Consumers that fall behind do not fail a run, because that can be its purpose.
+/// The finding that consumers fell behind the producers. It does not fail the run, because slow
+/// consumers can be the run's purpose.
 fn slow_consumers(result: &RunResult) -> Option<String> {
     const KEPT_UP: f64 = 0.9;
     const LAG_MS_MIN: f64 = 500.0;
@@ -263,7 +268,8 @@ fn quota_limit(result: &RunResult) -> Option<String> {
     result.is_limited_by_quota().then(|| text.to_owned())
 }
 
-/// A limit of loadgen that does not invalidate the run, because it had no schedule to keep.
+/// The finding that loadgen itself limited the throughput of an unthrottled run. The run stays
+/// valid, because it had no schedule to keep.
 fn own_limit(result: &RunResult) -> Option<String> {
     let why = result.notes.iter().find_map(|note| note.strip_prefix(OWN_LIMIT))?;
     Some(format!("loadgen limited this run, so the cluster may be faster{why}."))
@@ -324,7 +330,8 @@ pub(crate) fn verification_counts(result: &RunResult) -> String {
     counts.map(|count| count.to_string()).join(" / ") + caveat
 }
 
-/// The outcome of a backlog that reached its size. A smaller one invalidates the run.
+/// Describes how fast the `--backlog` grew and how fast the groups caught up. Returns `None` if the
+/// backlog never reached the requested size, which invalidates the run.
 fn backlog(result: &RunResult) -> Option<String> {
     let backlog = result.backlog.as_ref()?;
     let growth = format!(
@@ -393,7 +400,8 @@ pub(crate) fn fault_lines(result: &RunResult) -> Vec<String> {
     faults.chain(replicas).collect()
 }
 
-/// The fault lines for a first screen: all of a few, or one line that summarizes many.
+/// The lines about faults at the top of a report: one line per fault, or a single summary line if
+/// there are many faults.
 pub(crate) fn first_fault_lines(result: &RunResult) -> Vec<String> {
     match faults_in_brief(result).filter(|_| has_many_faults(result)) {
         Some(brief) => vec![format!("{brief}; each fault is listed below")],
@@ -448,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_result_opens_and_its_guess_of_kafka_is_not_repeated() {
+    fn old_result_json_parses_and_its_guessed_kafka_version_is_shown_as_unidentified() {
         let mut json = serde_json::to_value(RunResult::example()).unwrap();
         json["cluster"] =
             serde_json::json!({"brokers": 3, "software": "Kafka 4.2", "features": {}});
@@ -463,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn overload_and_throttling_are_results_with_their_own_advice() {
+    fn overloaded_and_throttled_runs_get_different_advice_and_overload_is_not_invalid() {
         let mut result = RunResult::example();
         (result.exit_code, result.bottleneck) = (4, Some("cluster".to_owned()));
         result.invalid = vec![RATE_NOT_REACHED.to_owned(), NOT_DRAINED.to_owned()];

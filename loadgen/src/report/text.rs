@@ -241,7 +241,8 @@ fn verified(result: &RunResult, line: &mut dyn FnMut(String)) {
     }
 }
 
-/// The errors, and the faults that did not fit on the first screen.
+/// Writes the failed sends, the errors, and the list of faults if it was too long for the top of
+/// the report.
 fn failures(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(format!("failed sends: {}", result.failed_records));
     for (kind, count) in &result.errors {
@@ -277,7 +278,8 @@ fn resources(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(usage("loadgen", &result.resources.loadgen));
 }
 
-/// The objectives and notes. The failures appear again, because a terminal shows the end.
+/// Writes the objectives, the notes and the verdict. It repeats the failures from the top of the
+/// report, because a terminal shows only the end.
 fn conclusion(result: &RunResult, line: &mut dyn FnMut(String)) {
     for objective in &result.objectives {
         line(format!("objective {}", summary::objective_line(objective)));

@@ -7,7 +7,8 @@ use crate::workers::progress::Progress;
 use runtime::clock::Nanos;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A group has caught up once it lags by no more than the records of this many seconds.
+/// A group has caught up once its lag is at most the number of records produced in this many
+/// seconds.
 const CAUGHT_UP_S: f64 = 0.25;
 
 enum Stage {

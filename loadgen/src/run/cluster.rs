@@ -37,7 +37,8 @@ const RELEASES: [(i16, &str); 15] = [
     (30, "4.3"),
     (31, "4.4 or later"),
 ];
-/// Weir returns this read-only entry only to a request that names it.
+/// The read-only broker setting that holds Weir's version. Weir returns it only to a
+/// DescribeConfigs request that names it.
 const WEIR_VERSION: &str = "weir.version";
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
@@ -148,7 +149,8 @@ impl Evidence {
     }
 }
 
-/// Apache Kafka lists foreign names from its properties file too, but without their values.
+/// Whether a setting whose name starts with `prefix` has a value. The value is required because
+/// Apache Kafka also lists unknown names from its properties file, but without their values.
 fn has_prefix(settings: &Settings, prefix: &str) -> bool {
     settings.iter().any(|(name, value)| name.starts_with(prefix) && value.is_some())
 }
@@ -279,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn only_settings_or_metrics_name_the_product() {
+    fn broker_software_is_identified_by_settings_or_metrics_and_not_by_metadata_version() {
         let kafka = KAFKA_INTERNALS.join(" ");
         let software = |broker: &str, topic: &str, metrics: Option<&str>| {
             let evidence = Evidence {
@@ -301,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_found_in_any_position() {
+    fn prometheus_label_is_found_in_any_position_and_a_value_with_markup_is_rejected() {
         let line = "weir_build_info{version=\"0.1.0-rc.1\",io=\"io_uring\"} 1";
         assert_eq!(label(line, "version").as_deref(), Some("0.1.0-rc.1"));
         assert_eq!(label(line, "io").as_deref(), Some("io_uring"));

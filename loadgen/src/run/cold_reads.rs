@@ -18,7 +18,8 @@ use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
-/// The timestamp that requests the local log start offset (KIP-405), and its first version.
+/// The ListOffsets timestamp that requests the local log start offset (KIP-405). The next constant
+/// is the first ListOffsets version that supports it.
 const EARLIEST_LOCAL: i64 = -4;
 const EARLIEST_LOCAL_VERSION: i16 = 8;
 const OFFSETS_POLL: Duration = Duration::from_millis(250);
@@ -109,7 +110,8 @@ async fn measure(job: &Job, hold: &impl Fn(bool), found: &mut ColdReadsFound) {
     found.bytes_per_s = Some(found.bytes * f64::from(args.groups) / read_s);
 }
 
-/// Sets each slot of `starts` to the first offset on its leader's disk.
+/// Sets each element of `starts`, one per partition of the run, to the local log start offset: the
+/// first offset that is still on the leader's disk.
 async fn update_local_starts(
     job: &Job,
     leaders: &KnownLeaders,

@@ -95,13 +95,14 @@ fn start_failure(why: impl std::fmt::Display) -> Failure {
 
 /// Removes the shared-memory tail cache that a killed broker with this log directory has left.
 fn remove_left_memory(dir: &Path) {
-    // The broker notes in this file where it keeps the cache.
+    // The broker's `memory` file names the directory of its shared-memory tail cache.
     let Ok(memory_dir) = std::fs::read_to_string(dir.join("memory")) else { return };
     let left = OrphanedMemory::find(Path::new(&memory_dir), dir).into_iter();
     left.filter(|memory| memory.is_of(dir)).for_each(|memory| drop(memory.remove()));
 }
 
-/// Removes the caches of the broker in a temporary directory, or of the brokers below it.
+/// Removes the shared-memory tail caches that killed brokers have left, for the log directory `top`
+/// and for each of its subdirectories.
 fn remove_all_left_memory(top: &Path) {
     let below = fs::list(top).unwrap_or_default().into_iter().map(|name| top.join(name));
     below.chain([top.to_owned()]).for_each(|dir| remove_left_memory(&dir));
@@ -498,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_are_always_shown_and_warnings_only_between_start_and_stop() {
+    fn broker_log_errors_are_always_shown_and_warnings_only_between_startup_and_shutdown() {
         let shown = |line: &str| [false, true].map(|is_muted| is_shown(line, is_muted));
         assert_eq!(shown("0Z ERROR [storage] Failed to open the log."), [true, true]);
         assert_eq!(shown("0Z WARN [replication] The fetcher is reconnecting."), [true, false]);

@@ -46,7 +46,8 @@ pub(crate) fn describe(data: Option<&Path>) -> Environment {
     }
 }
 
-/// Adds what is known only after the run.
+/// Adds the facts that are known only after the run: the CPU steal time, the I/O back end, and the
+/// reason for a fallback to epoll.
 pub(crate) fn complete(environment: &mut Environment, stolen_share: f64, choice: Option<IoChoice>) {
     environment.stolen_share = stolen_share;
     environment.io = Some(io::backend_of(choice).name().to_owned());
@@ -91,7 +92,9 @@ pub(crate) fn commit() -> Option<String> {
     (weir::COMMIT != "unknown").then(|| format!("{}{mark}", weir::COMMIT))
 }
 
-/// An installed program may be inside an unrelated repository, such as one of a home directory.
+/// Whether the executable lies in a Git checkout of its own commit that has uncommitted changes.
+/// Returns `None` outside such a checkout, because an installed program may be inside an unrelated
+/// repository, such as one of a home directory.
 fn is_in_changed_checkout() -> Option<bool> {
     let program = std::env::current_exe().ok()?;
     let dir = program.parent()?;

@@ -57,8 +57,8 @@ const DRAIN_AFTER_ABORT: Duration = Duration::from_secs(2);
 const DRAIN_MIN: Duration = Duration::from_secs(2);
 /// With `acks=0`, missing records count as lost once none has arrived for this long.
 const UNACKNOWLEDGED_QUIET: Duration = Duration::from_secs(1);
-/// Timeouts for the workers, the last lag sample and the clean-up. They total 10 s and ensure that
-/// a run ends whatever the cluster does.
+/// The timeout for collecting the outcomes of the producers or of the consumers. With the timeouts
+/// for the last lag sample and the clean-up, it ensures that a run ends whatever the cluster does.
 const WORKERS_TIMEOUT: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
 const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -135,8 +135,8 @@ impl Ready {
         let payloads =
             Payloads::new(&args.payload, args.compressibility, seed, args.value_bytes_max())
                 .map_err(Failure::usage)?;
-        // Generating payloads blocks the thread. The other loads of a mix must do that before this
-        // one connects, or their time would count against its timeout.
+        // Generating payloads blocks the thread. The sleep lets the other runs of `loadgen mix` do
+        // so before this run connects, or their time would count against its timeout.
         timer::sleep(Duration::from_millis(1)).await;
         let (mut connection, servers) = bootstrap(target.servers(), &args.client()).await?;
         let views = topics_of(&mut connection, args, run, created).await?;
@@ -146,7 +146,7 @@ impl Ready {
         let cluster = cluster::identify(&mut connection, target, &views).await;
         let mut layout = Layout::new(views.clone());
         layout.racks = racks(&mut connection, args, &views, &layout).await?;
-        // A coordinator of agents connects to the leaders only to sample lag.
+        // With `--agents`, this process connects to the leaders only to sample lag.
         if args.agents.is_none() || args.consumer_count() > 0 {
             let can_move = cluster.replication_factor != Some(1);
             layout = with_reachable_leaders(layout, &servers, &args.client(), can_move).await?;
@@ -452,7 +452,8 @@ async fn watch(
     }
 }
 
-/// The window of a run that was aborted or has a record limit ends with its records.
+/// The actual measurement window. It is the planned one, except that it ends at the abort time of
+/// an aborted run, and at the current time for a run with `--num-records`.
 fn measured_window(args: &Args, planned: Window, aborted_at: Option<Nanos>) -> Window {
     if args.num_records.is_none() && aborted_at.is_none() {
         return planned;
@@ -553,8 +554,8 @@ impl Workers {
     }
 }
 
-/// Samples lag at multiples of `every` from `origin`, so that a sample is fresh at the end of each
-/// second. The sampler is away while it works.
+/// Samples consumer lag at multiples of `every` from `origin`, so that a sample is fresh at the end
+/// of each second. The `sampler` cell holds `None` while a sample is in progress.
 async fn keep_sampling(
     sampler: &RefCell<Option<LagSampler>>,
     watching: &Cell<bool>,

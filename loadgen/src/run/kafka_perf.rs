@@ -123,8 +123,8 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitSta
     }
 }
 
-/// The warm-up is a run of its own, because an unthrottled run has no time at which a given number
-/// of records is due.
+/// Emulates kafka-producer-perf-test. Its warm-up is a separate run, because an unthrottled run has
+/// no time at which a given number of records is due.
 async fn produce(tool: &ProducerPerf, session: &Session) -> Result<ExitStatus, Failure> {
     let args = options_of(tool.translate())?;
     let mut warmup = None;
@@ -184,7 +184,8 @@ fn at_combined(latencies: &[&LatencyFound], percentile: f64) -> f64 {
     candidates.filter(|ms| percentile_of(*ms) >= percentile).reduce(f64::min).unwrap_or(0.0)
 }
 
-/// The summary of Kafka's tool for these runs together. `kind` follows the number of records.
+/// Formats the summary line of kafka-producer-perf-test for these runs together. The text `kind`,
+/// such as " steady state", is inserted after the number of records.
 fn producer_line(runs: &[&RunResult], kind: &str) -> String {
     let sum = |of: fn(&RunResult) -> f64| runs.iter().map(|run| of(run)).sum::<f64>();
     let latencies: Vec<_> = runs.iter().map(|run| &run.latency.produce).collect();

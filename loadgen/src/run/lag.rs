@@ -33,13 +33,15 @@ const FIRST_ENDS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The lag of all groups at one time.
 pub(crate) struct LagSample {
     pub(crate) at: Nanos,
-    /// Each group's lag in records by position. `committed` is its lag by committed offset.
+    /// Each group's lag in records, measured from its consumers' positions. The field `committed`
+    /// holds the lag measured from its committed offsets.
     pub(crate) behind: Vec<i64>,
     pub(crate) committed: Vec<Option<i64>>,
     /// Each group's largest partition lag, in records and (`max_time_ms`) in time.
     max_partition: Vec<i64>,
     max_time_ms: Vec<f64>,
-    /// The lag per group and slot. Empty unless the sampler writes `lag.csv`.
+    /// The lag in records for each pair of group and partition. Empty unless the sampler writes
+    /// `lag.csv`.
     places: Vec<i64>,
 }
 
@@ -51,7 +53,7 @@ pub(crate) struct LagSampler {
     run: u64,
     progress: Arc<Progress>,
     connections: BTreeMap<String, Connection>,
-    /// The last known leader of each slot.
+    /// The last known leader of each partition.
     leaders: KnownLeaders,
     coordinators: BTreeMap<usize, String>,
     pub(crate) samples: Vec<LagSample>,
@@ -153,8 +155,8 @@ impl LagSampler {
         }
     }
 
-    /// Like `ends`, but with retries, because the leaders of a new topic may not have applied its
-    /// metadata yet.
+    /// Returns the log end offset of every partition, with retries, because the leaders of a new
+    /// topic may not have applied its metadata yet.
     ///
     /// # Errors
     /// An offset is still unknown after 10 s.
@@ -170,7 +172,7 @@ impl LagSampler {
         }
     }
 
-    /// A group's committed offset for each slot, or -1 where it has none.
+    /// A group's committed offset for each partition of the run, or -1 where it has none.
     async fn committed(&mut self, group: usize) -> Result<Vec<i64>, String> {
         let id = group_id(self.run, group);
         if !self.coordinators.contains_key(&group) {
@@ -391,8 +393,8 @@ fn trend(points: &[(f64, f64)]) -> (Option<(f64, f64, f64)>, &'static str) {
     let span = points.last().map_or(0.0, |last| last.0 - points[0].0);
     let word = match slope {
         None => "unknown",
-        // The lag counts as growing if even the lowest slope of the interval adds more than the
-        // mean lag.
+        // The lag counts as growing if even the lower end of the slope's confidence interval adds
+        // more than the mean lag over the sampled time.
         Some((_, low, _)) if low * span > mean => "growing",
         Some((_, _, high)) if -high * span > mean => "draining",
         Some(_) => "stable",

@@ -1,10 +1,11 @@
-//! Tells loadgen's own limits from those of the cluster.
+//! Decides whether loadgen itself, rather than the cluster, limited a run.
 
 use crate::run::measurements::{Consumed, Measurements};
 use crate::verdict::result::{Lag, Latencies, LatencyFound, OwnLimit};
 use crate::workers::producer::ProducerOutcome;
 
-/// loadgen's delay spoils a percentile if it exceeds both this time and this fraction of it.
+/// A latency percentile counts as dominated by loadgen's own delay if that delay exceeds both this
+/// time and the fraction `DELAY_SHARE_MAX` of the percentile.
 const DELAY_MS_MIN: f64 = 1.0;
 const DELAY_SHARE_MAX: f64 = 0.5;
 /// A p99 delay above this is a stall of loadgen, not the jitter of a small virtual machine.
@@ -13,24 +14,27 @@ const STALL_MS: f64 = 250.0;
 const SATURATED: f64 = 0.9;
 /// Requests queue at the broker if the median service time is this many times the shortest one.
 const QUEUED_RATIO: f64 = 1.8;
-/// A window or a buffer is the limit if it is full for this fraction of the time or the records.
+/// `--max-in-flight` is the bottleneck if it blocks a connection for more than this fraction of the
+/// time. `--buffer-memory` is the bottleneck if it delays more than this fraction of the records.
 const FULL_SHARE: f64 = 0.5;
 
 /// A limit of loadgen with its explanation.
 pub(super) struct Limited {
     pub(super) limit: OwnLimit,
     pub(super) why: String,
-    /// False if the load had no schedule to keep, so that the limit is only a caveat.
+    /// Whether this bottleneck in loadgen makes the run invalid. It is false if the load had no
+    /// schedule to keep, and the report then only adds a note.
     pub(super) invalidates: bool,
 }
 
-/// The percentiles of `whole` that mostly consist of one of these delays.
+/// The names of the percentiles of the latency `whole` that consist mostly of one of loadgen's own
+/// `delays`.
 fn spoiled(whole: &LatencyFound, delays: &[&LatencyFound]) -> Vec<String> {
     let is_spoiled = |(name, value): &(&str, Option<f64>)| {
         let same = |delay: &&LatencyFound| {
             let found = delay.named().find(|(other, _)| other == name);
-            // The next lower percentile would miss a stall, so the maximum stands in for an unknown
-            // one.
+            // If the delay has too few samples for this percentile, its maximum is used, because
+            // the next lower percentile would miss a stall.
             found.and_then(|(_, ms)| ms).unwrap_or(delay.max_ms)
         };
         let own_ms = delays.iter().map(same).fold(0.0, f64::max);
@@ -45,7 +49,9 @@ pub(super) fn mark_spoiled(latency: &mut Latencies) {
     latency.end_to_end.spoiled = spoiled(&latency.end_to_end, &[producers, consumers]);
 }
 
-/// The p99 of a delay and of the latency, if the delay spoils more than the latency's tail.
+/// Returns the p99 of loadgen's own `delay` and of the latency `whole`, if the delay makes up most
+/// of the median latency. It also returns them if the delay makes up most of the p99 and either the
+/// run fell behind or the delay's p99 exceeds `STALL_MS`.
 fn dominating(delay: &LatencyFound, whole: &LatencyFound, is_behind: bool) -> Option<(f64, f64)> {
     let names = spoiled(whole, &[delay]);
     let has = |name: &str| names.iter().any(|spoiled| spoiled == name);
@@ -53,7 +59,7 @@ fn dominating(delay: &LatencyFound, whole: &LatencyFound, is_behind: bool) -> Op
     (has("p50") || has("p99") && (is_behind || own_ms > STALL_MS)).then_some((own_ms, whole_ms))
 }
 
-/// The evidence of one run.
+/// The measurements of one run that show whether loadgen itself was the bottleneck.
 pub(super) struct Evidence<'e, 'r> {
     pub(super) found: &'e Measurements<'r>,
     pub(super) produced: &'e ProducerOutcome,
@@ -93,7 +99,8 @@ impl Evidence<'_, '_> {
         Some(Limited { limit: OwnLimit::ProducerCpu, why, invalidates: self.is_open_loop() })
     }
 
-    /// The producers waited for responses although no request waited at the broker.
+    /// Detects that `--max-in-flight` or `--buffer-memory` limited the throughput: the producers
+    /// waited for responses although no request was queued at the broker.
     fn round_trips(&self) -> Option<Limited> {
         let (args, produced) = (self.found.args, self.produced);
         let service_ms = self.latency.service.p50_ms?;
@@ -150,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_marks_the_tail_and_only_a_stall_or_a_late_median_invalidates() {
+    fn loadgen_delay_marks_p99_but_invalidates_only_if_behind_stalled_or_in_the_median() {
         let (mut whole, jitter) =
             (latency([2.0, 3.0, 30.0, 900.0]), latency([0.1, 0.9, 25.0, 40.0]));
         whole.spoiled = spoiled(&whole, &[&jitter]);

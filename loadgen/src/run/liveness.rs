@@ -9,10 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The interval at which the probe checks for acknowledged or consumed records.
+/// The interval at which the check for an unreachable cluster looks for newly acknowledged or
+/// consumed records.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The time without progress after which the brokers are probed. Shorter gaps are normal at a low
-/// rate.
+/// The time without an acknowledged or consumed record after which loadgen checks whether any
+/// broker still responds. Shorter gaps are normal at a low rate.
 const QUIET: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 

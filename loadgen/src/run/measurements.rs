@@ -163,7 +163,7 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         total.racks.add(&part.racks);
         total.skipped_offsets.extend(part.skipped_offsets);
         total.anomalies.extend(part.anomalies);
-        // Merge the sessions of a group's members, which together must cover every record.
+        // Merge the sequence numbers that a group's members saw. They must cover every record.
         for (key, session) in part.sessions {
             all.redelivered += all.seen.entry(key).or_default().join(&session);
         }

@@ -101,7 +101,7 @@ impl MetricsServer {
     }
 }
 
-/// Every path returns the metrics.
+/// Responds to an HTTP request. A GET or HEAD request for any path returns the metrics.
 fn respond(request: Result<Received, InvalidRequest>, text: &RefCell<String>) -> Response {
     let (status, text) = match request.as_ref().map(|request| request.method.as_str()) {
         Ok("GET" | "HEAD") => (Status::Ok, text.borrow().clone()),
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_follows_the_method_or_the_fault_of_the_request() {
+    fn metrics_server_accepts_head_and_rejects_post_and_oversized_requests() {
         let request = |method: &str| {
             let [method, path, query] = [method, "/", ""].map(str::to_owned);
             Ok(Received { method, path, query, headers: Default::default(), body: Vec::new() })

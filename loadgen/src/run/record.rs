@@ -100,8 +100,9 @@ fn summary(records: &[Recorded], path: &str) -> String {
     out + &format!("next: loadgen --replay {path} --partitions 12\n")
 }
 
-/// The ends of the partitions that together hold `count` records. Each partition contributes in
-/// proportion to its size, so that a skewed topic is read over about the same time everywhere.
+/// For each partition, the offset range of its newest records, such that all ranges together hold
+/// `count` records. Each partition contributes in proportion to its size, so that a skewed topic is
+/// read over about the same time everywhere.
 fn newest(ranges: &[(i64, i64)], count: u64) -> Vec<(i64, i64)> {
     let size = |(start, end): &(i64, i64)| u128::try_from(end - start).unwrap_or(0);
     let total = ranges.iter().map(size).sum::<u128>().max(1);

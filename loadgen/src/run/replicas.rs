@@ -19,7 +19,7 @@ const BROKERS_POLLED: usize = 3;
 /// Polls metadata to count leader changes and to find the smallest ISR.
 pub(crate) struct ReplicaMonitor<'l> {
     layout: &'l Layout,
-    /// The highest leader epoch seen for each slot.
+    /// The highest leader epoch seen for each partition.
     epochs: RefCell<Vec<Option<LeaderEpoch>>>,
     found: RefCell<Option<CopiesFound>>,
     seen_at: Cell<Nanos>,

@@ -26,7 +26,7 @@ pub(crate) async fn bootstrap(
     Ok((connection, order.join(",")))
 }
 
-/// Finds or creates the topics, and adds the names of the created ones to `made`.
+/// Finds or creates the topics of a run, and adds the names of the new ones to `created`.
 pub(crate) async fn topics_of(
     connection: &mut Connection,
     args: &Args,

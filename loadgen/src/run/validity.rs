@@ -14,11 +14,12 @@ use crate::workers::producer::ProducerOutcome;
 const ACHIEVED_MIN: f64 = 0.99;
 /// CPU steal time above this fraction gets a note.
 const STOLEN_MAX: f64 = 0.02;
-/// In a shorter measurement, one hiccup looks like a growing queue. Such a run falls behind only
-/// if its latency grows by `SHORT_GROWTH_S`.
+/// In a measurement shorter than this number of seconds, one brief stall looks like a growing
+/// queue. Such a run counts as behind schedule only if its latency grows by `SHORT_GROWTH_S`.
 const SHORT_S: f64 = 2.0;
 const SHORT_GROWTH_S: f64 = 0.5;
-/// A fault that starts later than this gets a note.
+/// A fault that starts more than this number of seconds after its scheduled time causes a note in
+/// the report.
 const FAULT_LATE_S: f64 = 0.25;
 /// A p99 delay of the generator above this fraction of the produce p99 gets a note.
 const OWN_DELAY_NOTE_SHARE: f64 = 0.1;
@@ -42,7 +43,7 @@ pub(super) fn schedule_met(found: &Measurements<'_>, produced: &ProducerOutcome)
         let growth_s = seconds * slope / (1.0 + slope);
         return share(produced.acked) / if growth_s > SHORT_GROWTH_S { 1.0 + slope } else { 1.0 };
     }
-    // The records in flight at the end are no shortfall if as many were in flight all along.
+    // With a steady latency, records still in flight at the end do not count as a missed rate.
     if is_steady && produced.acked == offered { 1.0 } else { share(produced.acked_in_window) }
 }
 
@@ -56,7 +57,7 @@ fn has_failed_records(found: &Measurements<'_>, produced: &ProducerOutcome) -> b
     produced.failed > 0 && found.abort.is_none() && !has_objective
 }
 
-/// The side that fell behind, if any.
+/// The side that fell behind the schedule, if any: "generator" (loadgen itself) or "cluster".
 pub(super) fn bottleneck(
     found: &Measurements<'_>,
     produced: &ProducerOutcome,
@@ -88,7 +89,8 @@ fn unsettled(found: &Measurements<'_>, produced: &ProducerOutcome) -> Option<u64
         .then_some(produced.skipped + produced.acked_of_warmup)
 }
 
-/// A run says nothing about a fault that was not injected.
+/// Messages about faults that failed or were not injected in time. They make the run invalid,
+/// because it did not measure the effect of these faults.
 fn faults_not_injected(found: &Measurements<'_>) -> Vec<String> {
     let why = |fault: &FaultFound| {
         let is_late = fault.began_s > found.window.seconds();
@@ -107,7 +109,8 @@ fn faults_not_injected(found: &Measurements<'_>) -> Vec<String> {
     found.faults.iter().filter_map(why).chain(left).collect()
 }
 
-/// A fault waits until the previous fault's broker has restarted and its own target is known.
+/// Notes about faults that started late. A fault can be late because it waits until the previous
+/// fault's broker has restarted and until its own target broker is known.
 fn faults_injected_late(found: &Measurements<'_>) -> Vec<String> {
     let mut due: Vec<f64> = found.args.fault.iter().map(|fault| fault.at().as_secs_f64()).collect();
     due.sort_by(f64::total_cmp);
@@ -148,7 +151,8 @@ fn check_loss_detection(
     }
 }
 
-/// A run whose backlog stayed smaller than `--backlog` did not measure the requested catch-up.
+/// The reason why the run is invalid if its backlog stayed smaller than `--backlog`: it did not
+/// measure the requested catch-up.
 fn backlog_not_reached(found: &Measurements<'_>) -> Option<String> {
     let backlog = found.backlog.as_ref().filter(|backlog| backlog.grew_s.is_none())?;
     found.abort.is_none().then(|| {

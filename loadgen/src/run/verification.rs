@@ -20,8 +20,8 @@ fn excused(numbers: &SlotNumbers) -> Vec<Span> {
     joined(numbers.failed.iter().chain(&numbers.aborted).copied().collect())
 }
 
-/// Adds a producer's lost records in one slot to `verification`. `group` is the group that never
-/// received them, or `None` for the final reread.
+/// Adds a producer's lost records in one partition to `verification`. `group` is the group that
+/// never received them, or `None` for the final reread.
 fn count_lost(
     found: &Measurements<'_>,
     (group, slot, producer): (Option<usize>, usize, u32),
@@ -42,8 +42,8 @@ fn count_lost(
     }));
 }
 
-/// Counts the acknowledged records that the final reread did not find. Returns them by slot and
-/// producer, only for slots with missing records.
+/// Counts the acknowledged records that the final reread did not find. Returns their sequence
+/// numbers by partition and producer, only for partitions with missing records.
 fn count_missing_on_reread(
     found: &Measurements<'_>,
     verification: &mut Verification,
@@ -64,10 +64,11 @@ fn count_missing_on_reread(
     all
 }
 
-/// The offsets that resets skipped, by group and slot, if retention can explain them.
+/// The number of offsets that consumers skipped after OFFSET_OUT_OF_RANGE, by group and partition,
+/// if retention can explain them.
 ///
 /// On a topic that must still hold every record of the run, a log start offset that moved forward
-/// is data loss and excuses nothing.
+/// is data loss, so the result is empty.
 fn skipped_by_retention(
     found: &Measurements<'_>,
     consumed: &Consumed,

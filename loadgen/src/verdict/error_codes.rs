@@ -19,7 +19,8 @@ fn name_in(message: &str) -> String {
     names.find(|name| words.contains(&name.as_str())).unwrap_or_else(|| "CLIENT_ERROR".to_owned())
 }
 
-/// Sums the messages of the producers and of the consumers by code.
+/// Sums the counts of the producers' and the consumers' error messages by stable error code, such
+/// as `produce.MESSAGE_TOO_LARGE`.
 pub(crate) fn count(
     of_producers: &BTreeMap<String, u64>,
     of_consumers: &BTreeMap<String, u64>,

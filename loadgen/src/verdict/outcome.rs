@@ -6,13 +6,15 @@
 use crate::exit::ExitStatus;
 use crate::verdict::result::{Outcome, RunResult, ThrottleFound};
 
-/// The first words of the reasons in `invalid` that a slow cluster causes.
+/// The prefix of one of the messages in `RunResult::invalid` that a slow cluster causes. The next
+/// four constants are the others.
 pub(crate) const RATE_NOT_REACHED: &str = "the rate was not reached";
 pub(crate) const NO_STEADY_STATE: &str = "no steady state";
 pub(crate) const NOT_DRAINED: &str = "consumers did not catch up";
 pub(crate) const NOTHING_SENT: &str = "no record was sent";
 pub(crate) const RECORDS_FAILED: &str = "records failed";
-/// The first words of a reason or a note that names a limit of loadgen.
+/// The prefix of a message in a result's `invalid` or `notes` that says that loadgen itself limited
+/// the run.
 pub(crate) const OWN_LIMIT: &str = "the generator was the bottleneck";
 /// A quota counts as the limit if its throttle times add up to this fraction of the measurement.
 const THROTTLED_MIN: f64 = 0.05;
@@ -51,7 +53,8 @@ impl RunResult {
         }
     }
 
-    /// Whether the figures describe the cluster. Overload and loss are results, not errors.
+    /// Whether the run's figures are a valid measurement of the cluster. This includes runs in
+    /// which the cluster was overloaded or lost records.
     pub(crate) fn is_result(&self) -> bool {
         use Outcome::{Interrupted, Invalid, LoadgenFailed, Unreachable};
         !matches!(self.outcome(), Invalid | Unreachable | LoadgenFailed | Interrupted)
@@ -109,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_cluster_is_a_result_unless_the_measurement_is_broken_too() {
+    fn slow_cluster_has_the_outcome_overloaded_unless_the_measurement_is_also_invalid() {
         let symptoms = [RATE_NOT_REACHED, NO_STEADY_STATE, NOT_DRAINED];
         assert_eq!(invalid(Some("cluster"), &symptoms).outcome(), Outcome::Overloaded);
         assert_eq!(invalid(Some("generator"), &symptoms).outcome(), Outcome::Invalid);

@@ -44,12 +44,14 @@ pub(super) struct Accumulator {
     window: Window,
     schedule: Schedule,
     contents: Contents,
-    /// For each slot, the first sequence number of the current transaction.
+    /// For each partition, the first sequence number of the current transaction.
     transaction_starts: Vec<u64>,
-    /// When the linger time of each batch ends, with its slot and first sequence number.
+    /// For each open batch, the end of its linger time, its partition's index in the run and its
+    /// first sequence number.
     lingering: VecDeque<(Nanos, usize, u64)>,
     slot: usize,
-    /// The slots among which a rack-aware producer rotates. If it is empty, all slots take part.
+    /// The partitions among which a rack-aware producer rotates: those whose leader is in its rack.
+    /// If the list is empty, all partitions take part.
     local_slots: Vec<usize>,
     generated: u64,
     /// Whether the producer is behind its schedule because of backpressure from the cluster, or is
@@ -242,8 +244,8 @@ impl Accumulator {
         None
     }
 
-    /// The sequence numbers generated since the last call, by slot. These are the records of the
-    /// current transaction.
+    /// The ranges of sequence numbers generated since the last call, each with its partition's
+    /// index in the run. These are the records of the current transaction.
     pub(super) fn take_transaction(&mut self, sender: &BatchSender) -> Vec<(usize, Span)> {
         let ends = sender.next_sequences();
         let starts = std::mem::replace(&mut self.transaction_starts, ends.clone());

@@ -16,8 +16,9 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(12);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF: Duration = Duration::from_millis(250);
 
-/// The layout with leaders that all accept a connection. `may_fail_over` is false for topics
-/// with one replica, whose leaders cannot change.
+/// Returns the run's partition layout once every leader accepts a connection, and refreshes the
+/// leaders until then. `may_fail_over` is false for topics with one replica, whose leaders cannot
+/// change.
 pub(crate) async fn with_reachable_leaders(
     layout: Layout,
     servers: &str,

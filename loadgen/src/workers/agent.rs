@@ -61,7 +61,7 @@ pub(crate) struct AgentArgs {
     secret: Option<Secret>,
 }
 
-/// A message from the coordinator to an agent.
+/// A message from the coordinating loadgen process to an agent, which generates part of the load.
 #[derive(serde::Serialize, serde::Deserialize)]
 enum AgentRequest {
     /// Asks for the number of cores, and ends the connection.
@@ -119,8 +119,9 @@ struct AgentProgress {
     /// The CPU time since the run was prepared, in user mode and in the kernel.
     cpu_us: [u64; 2],
     refused: Option<String>,
-    /// The changed positions, as (index into `Progress::places`, position, scheduled time of the
-    /// last record on the run's clock).
+    /// The consumer positions that changed since the last report, as (index into
+    /// `Progress::places`, position, scheduled send time of the last consumed record on the
+    /// coordinating loadgen's clock).
     places: Vec<(usize, i64, u64)>,
     intervals: Vec<Interval>,
 }
@@ -236,10 +237,11 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
     }
 }
 
-/// Answers the coordinator until it assigns a share. Returns `None` if it only asks for the cores.
+/// Responds to the coordinating loadgen until it assigns this agent its part of the run, and
+/// returns that part. Returns `None` if it only requests the number of CPU cores.
 async fn receive_share(inbox: &Inbox<AgentRequest>, wire: &Wire) -> Result<Option<Share>, String> {
     loop {
-        // Other coordinators are waiting, so a silent one is disconnected.
+        // Time out an idle peer, because other loadgen processes may be waiting for this agent.
         let request = inbox.next_by(clock::now() + RESPONSE_TIMEOUT).await?;
         match request.ok_or("the peer sent no message")? {
             AgentRequest::Ping(number) => {
@@ -255,7 +257,8 @@ async fn receive_share(inbox: &Inbox<AgentRequest>, wire: &Wire) -> Result<Optio
     }
 }
 
-/// The consumer positions that differ from those in `reported`, with times on the run's clock.
+/// The consumer positions that differ from those in `reported`, with times converted to the
+/// coordinating loadgen's clock.
 fn changed_places(
     progress: &Progress,
     reported: &mut [(i64, u64)],
@@ -266,7 +269,7 @@ fn changed_places(
         let planned = place.last_planned.load(Relaxed);
         let now = (place.position.load(Relaxed), planned);
         if std::mem::replace(&mut reported[at], now) != now {
-            // 0 stands for no record, on every clock.
+            // A time of 0 means that no record was consumed yet, so it gets no clock offset.
             let on_run_clock = planned.checked_add_signed(clock_offset).filter(|_| planned > 0);
             places.push((at, now.0, on_run_clock.unwrap_or(0)));
         }
@@ -521,7 +524,7 @@ impl Coordinator {
     pub(crate) async fn start(job: Job, agents: &str) -> Result<Self, Failure> {
         let (addresses, mut links) = (addresses(agents), Vec::new());
         let of = addresses.len();
-        // An agent's share follows from the whole, so no default may depend on its machine.
+        // Fix the defaults here, so that no agent derives its part of the run from its own CPUs.
         let whole = Args {
             seed: Some(job.seed),
             producers: Some(job.args.producer_count() as u32),

@@ -8,20 +8,22 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use runtime::fs::TemporaryDir;
 use std::os::unix::fs::PermissionsExt as _;
 
-/// The starts of the flags whose rest is a path.
+/// The prefixes of the flags in which a file path follows the prefix.
 const FILE_FLAGS: [&str; 4] =
     ["--replay=", "--payload=file:", "--key=file:", "--record-size=file:"];
-/// The ends of the names of the security settings whose value is a path.
+/// The name suffixes of the client security settings whose value is a file path.
 const FILE_SETTINGS: [&str; 2] = [".location", "java.security.auth.login.config"];
 
-/// A flag or a value. If it has a file, the agent appends the path of its own copy to the text.
+/// A flag or a setting's value that is sent to an agent. If it names a file, it carries the file's
+/// contents instead of the path, and the agent appends the path of its own copy to the text.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 struct Text {
     text: String,
     file_base64: Option<String>,
 }
 
-/// It has the clients' credentials, so it travels only over the encrypted channel.
+/// A run's flags and client security settings, as sent to an agent. They include the clients'
+/// credentials, so they travel only over the encrypted channel.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub(super) struct Inputs {
     flags: Vec<Text>,
@@ -39,7 +41,8 @@ impl Text {
     }
 }
 
-/// The agent's copies of the files, which only its user can read. Dropping it removes them.
+/// An agent's temporary copies of the files that a run's options name. Only the agent's user can
+/// read them. Dropping the value removes them.
 #[derive(Default)]
 pub(super) struct Copies {
     dir: Option<TemporaryDir>,
@@ -76,7 +79,7 @@ impl Inputs {
             Text::of(flag, start.map(|start| start.len()))
         };
         let setting = |(name, value): (String, String)| {
-            // Such a setting can also name a directory, or the system's certificates.
+            // A `*.location` setting can also name a directory, or the system's certificates.
             let is_file = FILE_SETTINGS.iter().any(|end| name.ends_with(end))
                 && std::path::Path::new(&value).is_file();
             Ok((name, Text::of(&value, is_file.then_some(0))?))
@@ -89,7 +92,8 @@ impl Inputs {
         Ok(Self { flags, security: security.transpose()? })
     }
 
-    /// The options on the agent. They are valid as long as the copies exist.
+    /// Parses the run's options on the agent. Their file paths are valid only as long as the
+    /// returned temporary `Copies` exist.
     pub(super) fn into_args(self) -> Result<(Args, Copies), String> {
         let mut copies = Copies::default();
         let flags: Result<Vec<_>, _> =

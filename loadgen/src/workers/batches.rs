@@ -52,7 +52,7 @@ pub(super) struct PartitionQueue {
     pub(super) open: OpenBatch,
     /// The end of the backoff after a failed attempt.
     pub(super) backoff_until: Nanos,
-    /// Whether the slot is in the list of its leader's connection.
+    /// Whether this partition is in its leader connection's list of partitions with unsent batches.
     pub(super) is_listed: bool,
 }
 

@@ -30,10 +30,12 @@ const RETRY: Duration = Duration::from_millis(100);
 pub(crate) struct ConsumerOutcome {
     /// The latency from the scheduled send time to receipt, for records of the measurement.
     pub(crate) e2e: Latency,
-    /// The samples since the last interval was sent, which are then added to `e2e`.
+    /// The end-to-end latencies since the last per-second report to the main thread. That report
+    /// adds them to `e2e`.
     pub(super) e2e_interval: Latency,
     pub(crate) warmup_e2e: Latency,
-    /// The samples since the last interval was sent, which are then added to `warmup_e2e`.
+    /// The end-to-end latencies of warm-up records since the last per-second report to the main
+    /// thread. That report adds them to `warmup_e2e`.
     pub(super) warmup_interval: Latency,
     /// The number of received records that were scheduled during the measurement.
     pub(crate) consumed: u64,
@@ -54,11 +56,13 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) throttle: Throttled,
     /// Offset resets after OFFSET_OUT_OF_RANGE.
     pub(crate) resets: u64,
-    /// The number of offsets that resets skipped, in total and by group and slot.
+    /// The total number of offsets that resets after OFFSET_OUT_OF_RANGE skipped. `skipped_offsets`
+    /// lists them by group and partition.
     pub(crate) skipped: u64,
     pub(crate) skipped_offsets: Vec<((usize, usize), u64)>,
     pub(crate) errors: BTreeMap<String, u64>,
-    /// The part of `errors` since the last interval was sent off.
+    /// The error counts since the last per-second report to the main thread. `errors` includes
+    /// them.
     errors_interval: BTreeMap<String, u64>,
     /// The number of assignments that this member received.
     pub(crate) rebalances: u64,
@@ -68,10 +72,10 @@ pub(crate) struct ConsumerOutcome {
     /// The longest gap between received records, clipped to the measurement window.
     pub(crate) pause_ns: u64,
     pub(crate) anomalies: Vec<Anomaly>,
-    /// The sequence numbers seen in the current assignment, by slot and producer.
+    /// The sequence numbers seen in the current assignment, by partition and producer.
     #[serde(skip)]
     pub(super) seen: BTreeMap<(usize, u32), Seen>,
-    /// The sequence numbers seen in each past assignment, by group, slot and producer.
+    /// The sequence numbers seen in each past assignment, by group, partition and producer.
     pub(crate) sessions: Vec<((usize, usize, u32), Seen)>,
 }
 
@@ -89,7 +93,8 @@ impl ConsumerOutcome {
         }
     }
 
-    /// A reset moved the position in a slot by this number of offsets.
+    /// Records an offset reset that moved the group's position in a partition by `by` offsets,
+    /// which is negative for a move backwards.
     pub(super) fn on_reset(&mut self, (group, slot): (usize, usize), by: i64) {
         self.resets += 1;
         if let Ok(skipped) = u64::try_from(by) {
@@ -97,7 +102,7 @@ impl ConsumerOutcome {
             self.skipped_offsets.push(((group, slot), skipped));
             return;
         }
-        // Records that arrive again after a step back are redelivered, not duplicated.
+        // Records that arrive again after a backward offset reset are redelivered, not duplicated.
         let seen = self.seen.extract_if((slot, 0)..=(slot, u32::MAX), |_, _| true);
         self.sessions.extend(seen.map(|((_, producer), seen)| ((group, slot, producer), seen)));
     }
@@ -122,10 +127,11 @@ pub(crate) struct Consumer {
     pub(crate) group: usize,
     /// The number of the consumer within its group, from 0.
     pub(crate) number: usize,
-    /// The offset that converts this machine's clock to the run's clock.
+    /// The nanoseconds to add to this machine's clock to get the coordinating loadgen's clock. It
+    /// is 0 except on an agent.
     pub(crate) clock_offset: i64,
     pub(crate) progress: Arc<Progress>,
-    /// The first offset of the run in each slot.
+    /// For each partition, the offset at which the run's records start.
     pub(crate) starts: Arc<Vec<i64>>,
     pub(crate) intervals: Sender<Interval>,
 }
@@ -197,7 +203,7 @@ impl Consumer {
             }
         });
         race(me.stay_in_group(&outcome), me.progress.until_consumer_stop_timeout()).await;
-        // Count the last pause, which no record may have ended.
+        // Count the gap since the last received record as a pause too.
         outcome.borrow_mut().receive(clock::now(), me.progress.window());
         me.end_assignment(&outcome);
         me.send_interval(&outcome, me.progress.second_at(clock::now()));
@@ -261,7 +267,7 @@ impl Consumer {
         KnownLeaders::new(&self.bootstrap, self.args.client(), &self.layout)
     }
 
-    /// The offset to start from in a slot without a committed offset.
+    /// The offset to start from in a partition without a committed offset.
     async fn initial_offset(&self, leaders: &KnownLeaders, slot: usize) -> Result<i64, String> {
         if self.args.is_late(self.group) && self.args.auto_offset_reset == OffsetReset::Latest {
             let (topic, partition) = self.layout.place(slot);
@@ -353,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pause_that_overlaps_the_window_is_clipped_to_it() {
+    fn consumer_pause_that_overlaps_the_measurement_window_is_clipped_to_the_window() {
         let longest = |receipts: &[u64]| {
             let (mut outcome, window) =
                 (ConsumerOutcome::default(), Window::new(Nanos(100), Nanos(200)));

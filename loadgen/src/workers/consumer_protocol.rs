@@ -16,8 +16,8 @@ const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
 
 impl Member {
-    /// Joins the group, or acknowledges the revocation of partitions. Returns the slots that the
-    /// member may now consume.
+    /// Joins the group, or acknowledges the revocation of partitions. Returns the partitions that
+    /// the member may now consume, as indexes among all partitions of the run.
     pub(super) async fn try_join_consumer_protocol(&mut self) -> Result<Vec<usize>, GroupError> {
         if self.membership.member_id.is_empty() {
             self.membership.member_id = format!("{:016x}{:016x}", random::seed(), random::seed());

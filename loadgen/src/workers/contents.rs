@@ -10,7 +10,8 @@ use crate::workers::producer::Producer;
 use model::BatchBuilder;
 use runtime::random::Random;
 
-/// The maximum number of headers per record, excluding the envelope header.
+/// The maximum number of headers per record, excluding the `loadgen` header that can carry the
+/// record's sequence number and send time.
 const HEADERS_MAX: usize = 32;
 /// The maximum size of a header, excluding its value.
 const HEADER_OVERHEAD: usize = 16;
@@ -19,7 +20,8 @@ const HEADER_OVERHEAD: usize = 16;
 pub(super) struct Contents {
     random: Random,
     keyed: bool,
-    /// Whether envelopes are made incompressible, like the rest of a random value.
+    /// Whether each record's envelope (origin, sequence number and send time) is masked to be
+    /// incompressible, like the rest of a random value.
     scrambles: bool,
     /// The format of structured values, and the schema registry prefix of each value.
     document: Option<(Format, Vec<u8>)>,
@@ -64,7 +66,7 @@ impl Contents {
     }
 
     /// Generates the next record's key and value size. `record_index` counts this producer's
-    /// records, and `number` those of the whole plan.
+    /// records, and `number` counts the scheduled records of all producers.
     pub(super) fn draw(
         &mut self,
         producer: &Producer,
@@ -136,7 +138,8 @@ impl Contents {
         self.header_bytes + if has_own { ENVELOPE_BYTES + HEADER_OVERHEAD } else { 0 }
     }
 
-    /// Appends the generated record to a batch, with this envelope.
+    /// Appends the generated record to a batch. Its `envelope` (origin, sequence number and send
+    /// time) goes at the start of the value, or into a header if the value is structured or null.
     pub(super) fn put(
         &mut self,
         producer: &Producer,

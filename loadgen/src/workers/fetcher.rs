@@ -29,7 +29,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const PAUSE_POLL: Duration = Duration::from_millis(5);
 /// After a response of this size, the next fetch is sent before the records are verified.
 const PREFETCH_BYTES_MIN: usize = 256 * 1024;
-/// A slow coordinator gets one commit for several polls once this many are waiting.
+/// The maximum number of polls that can wait for their offset commit with `--commit-every-poll`.
+/// Beyond it, a slow coordinator gets one commit for several polls.
 const POLLS_MAX: u64 = 100;
 
 /// The tasks that fetch one assignment from one set of leaders.
@@ -45,9 +46,11 @@ pub(super) struct Fetchers {
     has_moved: Cell<bool>,
     /// For each leader, when the request in progress was started.
     waiting_since: Vec<Cell<Option<Nanos>>>,
-    /// Slots, each with the follower that its leader has named.
+    /// Partitions, each with the address of the follower that its leader named as the preferred
+    /// read replica.
     pub(super) redirects: RefCell<Vec<(usize, String)>>,
-    /// The polls whose commit is due, with `--commit-every-poll`.
+    /// With `--commit-every-poll`, the number of polls that returned records and still need an
+    /// offset commit.
     polls: Cell<u64>,
     polled: Notify,
     changed: Notify,
@@ -92,7 +95,7 @@ impl Fetchers {
         self.changed.notify();
     }
 
-    /// Refreshes the leaders on request, until one of the assigned slots has a new one.
+    /// Refreshes the leaders on request, until one of the assigned partitions has a new leader.
     async fn watch_leaders(&self, leaders: &KnownLeaders, assigned: &[usize]) {
         while !self.has_moved.get() {
             self.changed.until(|| self.is_stale.get().then_some(())).await;
@@ -107,11 +110,12 @@ impl Fetchers {
 /// The partitions that one leader serves to one consumer.
 #[derive(Clone)]
 struct Partitions {
-    /// Slots with their fetch positions, sorted by slot.
+    /// Pairs of a partition's index in the run and its fetch position, sorted by that index.
     positions: Vec<(usize, i64)>,
-    /// For each of them, the end of its backoff.
+    /// For each partition in `positions`, the time at which its backoff ends.
     backoff_until: Vec<Nanos>,
-    /// The index that comes first in the next request: the one after the last that returned data.
+    /// The index in `positions` of the partition that comes first in the next Fetch request: the
+    /// one after the last that returned data.
     first: usize,
 }
 
@@ -121,7 +125,8 @@ impl Partitions {
         Self { backoff_until: vec![Nanos(0); positions.len()], positions, first: 0 }
     }
 
-    /// The slots and offsets for a request at `now`, in order.
+    /// The partitions and offsets for a Fetch request at `now`, in request order. Partitions in
+    /// backoff are omitted.
     fn to_fetch(&self, now: Nanos) -> impl Iterator<Item = (usize, i64)> + Clone {
         let order = (self.first..self.positions.len()).chain(0..self.first);
         order.filter(move |at| self.backoff_until[*at] <= now).map(|at| self.positions[at])
@@ -152,7 +157,8 @@ struct Fetcher {
 }
 
 impl Consumer {
-    /// Starts a fetcher for each leader of these slots, from their current positions.
+    /// Starts a fetch task for each leader of the `assigned` partitions, from their current
+    /// positions.
     pub(super) fn start_fetchers(
         self: &Rc<Self>,
         leaders: &Rc<KnownLeaders>,
@@ -184,7 +190,8 @@ impl Consumer {
         fetchers
     }
 
-    /// The request entry for a slot and an offset.
+    /// The topic, partition and offset with which a Fetch request names a position. `slot` is the
+    /// partition's index in the run.
     pub(super) fn ask_for(&self, (slot, offset): (usize, i64)) -> (TopicRef<'_>, FetchPosition) {
         let (topic, partition) = self.layout.place(slot);
         (TopicRef::Name(topic), FetchPosition { partition, offset })
@@ -231,8 +238,9 @@ impl Consumer {
         }
     }
 
-    /// Receives a response. With a backlog, the broker works on the next one while this is
-    /// verified.
+    /// Receives the next Fetch response, and first sends its request unless that was sent ahead.
+    /// After a large response, it sends the next request at once, so that the broker works on it
+    /// while the consumer verifies the records.
     async fn next_response(
         &self,
         fetcher: &mut Fetcher,
@@ -263,7 +271,8 @@ impl Consumer {
         Ok((version, frame))
     }
 
-    /// The positions after a response, unless it has anything but records.
+    /// The fetch positions after the records of this Fetch response. Returns `None` if the response
+    /// has an error, a throttle time or a preferred read replica.
     fn positions_after(
         &self,
         frame: &[u8],
@@ -347,7 +356,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Moves a position that is outside of the log. Returns false if it is not.
+    /// Resets a fetch position after OFFSET_OUT_OF_RANGE. Returns false if the position lies within
+    /// the log after all, or if the log's start or end offset is unknown.
     async fn reset(
         &self,
         connection: &mut Connection,
@@ -368,7 +378,8 @@ impl Consumer {
         Ok(true)
     }
 
-    /// Verifies the records of one response to a request outside of a group.
+    /// Verifies the records of one Fetch response for a single partition that is read without a
+    /// consumer group, and advances `position`.
     ///
     /// # Errors
     /// The response or its partition has an error.

@@ -17,7 +17,8 @@ impl InFlightWindow {
         !self.is_new(first) || self.0.len() < KNOWN_TO_BROKER
     }
 
-    /// As `has_room`, and the batch then counts as sent.
+    /// Returns whether the batch with the first sequence number `first` may be sent, and if so,
+    /// records it as in flight.
     pub(super) fn admit(&mut self, first: u64) -> bool {
         let has_room = self.has_room(first);
         self.0.extend((has_room && self.is_new(first)).then_some((first, false)));

@@ -3,13 +3,15 @@
 use crate::workers::racks::Racks;
 use client::TopicView;
 
-/// Maps slots to topic partitions.
+/// Maps between topic partitions and slots. A slot is a partition's index among all partitions of
+/// the run's topics.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Layout {
     pub(crate) topics: Vec<String>,
-    /// The HOST:PORT of each slot's leader at the start of the run.
+    /// The HOST:PORT of each partition's leader at the start of the run.
     pub(crate) leaders: Vec<String>,
-    /// The first slot of each topic, followed by the total number of slots.
+    /// For each topic, the index of its first partition among all partitions of the run, followed
+    /// by the total number of partitions.
     first: Vec<usize>,
     topic_of: Vec<usize>,
     pub(crate) racks: Racks,
@@ -31,12 +33,13 @@ impl Layout {
         self.leaders.len()
     }
 
-    /// The first slot and the partition count of a topic.
+    /// The index of a topic's first partition among all partitions of the run, and the topic's
+    /// partition count.
     pub(crate) fn span_of(&self, topic: usize) -> (usize, usize) {
         (self.first[topic], self.first[topic + 1] - self.first[topic])
     }
 
-    /// The topic and partition of a slot.
+    /// The topic name and partition number for `slot`, an index among all partitions of the run.
     pub(crate) fn place(&self, slot: usize) -> (&str, i32) {
         let topic = self.topic_of[slot];
         (&self.topics[topic], (slot - self.first[topic]) as i32)
@@ -59,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_map_one_to_one_to_partitions() {
+    fn run_wide_partition_indexes_map_one_to_one_to_topic_partitions() {
         let view = |name: &str, count: usize| TopicView {
             name: name.to_owned(),
             leaders: vec!["a:1".to_owned(); count],

@@ -10,7 +10,8 @@ use std::time::Duration;
 /// A refresh that takes longer is abandoned, so that a hung broker cannot block the next one.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The last known leader of each slot. A partition without a leader keeps its former one.
+/// The last known leader of each partition of the run. A partition without a leader keeps its
+/// former one.
 pub(crate) struct KnownLeaders {
     bootstrap: String,
     settings: Settings,
@@ -24,12 +25,14 @@ impl KnownLeaders {
         Self { bootstrap: bootstrap.to_owned(), settings, layout: Arc::clone(layout), by_slot }
     }
 
-    /// The HOST:PORT of each slot's leader. Do not hold it across an await.
+    /// The HOST:PORT of each partition's leader, by the partition's index in the run. Do not hold
+    /// this borrow across an await.
     pub(crate) fn by_slot(&self) -> Ref<'_, Vec<String>> {
         self.by_slot.borrow()
     }
 
-    /// Queries the bootstrap servers and the known leaders. Returns the slots whose leader changed.
+    /// Fetches metadata from the bootstrap servers and the known leaders. Returns the partitions
+    /// whose leader changed, as indexes among all partitions of the run.
     pub(crate) async fn refresh(&self) -> Vec<usize> {
         let servers = {
             let current = self.by_slot.borrow();
@@ -41,7 +44,8 @@ impl KnownLeaders {
         self.update(found.unwrap_or_default())
     }
 
-    /// Fetches a slot from a follower (KIP-392), until the next refresh.
+    /// Makes the consumer fetch a partition from the follower at `address` (KIP-392), until the
+    /// next metadata refresh.
     pub(super) fn redirect(&self, slot: usize, address: &str) {
         address.clone_into(&mut self.by_slot.borrow_mut()[slot]);
     }
@@ -69,7 +73,7 @@ mod tests {
     use client::TopicView;
 
     #[test]
-    fn a_leaderless_or_new_partition_does_not_hide_the_other_leaders() {
+    fn leader_update_skips_leaderless_and_new_partitions_and_applies_the_other_changes() {
         let view = |name: &str| TopicView { name: name.into(), leaders: vec!["a".to_owned(); 2] };
         let layout = Arc::new(Layout::new(vec![view("x"), view("y")]));
         let known = KnownLeaders::new("a", Settings::default(), &layout);

@@ -40,9 +40,10 @@ pub(crate) struct Member {
 /// The additional member state of the KIP-848 consumer protocol.
 #[derive(Default)]
 pub(crate) struct HeartbeatState {
-    /// The IDs of the run's topics, in the order of the layout.
+    /// The IDs of the run's topics, in the order of their names in `Layout::topics`.
     pub(super) topics: Vec<TopicId>,
-    /// The slots of the latest assignment from the coordinator.
+    /// The partitions of the latest assignment from the coordinator, as indexes among all
+    /// partitions of the run.
     pub(super) slots: Vec<usize>,
     /// The heartbeat interval that the coordinator requested.
     pub(super) interval_ms: u64,
@@ -192,7 +193,7 @@ impl Member {
         }
     }
 
-    /// The group's committed offsets for these slots, with -1 where it has none.
+    /// The group's committed offsets for the partitions in `slots`, with -1 where it has none.
     pub(crate) async fn committed(&mut self, slots: &[usize]) -> Result<Vec<i64>, String> {
         let by_topic = by_topic(&self.layout, slots.iter().map(|slot| (*slot, ())));
         let requested = by_topic.into_iter().map(|(name, partitions)| OffsetFetchTopic {
@@ -290,7 +291,8 @@ fn error_message(stop: GroupError) -> String {
     }
 }
 
-/// Groups per-slot values by topic and partition.
+/// Groups values by topic, and replaces each partition's index in the run with its partition
+/// number.
 fn by_topic<T>(
     layout: &Layout,
     slots: impl Iterator<Item = (usize, T)>,

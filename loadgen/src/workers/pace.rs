@@ -1,10 +1,12 @@
-//! What the times of acknowledgements reveal: a growing queue, bursts, and a full request window.
+//! Analyzes the times of produce acknowledgements to detect a growing queue, acknowledgements in
+//! bursts, and connections that `--max-in-flight` blocks.
 
 use runtime::clock::Nanos;
 
 /// A queue that grows by less than this fraction of the rate is steady.
 const GROWTH_MAX: f64 = 0.01;
-/// Bursts with a period P tilt the latencies of a run of length T by about (P / T)².
+/// The safety factor on the latency slope that is tolerated if acknowledgements arrive in bursts.
+/// Bursts with a period P change the fitted slope of a run of length T by about (P / T)².
 const BURST_MARGIN: f64 = 1.5;
 
 /// A summary of one or several producers' acknowledgements.
@@ -19,7 +21,8 @@ pub(crate) struct Pace {
     last_response: Option<Nanos>,
     /// The shortest service time, which is that of a request without a queue at the broker.
     pub(crate) service_min_ns: Option<u64>,
-    /// The longest time for which one connection had a ready batch and no room for a request.
+    /// The longest total time for which one connection had a ready batch but already had
+    /// `--max-in-flight` requests outstanding.
     pub(crate) window_full_ns: u64,
 }
 
@@ -46,7 +49,8 @@ impl Pace {
         self.window_full_ns = self.window_full_ns.max(other.window_full_ns);
     }
 
-    /// The period of a cluster that acknowledges in bursts. A single stall is no period.
+    /// The seconds between bursts, if the cluster acknowledges in bursts. It is the second-longest
+    /// wait for a response, so that a single stall does not count as a period.
     pub(crate) fn burst_period_s(&self) -> f64 {
         self.waits_ns[1] as f64 / 1e9
     }
@@ -82,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_or_bursts_are_steady_and_a_growing_queue_is_not() {
+    fn latency_is_steady_with_a_fixed_delay_or_bursty_acks_but_not_with_a_growing_queue() {
         assert!(is_steady(|at| at + 0.8));
         for period in [0.25, 0.7, 1.3, 2.0] {
             for phase in [0.0, 0.3, 0.9] {

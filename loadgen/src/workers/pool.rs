@@ -35,7 +35,8 @@ pub(crate) struct Job {
     /// This machine's index and the number of machines. Worker `w` runs on the machine with index
     /// `w % machines`.
     pub(crate) share: (usize, usize),
-    /// The offset that converts this machine's clock to the run's clock.
+    /// The nanoseconds to add to this machine's clock to get the coordinating loadgen's clock. It
+    /// is 0 except on an agent.
     pub(crate) clock_offset: i64,
 }
 
@@ -176,7 +177,8 @@ impl WorkerPool {
     }
 }
 
-/// The outcomes of a thread's workers. The first one carries the load of the thread.
+/// Returns the outcomes of a thread's producers or consumers. The measurement of how busy the
+/// thread was is stored in the first outcome.
 fn with_load<T, E: std::fmt::Debug>(
     ended: Result<(Result<Vec<T>, String>, ThreadLoad), E>,
     field: impl Fn(&mut T) -> &mut ThreadLoad,

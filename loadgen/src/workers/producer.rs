@@ -27,7 +27,8 @@ pub(crate) struct Producer {
     pub(crate) schedule: Schedule,
     /// The schema ID of the values, if a schema registry assigned one.
     pub(crate) schema_id: Option<u32>,
-    /// The offset that converts this machine's clock to the run's clock.
+    /// The nanoseconds to add to this machine's clock to get the coordinating loadgen's clock. It
+    /// is 0 except on an agent.
     pub(crate) clock_offset: i64,
     pub(crate) payloads: Arc<Payloads>,
     pub(crate) progress: Arc<Progress>,
@@ -41,20 +42,22 @@ pub(crate) struct ProducerOutcome {
     /// The latency from the scheduled send time to the acknowledgement, for records of the
     /// measurement. Records that failed or were never sent count as lower bounds.
     pub(crate) ack: Latency,
-    /// The samples since the last interval was sent, which are then added to `ack`.
+    /// The produce latencies since the last per-second report to the main thread. That report adds
+    /// them to `ack`.
     pub(super) ack_interval: Latency,
     /// The time from sending a request to its response.
     pub(crate) service: Latency,
     /// The generator's own delay: from the scheduled send time until the record entered its batch.
     pub(crate) lateness: Latency,
-    /// The same delay while the buffers were full, or while the producer caught up afterwards. It
-    /// is attributed to the cluster.
+    /// The delay from a record's scheduled send time until it entered its batch, while the buffers
+    /// were full or the producer caught up afterwards. It is attributed to the cluster.
     pub(crate) held_back: Latency,
     /// The time from a batch's first record to its request, which includes linger and client-side
     /// queueing.
     pub(crate) queue: Latency,
     pub(crate) warmup_ack: Latency,
-    /// The samples since the last interval was sent, which are then added to `warmup_ack`.
+    /// The produce latencies of warm-up records since the last per-second report to the main
+    /// thread. That report adds them to `warmup_ack`.
     pub(super) warmup_interval: Latency,
     /// The records scheduled during the measurement that entered a batch. `acked`, `failed` and
     /// `unsent` also count only records of the measurement.
@@ -67,7 +70,8 @@ pub(crate) struct ProducerOutcome {
     /// `acked_of_warmup` counts those that were scheduled earlier.
     pub(crate) acked_in_window: u64,
     pub(crate) acked_of_warmup: u64,
-    /// Records that were put into their first request within the window, whenever scheduled.
+    /// The records that were first sent in a request during the measurement, whenever they were
+    /// scheduled.
     pub(crate) sent_in_window: u64,
     pub(crate) racks: RackTraffic,
     pub(crate) pace: Pace,
@@ -85,12 +89,14 @@ pub(crate) struct ProducerOutcome {
     pub(crate) retries: u64,
     pub(crate) throttle: Throttled,
     pub(crate) errors: BTreeMap<String, u64>,
-    /// The part of `errors` since the last interval was sent off.
+    /// The error counts since the last per-second report to the main thread. `errors` includes
+    /// them.
     pub(super) errors_interval: BTreeMap<String, u64>,
     pub(crate) transactions: TransactionsEnded,
     /// The periods without acknowledgements. Recorded only in a run with faults.
     pub(crate) stalls: Vec<Stall>,
-    /// The outcomes of the sequence numbers in each slot.
+    /// For each partition, how many records were sent, and which sequence numbers failed, were
+    /// retried or were aborted.
     pub(crate) sequences: Vec<SlotNumbers>,
 }
 

@@ -51,8 +51,8 @@ impl Producer {
     }
 }
 
-/// Gets a new producer ID, or a new epoch for the transactional ID. `sequences_from` holds each
-/// slot's record number that becomes sequence 0.
+/// Gets a new producer ID, or a new epoch for the transactional ID. For each partition,
+/// `sequences_from` holds the number of the record that gets Kafka's sequence number 0.
 async fn init_producer(sender: &BatchSender, sequences_from: Vec<u64>) {
     let producer = &sender.producer;
     let known = match &sender.transactions {
@@ -145,7 +145,8 @@ async fn request_producer_id(
     }
 }
 
-/// Ticks are multiples of `TICK`, so that all producers of a thread share one wake-up.
+/// The producer's next wake-up time after `now`. It is a multiple of `TICK`, so that all producers
+/// of a thread share one wake-up.
 fn next_tick(now: Nanos) -> Nanos {
     Nanos((now.0 + 1).next_multiple_of(TICK.as_nanos() as u64))
 }

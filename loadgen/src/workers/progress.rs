@@ -96,9 +96,10 @@ pub(crate) struct Progress {
     pub(crate) consumed: AtomicU64,
     /// The CPU time of all agents, in user mode and in the kernel.
     pub(crate) agents_cpu_us: [AtomicU64; 2],
-    /// The consumer positions, indexed by `group * slots + slot`.
+    /// The position of each group in each partition, indexed by the group's number times the run's
+    /// partition count, plus the partition's index in the run.
     pub(crate) places: Vec<PartitionPlace>,
-    /// The first offset of the run in each slot.
+    /// For each partition, the offset at which the run's records start.
     pub(crate) starts: Vec<i64>,
     pub(crate) records_max: Option<u64>,
     /// The number of consumers that have an assignment.
@@ -149,8 +150,8 @@ impl Progress {
         self.is_settling.store(false, Relaxed);
     }
 
-    /// Stores the end first, so that a concurrent reader may see a start that is too late, but
-    /// never one that is too early.
+    /// Sets the measurement window. It stores the end first, so that a concurrent reader may see a
+    /// start that is too late, but never one that is too early.
     fn set_window(&self, window: Window) {
         self.window_ends_at.store(window.end_ns, Release);
         self.window_starts_at.store(window.start_ns, Release);

@@ -10,11 +10,12 @@ struct Broker {
     rack: Option<String>,
 }
 
-/// The placement at the start of a run. It is empty without `--client-rack`.
+/// The racks of the brokers and of each partition's replicas at the start of a run. It is empty
+/// without `--client-rack`.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Racks {
     brokers: Vec<Broker>,
-    /// For each slot, the number of followers outside the leader's rack.
+    /// For each partition, the number of followers outside the leader's rack.
     remote_followers: Vec<u64>,
 }
 

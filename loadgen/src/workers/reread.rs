@@ -21,15 +21,15 @@ const STALE_LEADER_GRACE: Duration = Duration::from_secs(10);
 /// The records that the cluster still stores after the run.
 #[derive(Default)]
 pub(crate) struct StoredRecords {
-    /// The sequence numbers found, by slot and producer.
+    /// The sequence numbers found, by partition and producer.
     seen: BTreeMap<(usize, u32), Seen>,
-    /// The slots in which retention has deleted the first records of the run.
+    /// The partitions in which retention has deleted the first records of the run.
     pub(crate) trimmed: BTreeSet<usize>,
 }
 
 impl StoredRecords {
-    /// The missing sequence numbers of a producer in a slot, as in `Seen::lost`. Records that
-    /// retention may have deleted are excluded.
+    /// The sequence numbers below `sent` that the reread did not find for a producer in a
+    /// partition. Those in `excused`, and records that retention may have deleted, are excluded.
     pub(crate) fn missing(
         &self,
         slot: usize,
@@ -62,7 +62,7 @@ struct PartitionCursor {
 }
 
 impl Consumer {
-    /// Rereads each slot from the run's first offset. `read_before` holds the offsets that
+    /// Rereads each partition from the run's first offset. `read_before` holds the offsets that
     /// consumers reached, and `may_be_trimmed` returns whether a topic's retention may have deleted
     /// records of the run.
     ///
@@ -132,8 +132,8 @@ impl Consumer {
         Ok(kept)
     }
 
-    /// Requests the slot's log start and end offsets if they are unknown, and otherwise fetches its
-    /// next records.
+    /// Requests the partition's log start and end offsets if they are unknown, and otherwise
+    /// fetches its next records.
     async fn step(
         &self,
         connection: &mut Connection,
@@ -155,8 +155,8 @@ impl Consumer {
                 ));
             }
             if start > place.offset && place.may_be_trimmed {
-                // Discard the slot's earlier records, because the deleted range would look like a
-                // gap after them.
+                // Discard the partition's earlier records, because the deleted range would look
+                // like a gap after them.
                 outcome.seen.retain(|(slot, _), _| *slot != place.slot);
                 kept.trimmed.insert(place.slot);
             }

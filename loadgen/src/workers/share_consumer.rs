@@ -38,7 +38,7 @@ struct FetcherState {
     leaders: KnownLeaders,
     /// A request failed in a way that suggests a new leader.
     is_stale: Cell<bool>,
-    /// The slots that are assigned to the member.
+    /// The partitions that are assigned to the member.
     slots: RefCell<Vec<usize>>,
     stop: Cell<bool>,
     running: Cell<usize>,
@@ -49,7 +49,7 @@ struct FetcherState {
 #[derive(Default)]
 struct ShareSession {
     epoch: i32,
-    /// The slots that the leader's session contains.
+    /// The partitions that the share session on the leader contains.
     slots: Vec<usize>,
     /// The records that were acquired but not yet acknowledged.
     acquired: Vec<(usize, AcquiredRecords)>,
@@ -110,7 +110,8 @@ impl Consumer {
         member.leave_share_group().await;
     }
 
-    /// Starts a fetch task for each leader of an assigned slot that is not in `started` yet.
+    /// Starts a fetch task for each leader of an assigned partition, unless that leader is already
+    /// in `started`.
     fn start_share_fetchers(
         self: &Rc<Self>,
         member: &Member,

@@ -156,7 +156,7 @@ impl RecordProcessor<'_> {
         value_bytes: usize,
         outcome: &mut ConsumerOutcome,
     ) -> Nanos {
-        // The window uses this machine's clock, whereas the envelope uses the run's clock.
+        // Convert the send time from the coordinating loadgen's clock to this machine's clock.
         let planned = envelope.planned.0.wrapping_add_signed(-self.consumer.clock_offset);
         let (planned, handled) = (Nanos(planned), self.handled_at());
         outcome.before_plan += u64::from(handled < planned);

@@ -10,7 +10,7 @@ use std::time::Duration;
 const TICK_MS: u64 = 10;
 const MS: u64 = 1_000_000;
 
-/// The load of one or several threads.
+/// How busy one or several worker threads were, and how late they reacted.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ThreadLoad {
     /// For each millisecond, how long a response that arrived then waited for the thread.
@@ -25,7 +25,9 @@ impl ThreadLoad {
         self.busy_share = self.busy_share.max(other.busy_share);
     }
 
-    /// A stall delays everything that arrives during it, not only the timer that noticed it.
+    /// Records how late the thread woke up for a timer that was `due`. It adds a sample for each
+    /// millisecond of that stall, because a stall delays everything that arrives during it, not
+    /// only the timer.
     fn on_tick(&mut self, due: Nanos, now: Nanos, window: Window) {
         if window.contains(due) {
             self.delay.record(now.since(due), TICK_MS);
@@ -72,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stall_weighs_as_much_as_the_time_that_it_lasts() {
+    fn thread_stall_counts_in_the_delay_percentiles_in_proportion_to_its_duration() {
         let (mut load, window) = (ThreadLoad::default(), Window::new(Nanos(0), Nanos(10_000 * MS)));
         for ms in (0..7000).step_by(TICK_MS as usize) {
             load.on_tick(Nanos(ms * MS), Nanos(ms * MS), window);

@@ -5,7 +5,8 @@ use crate::workers::progress::Window;
 use runtime::clock::Nanos;
 use std::time::Duration;
 
-/// The first versions in which the broker responds at once and leaves the waiting to the client.
+/// The first Produce version in which a throttling broker responds at once and leaves the waiting
+/// to the client. The next constant is the first such Fetch version.
 pub(super) const PRODUCE_WAITS_FROM: i16 = 6;
 pub(super) const FETCH_WAITS_FROM: i16 = 8;
 
@@ -27,8 +28,9 @@ impl Throttled {
         self.max_ms = self.max_ms.max(other.max_ms);
     }
 
-    /// Counts a response that arrives at `now` on a connection that is throttled until `until`.
-    /// Returns the new end. The times of pipelined responses overlap, and count once.
+    /// Counts a response with a throttle time of `ms` that arrives at `now` on a connection that is
+    /// throttled until `until`. Returns the new end of the throttling. Overlapping throttle times
+    /// of pipelined responses count once.
     pub(super) fn record(&mut self, ms: i32, now: Nanos, until: Nanos, window: Window) -> Nanos {
         let Ok(ms @ 1..) = u64::try_from(ms) else { return until };
         let end = now + Duration::from_millis(ms);

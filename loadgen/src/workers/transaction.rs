@@ -48,7 +48,7 @@ pub(super) struct Transactions {
     coordinator: RefCell<Option<Connection>>,
     /// Serializes the requests to the coordinator.
     turns: Rc<Turns<()>>,
-    /// The slots that were added to the current transaction.
+    /// The partitions that were added to the current transaction.
     joined: RefCell<BTreeSet<usize>>,
     ends_at: Cell<Nanos>,
 }
@@ -114,8 +114,8 @@ impl Transactions {
         Ok(producer)
     }
 
-    /// Adds these slots to the transaction. Returns false if that needed a request, during which
-    /// the caller's state may have changed.
+    /// Adds the partitions in `slots` to the transaction. Returns false if that needed a request,
+    /// during which the caller's state may have changed.
     pub(super) async fn join(&self, layout: &Layout, slots: &[usize]) -> Result<bool, String> {
         let is_new = |slot: &&usize| !self.joined.borrow().contains(slot);
         let new: BTreeSet<usize> = slots.iter().filter(is_new).copied().collect();

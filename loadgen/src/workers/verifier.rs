@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_offsets_excuse_no_more_records_than_their_number() {
+    fn each_skipped_offset_explains_at_most_one_missing_record() {
         let mut budget = 5;
         assert_eq!(excuse(vec![(0, 3), (7, 12), (20, 21)], &mut budget), [(9, 12), (20, 21)]);
         assert_eq!(budget, 0);

@@ -1,4 +1,5 @@
-//! loadgen where io_uring is denied, and what an embedded run leaves behind.
+//! Tests that loadgen runs where io_uring is denied, and that a run with embedded brokers leaves
+//! nothing in shared memory.
 #![allow(clippy::disallowed_methods)]
 
 use crate::common::{OwnBroker, loadgen, program, result, temporary, words};
@@ -8,7 +9,8 @@ use testkit::seccomp::Filter;
 
 const SHORT_RUN: &str = "--rate 2000 --partitions 4 --duration 1s --warmup 0s --quiet";
 
-/// Exit code 4 says that the machine was too busy for a valid measurement; the run is complete.
+/// Asserts that loadgen completed its run. Exit code 4 is accepted, because it only means that the
+/// machine was too busy for a valid measurement.
 fn assert_complete(output: &std::process::Output) {
     assert!(matches!(output.status.code(), Some(0 | 4)), "{output:?}");
 }
@@ -32,7 +34,7 @@ fn an_embedded_run_falls_back_to_epoll_and_names_it() {
 }
 
 #[test]
-fn a_client_run_survives_a_filter_that_kills() {
+fn loadgen_uses_epoll_under_a_seccomp_filter_that_kills_io_uring_callers() {
     let (broker, dir) = (OwnBroker::start(), temporary());
     for io in ["auto", "epoll"] {
         let line = format!("{SHORT_RUN} --io {io} --bootstrap-server {}", broker.address);
@@ -48,7 +50,7 @@ fn a_client_run_survives_a_filter_that_kills() {
 }
 
 #[test]
-fn an_explicit_choice_reaches_the_embedded_broker_or_is_refused() {
+fn io_option_reaches_the_embedded_broker_and_a_denied_or_unknown_back_end_is_refused() {
     let dir = temporary();
     assert_complete(&loadgen(&words(&format!("{SHORT_RUN} --io epoll")), &dir));
     assert_eq!(result(&dir)["cluster"]["io"], "epoll");

@@ -107,8 +107,9 @@ fn backlog_accumulates_and_consumers_catch_up() {
     assert!(json["latency"]["end_to_end"]["max_ms"].as_f64().unwrap() > 800.0, "{text}");
 }
 
-/// Runs a tiered load that is evicted, one that stays local and a tail reader for this time.
-/// Returns their results and the output.
+/// Runs three concurrent loads for `duration`: one on a tiered topic whose segments leave the local
+/// disk, one on a tiered topic whose segments stay there, and one whose consumers read at the log
+/// end. Returns their results and the output.
 fn mix_with_cold_backlogs(duration: &str) -> ([Value; 3], String) {
     let (dir, store) = (temporary(), temporary());
     let url = format!("weir.remote.storage.url=file://{}", store.path().display());

@@ -97,7 +97,7 @@ fn errors_name_the_option_without_its_secret() {
 }
 
 #[test]
-fn a_run_records_no_secret_and_its_scenario_does_not_use_the_mask_as_a_password() {
+fn run_outputs_contain_no_secret_and_a_scenario_with_a_redacted_password_is_refused() {
     let options = "--scenario|input|--broker-config|ssl.key.password=MARK|--tag|api.token=MARK|\
                    --fault|exec@100ms=false --password MARK|--omb-json";
     let scenario = "broker-config = [\"ssl.keystore.password=MARK\"]";
@@ -108,7 +108,7 @@ fn a_run_records_no_secret_and_its_scenario_does_not_use_the_mask_as_a_password(
 }
 
 #[test]
-fn variants_record_no_secret() {
+fn sweep_compare_and_mix_redact_secrets_in_the_options_of_their_runs() {
     let setting = "broker-config=ssl.key.password=MARK";
     for (command, report) in [
         (format!("sweep|--vary|{setting},ssl.key.password=MARK2|--{setting}"), "sweep.csv"),
@@ -139,7 +139,7 @@ fn a_registry_that_echoes_the_request_reveals_no_credentials() {
 }
 
 #[test]
-fn names_stay_text_in_csv_markdown_and_the_terminal() {
+fn formulas_html_and_control_characters_are_escaped_in_csv_markdown_and_the_terminal() {
     let vary = "client-id==1+1,\"<b>\x1b[2J\nforged";
     let run = run(&format!("sweep|--vary|{vary}|{SHORT_RUN}|--output|out"), "");
     assert!(!run.terminal.contains('\x1b') && !run.terminal.contains("\nforged"));

@@ -34,7 +34,9 @@ impl Broker {
         Self::behind((Duration::ZERO, delay), edit)
     }
 
-    /// The same proxy, which also takes the first of `times` for each produce request.
+    /// Starts a broker behind a proxy. The proxy holds each produce request for the first of
+    /// `times`, delays each response by the second, and passes the response to `edit` with its API
+    /// key.
     fn behind(times: (Duration, Duration), edit: fn(i16, &mut [u8])) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let advertised = listener.local_addr().unwrap().to_string();
@@ -196,7 +198,7 @@ fn an_unreachable_advertised_address_is_named_before_the_run() {
 }
 
 #[test]
-fn an_existing_topic_must_have_the_requested_layout() {
+fn existing_topic_rejects_another_partition_count_and_warns_of_another_replication_factor() {
     let _machine = MACHINE.read();
     let broker = Broker::start("");
     let line = "--topic kept --rate 100 --duration 100ms --warmup 0s --consumers 0";
@@ -210,7 +212,7 @@ fn an_existing_topic_must_have_the_requested_layout() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_stall_appears_in_the_second_in_which_it_ended() {
+fn latency_of_a_broker_pause_is_reported_in_the_second_in_which_the_pause_ended() {
     let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--rate 2000 --duration 4s --warmup 700ms --fault pause@1100ms+500ms --quiet";
@@ -265,7 +267,7 @@ fn rack_aware_clients_keep_their_bytes_in_their_racks() {
 }
 
 #[test]
-fn a_consumer_commits_after_its_polls_if_it_is_told_to() {
+fn commit_every_poll_makes_a_consumer_commit_about_once_per_fetch() {
     static COMMITS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     const OFFSET_COMMIT: i16 = 8;
     let _machine = MACHINE.read();
@@ -282,7 +284,7 @@ fn a_consumer_commits_after_its_polls_if_it_is_told_to() {
 }
 
 #[test]
-fn the_summary_excludes_the_drain_and_failed_records_never_pass() {
+fn acknowledged_rate_excludes_the_drain_and_failed_records_cause_exit_code_4() {
     let _machine = MACHINE.read();
     let broker = Broker::proxied(Duration::from_millis(100), |_, _| {});
     let line = "--rate max --batch-size 1 --max-in-flight 1 --buffer-memory 1000000 --consumers 0";
@@ -295,7 +297,7 @@ fn the_summary_excludes_the_drain_and_failed_records_never_pass() {
 }
 
 #[test]
-fn consumers_that_fall_behind_are_on_the_first_screen() {
+fn report_says_that_slow_consumers_fell_behind() {
     let _machine = MACHINE.read();
     let line = "--rate 400 --consumer-delay 5ms --duration 2s --warmup 0s --partitions 1";
     let (_, text, _) = Broker::start("").run(line);
@@ -313,7 +315,7 @@ fn records_that_are_still_on_their_way_with_acks_0_are_not_lost() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn every_figure_matches_its_known_value() {
+fn accuracy_selftest_finds_that_every_reported_figure_matches_its_known_value() {
     let _machine = MACHINE.write();
     let output = loadgen(&["selftest", "--accuracy"], &temporary());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));

@@ -30,7 +30,7 @@ fn signal(pid: u32, name: &str) {
 }
 
 #[test]
-fn one_command_runs_verifies_and_reports() {
+fn run_with_an_embedded_broker_verifies_every_record_and_writes_all_reports() {
     let _machine = MACHINE.read();
     let dir = temporary();
     for codec in ["none", "zstd"] {
@@ -522,7 +522,7 @@ fn ctrl_c_ends_the_run_with_a_report_that_can_be_regenerated() {
 }
 
 #[test]
-fn mismatched_topic_is_rejected_and_missed_objective_has_its_exit_code() {
+fn topic_with_other_settings_is_rejected_and_a_missed_assert_objective_fails_the_run() {
     let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), OwnBroker::start());
     let run = |line: &str| {
@@ -571,7 +571,7 @@ fn harmless_fault_causes_no_outage_and_no_outage_outlasts_the_load() {
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn low_rate_is_no_outage_and_open_outage_makes_an_upper_bound_inconclusive() {
+fn low_rate_is_no_outage_and_an_unfinished_outage_makes_its_objective_inconclusive() {
     let _machine = MACHINE.write();
     let broker = OwnBroker::start();
     let run = |line: &str, command: &str| {

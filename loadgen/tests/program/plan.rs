@@ -1,4 +1,4 @@
-//! `loadgen plan` as its users run it.
+//! End-to-end tests of `loadgen plan`, which sizes and prices a cluster for a workload.
 
 use crate::common::{loadgen, temporary, words};
 use serde_json::Value;
@@ -6,7 +6,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 
-/// The measurements of a single broker, as an earlier release stored them.
+/// The path of a plan.json with the measurements of a single broker, as an earlier release stored
+/// them.
 const EARLIER: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/fixtures/earlier-plan.json");
 
@@ -64,7 +65,7 @@ impl Plan {
 }
 
 #[test]
-fn an_earlier_plan_opens_and_shows_how_its_figures_arise() {
+fn plan_json_of_an_earlier_release_loads_and_its_report_explains_the_broker_count() {
     let plan = Plan::of_earlier("");
     assert_eq!((plan.code, plan.number("/brokers")), (0, 7.0), "{}", plan.stderr);
     let first_screen = plan.markdown.split("\n## ").next().unwrap();
@@ -107,7 +108,7 @@ fn tiered_storage_is_sized_and_priced_beside_the_plan_without_it() {
     };
     let (before, after) = (&plan.json["needs"], &plan.json["tiering"]["needs"]);
     let is_near = |a: f64, b: f64| (a / b - 1.0).abs() < 1e-9;
-    // The store holds one of three replicas, and uploads add one stream to three.
+    // The object store holds one of three replicas, and uploads add a fourth outgoing stream.
     let store_gb = plan.number("/tiering/store_gb");
     assert!(is_near(store_gb * 3.0, amount(before, "disk space")));
     assert!(is_near(plan.number("/tiering/cost/items/2/per_month"), store_gb * 0.5));
@@ -132,7 +133,7 @@ fn tiered_storage_is_sized_and_priced_beside_the_plan_without_it() {
 }
 
 #[test]
-fn what_if_options_are_applied_and_kept() {
+fn workload_options_change_a_loaded_plan_and_persist_in_its_plan_json() {
     let plan = Plan::of_earlier("--record-size 10000 --groups 5 --consumers 999 --peak-factor 1.5");
     assert_eq!((plan.number("/target/read_fanout"), plan.number("/brokers")), (5.0, 58.0));
     assert_eq!(plan.number("/partitions"), 18.0 * 58.0);
@@ -182,7 +183,7 @@ fn invalid_plan_options_are_refused_by_name() {
 }
 
 #[test]
-fn more_clients_cost_more_cpu_and_an_unmeasured_shape_is_not_validated() {
+fn plan_needs_more_cpu_for_more_clients_and_is_not_validated_for_unmeasured_counts() {
     let [few, many] = [2, 1000].map(|count| Plan::of_earlier(&format!("--consumers {count}")));
     assert!(many.need("CPU") > 1.2 * few.need("CPU"), "{}", many.markdown);
     assert!(Plan::of_earlier("--producers 1000").need("CPU") > 1.2 * few.need("CPU"));
@@ -190,7 +191,7 @@ fn more_clients_cost_more_cpu_and_an_unmeasured_shape_is_not_validated() {
 }
 
 #[test]
-fn failures_and_bandwidth_beyond_the_replicas_and_the_instance_cause_warnings() {
+fn plan_warns_of_more_failures_than_replicas_tolerate_and_of_an_implausible_disk_rate() {
     assert!(!Plan::of_earlier("").warns("failed broker"));
     assert!(Plan::of_earlier("--failures 2").warns("stop acks=all"));
     assert!(Plan::of_earlier("--failures 3").warns("offline"));
@@ -202,7 +203,7 @@ fn failures_and_bandwidth_beyond_the_replicas_and_the_instance_cause_warnings() 
 }
 
 #[test]
-fn the_first_screen_names_the_cheapest_design_and_its_settings() {
+fn plan_summary_names_the_cheapest_cluster_design_and_its_rack_settings() {
     let plan = Plan::of_earlier("--zones 3 --read-fanout 2");
     let first_screen = plan.markdown.split("\n## ").next().unwrap();
     for setting in ["replica.selector.class", "client.rack", "partitioner.rack.aware"] {
@@ -214,7 +215,7 @@ fn the_first_screen_names_the_cheapest_design_and_its_settings() {
 }
 
 #[test]
-fn zones_are_balanced_and_their_traffic_is_priced() {
+fn plan_spreads_brokers_evenly_over_zones_and_prices_cross_zone_traffic() {
     let flags = "--target-rate 10MB --zones 3 --read-fanout 2 --price-cross-zone-gb 1 \
                  --price-core-hour 0 --price-disk-gb-month 0";
     let plan = Plan::of_earlier(flags);
@@ -245,14 +246,14 @@ fn instance_types_are_priced_for_the_load_that_they_are_sized_for() {
 }
 
 #[test]
-fn the_load_that_a_cluster_carries_needs_exactly_that_cluster() {
+fn plan_for_the_computed_capacity_of_ten_brokers_needs_exactly_ten_brokers() {
     let mean = Plan::of_earlier("--cluster-brokers 10").number("/capacity/mean_records_per_s");
     let brokers = |rate: f64| Plan::of_earlier(&format!("--target-rate {rate}")).number("/brokers");
     assert_eq!((brokers(mean), brokers(mean * 1.001)), (10.0, 11.0));
 }
 
 #[test]
-fn validation_requires_three_times_the_fitted_rate_and_a_small_error() {
+fn plan_is_validated_only_for_measured_client_counts_and_a_small_prediction_error() {
     let mut json = Plan::of_earlier("").json;
     json["measured"]["checked"]["rate"] = 90_000.into();
     let other_shape = Plan::of_json(&json, "");
@@ -271,7 +272,8 @@ fn validation_requires_three_times_the_fitted_rate_and_a_small_error() {
     assert!(missed.code == 4 && missed.json["validated"] == false);
 }
 
-/// Serves one range query for each metric of a plan, and returns the heads of the requests.
+/// Starts a mock Prometheus server that serves one range query for each metric of a capacity plan.
+/// Returns its address and a channel with each request's request line and headers.
 fn prometheus() -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,4 +1,4 @@
-//! What the first screen of a report says about the cluster and the outcome.
+//! Tests what the summary at the top of a report says about the cluster and the run's outcome.
 
 use crate::MACHINE;
 use crate::common::{OwnBroker, loadgen, program, result, temporary, words};
@@ -33,7 +33,7 @@ fn every_report_names_weir_behind_a_bootstrap_server_and_a_small_backlog_is_inva
 
 #[test]
 #[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
-fn a_cluster_that_falls_behind_is_a_result_and_keeps_its_exit_code() {
+fn cluster_that_falls_behind_is_reported_as_overloaded_with_exit_code_4() {
     let _machine = MACHINE.write();
     let dir = temporary();
     // The broker is suspended for the second half of the measurement and beyond its end.

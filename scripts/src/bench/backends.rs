@@ -10,7 +10,8 @@ const FIGURES: [&str; 3] = [
     "/latency/end_to_end/p99_ms",
 ];
 
-/// Only the broker changes its back end, so both sides get the same requests.
+/// Benchmarks the broker on io_uring and on epoll in alternating order, and prints the medians.
+/// Only the broker changes its I/O back end, so both variants get the same requests.
 pub(crate) fn run(rounds: usize) -> Done {
     let mut found: [[Vec<f64>; 3]; 2] = Default::default();
     for round in 0..rounds.max(1) {

@@ -146,7 +146,8 @@ impl Deployment {
         Ok(self.sum(|pid| proc_field(pid, "status", "VmRSS:"))? * 1024.0 / 1e6)
     }
 
-    /// The kernel counts a buffered write when it dirties a page, so this includes the page cache.
+    /// The bytes that the nodes have written to storage. The kernel counts a buffered write when it
+    /// dirties a page, so this includes bytes that are still in the page cache.
     pub(crate) fn disk_written_bytes(&self) -> Result<f64, String> {
         self.sum(|pid| proc_field(pid, "io", "write_bytes:"))
     }

@@ -70,8 +70,8 @@ pub(crate) fn run(rounds: usize) -> Done {
     Ok(())
 }
 
-/// Returns the bare server's CPU seconds per GB, at the response size and rate that two followers
-/// get in the `copies` benchmark.
+/// Returns the CPU seconds per GB of a minimal reference server that only does blocking sends, at
+/// the response size and rate that two followers get in the `copies` benchmark.
 pub(crate) fn bare_sends_to_followers() -> Result<f64, String> {
     bare(&Row { partitions: "5", responses_per_s: "200", seconds: "12", settings: &[] })
 }

@@ -5,8 +5,8 @@ use crate::bench::measure::{loadgen_result, median, number, with_weir};
 use crate::support::steps::Done;
 
 const STEADY: &str = "--rate 100k --acks 1 --partitions 12 --warmup 3s --duration 5s";
-/// The record sizes. With the small size, the cost is almost entirely per request and per fsync of
-/// an acknowledgement.
+/// The record sizes in bytes. With the smaller size, the broker's CPU cost comes almost entirely
+/// from handling requests and from the fsync of each consumer acknowledgement.
 const RECORD_BYTES: [usize; 2] = [100, 1024];
 const SCALED: &str = "--rate 10k --record-size 100 --acks 1 --partitions 12 --consumers 4 --scale-consumers \
                       --warmup 2s --duration 16s";
@@ -42,7 +42,7 @@ pub(crate) fn run(rounds: usize) -> Done {
             let speaks = format!("--group-protocol {protocol}");
             small.push(cpu(RECORD_BYTES[0], &speaks)? - unread[0]);
             large.push(cpu(RECORD_BYTES[1], &speaks)? - unread[1]);
-            // In the other protocols the broker sets the heartbeat interval.
+            // Only the classic protocol lets the client, not the broker, set this interval.
             let heartbeat =
                 if *protocol == "classic" { "--heartbeat-interval-ms 1000" } else { "" };
             let load = format!("{SCALED} {speaks} {heartbeat}");

@@ -11,12 +11,13 @@ use testkit::Command;
 
 const PARTITIONS: [&str; 4] = ["12", "100", "1000", "10000"];
 const IDLE_PARTITIONS: u64 = 10_000;
-/// This is below the default open file limit of most shells.
+/// The number of idle connections that the benchmark opens. It is below the default open file limit
+/// of most shells.
 const IDLE_CONNECTIONS: u64 = 900;
 /// The size of the one large request that each connection sends before it becomes idle again.
 const BUSY_BYTES: usize = 500_000;
-/// The first record of each partition creates its files, so the warm-up is long enough to reach
-/// every partition.
+/// The loadgen flags of the CPU measurement. The warm-up is long enough to reach every partition,
+/// because the first record of each partition creates its files.
 const LOAD: &str = "--rate 50k --record-size 100 --producers 200 --consumers 0 --acks 1 --warmup 15s --duration 6s";
 
 pub(crate) fn run(rounds: usize) -> Done {

@@ -25,14 +25,16 @@ const NOISY_TENANT: &str = "benches/scenarios/noisy-tenant.toml";
 const SETTLING: Duration = Duration::from_millis(50);
 const PHASE: Duration = Duration::from_millis(400);
 
-/// The sizes of the measurements.
+/// The rates, durations and round counts of the quota benchmarks.
 struct Plan {
     records_per_s: u32,
     run_s: u32,
-    /// A cycle has two phases without quotas and two with them.
+    /// The number of cycles in which quotas are switched on and off under one steady load. A cycle
+    /// has two phases without quotas and two with them.
     cycles: u32,
     tenant_rounds: usize,
-    /// This covers a whole period of the bursts that a sampled rate allows.
+    /// The duration in seconds of each run with the quiet and the noisy tenant. It covers a whole
+    /// period of the bursts that a quota on a sampled rate allows.
     tenant_s: u32,
     noisy_quota_bytes_per_s: u32,
     /// Flags that override the scenario of the quiet tenant.
@@ -60,7 +62,8 @@ const TRIAL: Plan = Plan {
 };
 
 impl Plan {
-    /// Small records make small requests, and quotas are checked once for each request.
+    /// The loadgen flags of the CPU measurements. They use small records, which make small
+    /// requests, because quotas are checked once for each request.
     fn load(&self) -> String {
         format!("--rate {} --record-size 100 --partitions 12", self.records_per_s)
     }
@@ -107,7 +110,8 @@ fn require_unthrottled(result: &str) -> Done {
     Ok(())
 }
 
-/// Compares fresh brokers, one of which has never had a quota.
+/// Compares the CPU per record of a fresh broker with quotas that are never exceeded against that
+/// of a fresh broker that has never had a quota.
 fn separate_runs(plan: &Plan, rounds: usize) -> Done {
     let load = format!("{} --warmup 1s --duration {}s", plan.load(), plan.run_s);
     println!("broker CPU s per million records, without quotas and with three; {load}");
@@ -154,7 +158,8 @@ fn records_in(metrics: &str) -> Result<f64, String> {
     Ok(series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
 }
 
-/// The broker's CPU time per record in ns during one phase. The scrapes lie outside the CPU time.
+/// Measures the broker's CPU time per record in ns over one interval of length `PHASE`. The metrics
+/// are scraped before and after the interval in which CPU time is counted.
 fn phase_cost(pid: u32, metrics: &str) -> Result<f64, String> {
     sleep(SETTLING);
     let (records_before, cpu_before) = (records_in(metrics)?, cpu_ns(pid)?);
@@ -164,7 +169,8 @@ fn phase_cost(pid: u32, metrics: &str) -> Result<f64, String> {
     Ok(cpu / (records_in(metrics)? - records_before).max(1.0))
 }
 
-/// Switches the quotas on and off under one steady load, so that drift affects both sides alike.
+/// Measures the CPU cost of quotas by switching them on and off under one steady load, so that a
+/// drift in the machine's speed affects both cases alike.
 fn alternating_phases(plan: &Plan) -> Done {
     let (metrics, mut ratios) = (free_address(), Vec::new());
     let settings = ["--weir.metrics.listen", &metrics, "--group.initial.rebalance.delay.ms", "0"];
@@ -177,7 +183,7 @@ fn alternating_phases(plan: &Plan) -> Done {
             Ok(None) => Ok(()),
             _ => Err(format!("loadgen ended early: {}", steps::read(&home.join("log"))?)),
         };
-        // The warm-up lasts for two seconds' records.
+        // The warm-up lasts until the broker has accepted two seconds' worth of records.
         while records_in(&metrics)? < f64::from(2 * plan.records_per_s) {
             require_load()?;
             sleep(PHASE);
@@ -211,7 +217,8 @@ fn median_interval(values: &[f64]) -> [f64; 2] {
     [sorted[outside], sorted[sorted.len() - 1 - outside]]
 }
 
-/// What runs beside the quiet tenant.
+/// Whether a second, high-rate client runs beside the low-rate client whose latency is measured,
+/// and whether it has a quota.
 #[derive(Clone, Copy, PartialEq)]
 enum Neighbour {
     None,
@@ -277,7 +284,7 @@ fn mix(
         command
             .args(["--load", &format!("--scenario {NOISY_TENANT} --rate {}MB", quota / 100_000)]);
     }
-    // The exit code is 4 if the quota limits the neighbour.
+    // The exit code is not checked, because it is 4 if the quota limits the noisy tenant.
     let status = command.arg("--output").arg(output).stdout(Stdio::null()).status();
     let status = status.map_err(|error| format!("loadgen: {error}"))?;
     let result = |load: u32| {
@@ -306,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_interval_of_a_median_excludes_the_outer_ranks() {
+    fn confidence_interval_of_a_median_drops_extreme_values_only_in_large_samples() {
         let ranks = |count: u32| (1..=count).rev().map(f64::from).collect::<Vec<_>>();
         assert_eq!(median_interval(&ranks(30)), [10.0, 21.0]);
         assert_eq!(median_interval(&ranks(3)), [1.0, 3.0]);

@@ -15,7 +15,7 @@ const UPDATE: &str = "cargo xtask bench --update";
 const SLOW_DOWNS: &str = "benches/slow_downs.toml";
 /// The number of runs on unchanged code in which the check must report no regression.
 const CLEAN_ROUNDS: usize = 10;
-/// The number of times that a step runs under callgrind.
+/// The number of times that each benchmarked hot-path operation runs under callgrind.
 const ROUNDS: u64 = 100;
 
 /// Measured counts by name.
@@ -24,7 +24,7 @@ type Counts = BTreeMap<String, f64>;
 struct Measured {
     /// The toolchain and CPU features, on which instruction counts also depend.
     machine: String,
-    /// The instructions of one run of each hot step.
+    /// The instruction count of one run of each benchmarked hot-path operation.
     instructions: Counts,
     /// The broker's operation counts per 1,000 records of each scripted load.
     broker: Counts,
@@ -176,7 +176,7 @@ fn worse(committed: &Counts, measured: &Counts) -> Vec<String> {
 /// Builds the programs `steps` and `counts`, and returns the path of `steps`.
 fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     let mut cargo = Command::new("cargo");
-    // With loadgen, cargo chooses the features of the installed programs and reuses their engine.
+    // Selecting loadgen gives the installed programs' cargo features, so their build is reused.
     cargo.args([
         "build",
         "--release",
@@ -193,7 +193,7 @@ fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     Ok(target.join("release/steps"))
 }
 
-/// Instructions are counted with valgrind.
+/// Installs valgrind, which counts the instructions, if it is missing.
 pub(crate) fn install_valgrind() -> Done {
     debian::ensure(&[("valgrind --version", "valgrind")])
 }
@@ -231,7 +231,8 @@ fn broker_counts(program: &Path) -> Result<Counts, String> {
     if broker.is_empty() { Err("nothing was counted".into()) } else { Ok(broker) }
 }
 
-/// Reports the deliberate slowdowns whose source text does not occur exactly once.
+/// Reports the deliberate slowdowns in `benches/slow_downs.toml` that can no longer be applied,
+/// because the source text that they replace does not occur exactly once.
 pub(crate) fn stale() -> Result<Vec<String>, String> {
     source_edits::stale(SLOW_DOWNS, "slow_down")
 }
@@ -396,7 +397,7 @@ fn bench_program(tree: &Path, target: &Path) -> Result<PathBuf, String> {
         .ok_or_else(|| "the bench hot_steps does not build".to_owned())
 }
 
-/// Returns the median nanoseconds of each step in a short criterion run.
+/// Returns the median nanoseconds of each benchmarked hot-path operation in a short criterion run.
 fn times_of(program: &Path) -> Result<BTreeMap<String, f64>, String> {
     let home = top().join("target/bench-times");
     let _ = std::fs::remove_dir_all(&home);
@@ -425,7 +426,8 @@ fn times_of(program: &Path) -> Result<BTreeMap<String, f64>, String> {
     if times.is_empty() { Err("criterion left no times".to_owned()) } else { Ok(times) }
 }
 
-/// Formats a step's time ratios (base to base, and this checkout to base) with a verdict.
+/// Formats the time ratios of one benchmarked operation (the base commit to itself, and this
+/// checkout to the base commit), and says whether it became slower or faster.
 fn verdict(name: &str, ratios: [Vec<f64>; 2]) -> String {
     let spread = |ratios: &[f64]| {
         let mut sorted = ratios.to_vec();

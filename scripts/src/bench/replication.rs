@@ -14,7 +14,8 @@ const BULK: &str = "--rate 60k --partitions 1 --producers 1 --consumers 0 --acks
                     --warmup 0s --duration 20s --keep-topic";
 const TAIL: &str =
     "--rate 2k --partitions 1 --acks all --warmup 1s --duration 3s --keep-topic --topic tail";
-/// The number of kills per round, and the seconds between them.
+/// The number of times that the failover benchmark kills the partition's leader in each round. The
+/// kills are `BETWEEN_KILLS_S` seconds apart.
 const KILLS: usize = 40;
 const BETWEEN_KILLS_S: usize = 4;
 

@@ -1,4 +1,5 @@
-//! Measures metadata changes beside Apache Kafka, and reaches the sizes that the manual states.
+//! Compares the cost of metadata changes in Weir and Apache Kafka, and checks that Weir reaches the
+//! size limits that the manual states.
 
 use crate::bench::deployment::{Deployment, Software};
 use crate::bench::measure::{proc_field, with_weir};
@@ -79,7 +80,7 @@ pub(crate) fn cluster() -> Done {
         };
         until(three, "the removal", |_| Ok((0..3).all(|id| left(id) == 0)))
     })?;
-    // The killed broker may have been the active controller, whose successor waits for its session.
+    // Ignore the fencing of the killed broker 2: if it was the active controller, it timed out.
     let is_false = |line: &&str| line.contains(FALSE_FENCING) && !line.contains("broker=2");
     match three.logs().lines().find(is_false) {
         Some(line) => Err(format!("a running broker was fenced: {line}")),

@@ -145,8 +145,9 @@ fn read_paths(rounds: usize) -> Done {
     steps::run(&program.to_string_lossy(), &[&dir.to_string_lossy(), &format!("--rounds={rounds}")])
 }
 
-/// Every row is compared with the bare server at acks=1. With shards advertised as brokers, no
-/// batch crosses shards, as in the bare server.
+/// The server and the `acks` value of each row of `bench floor`. Every row is compared with the
+/// first: the bare server (a minimal server without broker logic) at acks=1. With shards advertised
+/// as brokers, no batch crosses shards, as in the bare server.
 const FLOOR_ROWS: [(&Side, &str); 5] =
     [(&FLOOR, "1"), (&WEIR, "1"), (&WEIR, "all"), (&AS_BROKERS, "1"), (&AS_BROKERS, "all")];
 
@@ -284,7 +285,8 @@ fn compaction(rounds: usize) -> Done {
     Ok(())
 }
 
-/// Counts the compacted segments, whose file names include an end offset and a generation.
+/// Counts the compacted segment files of all partitions. Only they have two hyphens in their name:
+/// `{base}-{end}-{generation}.log`.
 fn compacted_segments(partitions: &std::path::Path) -> usize {
     let dirs = std::fs::read_dir(partitions).into_iter().flatten().flatten();
     let names = dirs.flat_map(|dir| std::fs::read_dir(dir.path()).into_iter().flatten().flatten());

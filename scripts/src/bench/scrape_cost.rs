@@ -28,7 +28,7 @@ pub(crate) fn run(rounds: usize) -> Done {
     Ok(())
 }
 
-/// Requests both pages, and returns their text.
+/// Requests `/metrics` and `/metrics/groups` from a broker, and returns both responses as one text.
 pub(crate) fn scrape(address: &str) -> Result<String, String> {
     let mut pages = String::new();
     for path in ["/metrics", "/metrics/groups"] {

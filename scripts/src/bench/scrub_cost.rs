@@ -5,7 +5,8 @@ use crate::bench::scrape_cost::scrape;
 use crate::support::steps::Done;
 use testkit::free_address;
 
-/// Older records, so that the scrubber has work for the whole measurement.
+/// The loadgen flags that write records before the measurement, so that the scrubber (the
+/// background check of stored data) has work throughout it.
 const PREFILL: &str = "--topic old --keep-topic --rate 100000 --consumers 0 --num-records 300000";
 const LOAD: &str = "--rate 100000 --partitions 12 --warmup 2s --duration 8s";
 const LOAD_SECONDS: f64 = 10.0;

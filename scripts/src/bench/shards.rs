@@ -6,8 +6,9 @@ use crate::support::steps::{Done, program, top};
 use std::process::Stdio;
 use testkit::Command;
 
-/// At the maximum rate, no thread sleeps, and CPU per record limits a core's throughput. At a fixed
-/// rate, sleeps and wake-ups add CPU cost that does not limit throughput.
+/// The name and the loadgen flags of each load. At the maximum rate, no thread sleeps, and CPU per
+/// record limits a core's throughput. At a fixed rate, sleeps and wake-ups add CPU cost that does
+/// not limit throughput.
 const LOADS: [(&str, &str); 4] = [
     (
         "small records, as fast as it goes",

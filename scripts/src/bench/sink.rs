@@ -9,7 +9,8 @@ use std::path::Path;
 use std::process::Stdio;
 use testkit::Command;
 
-/// The record size and the index of each compared entry of `ceilings` in `selftest.json`.
+/// The maximum-throughput cases of `loadgen selftest` that are compared: the record size in bytes,
+/// and the case's index in the `ceilings` array of `selftest.json`.
 const CEILINGS: [(u32, usize); 2] = [(100, 0), (1024, 2)];
 
 pub(crate) fn run(rounds: usize, baseline: Option<&Path>) -> Done {
@@ -42,7 +43,7 @@ pub(crate) fn run(rounds: usize, baseline: Option<&Path>) -> Done {
 /// Runs one round, and returns the CPU nanoseconds per record for each of [`CEILINGS`].
 fn selftest(loadgen: &Path) -> Result<Vec<f64>, String> {
     let output = empty_home()?.join("selftest");
-    // The exit code reports the accuracy test, which does not affect these figures.
+    // Ignore the exit code: it reports loadgen's accuracy test, which does not affect CPU figures.
     Command::new(loadgen)
         .args(["selftest", "--rounds", "1", "--output"])
         .arg(&output)

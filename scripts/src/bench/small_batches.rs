@@ -10,8 +10,9 @@ use testkit::free_address;
 /// This load produces batches of about 15 records.
 const LOAD: &str =
     "--rate 100k --partitions 12 --warmup 1s --duration 6s --topic bench --keep-topic";
-/// The events that are counted per batch. Interrupts and disk requests (doorbells) are
-/// machine-wide, and only Weir reports the last two.
+/// The events that are counted per batch: thread wake-ups, interrupts, disk requests (doorbells),
+/// calls of `io_uring_enter` or `epoll_wait` (enters), and messages between shards (hops).
+/// Interrupts and disk requests are machine-wide, and only Weir reports the last two.
 const COUNTED: [&str; 5] = ["wake-ups", "interrupts", "doorbells", "enters", "hops"];
 
 const AS_BROKERS: &[&str] = &["--weir.shards.as.brokers", "true"];

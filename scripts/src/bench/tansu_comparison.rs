@@ -21,7 +21,8 @@ struct Load {
     other: &'static str,
 }
 
-/// An acknowledgement survives kill -9 of the broker, not a power cut.
+/// Weir's flags for acknowledging writes once they are in the page cache. Such a write survives
+/// kill -9 of the broker, but not a power cut.
 const PAGE_CACHE: &[&str] = &["--weir.durability", "os"];
 
 /// The loads, at rates that tansu sustains. Its SQLite write-ahead log is not fsynced on commit, so
@@ -59,7 +60,7 @@ const SHOWN: [(&str, &str); 6] = [
 /// The number of 1 KiB records that librdkafka's tool sends at its maximum rate.
 const NEUTRAL_RECORDS: u64 = 1_500_000;
 
-/// Weir and tansu.
+/// The two brokers that are compared: Weir, and the tansu binary at this path.
 struct Sides {
     tansu: PathBuf,
 }

@@ -7,7 +7,8 @@ use regex_lite::Regex;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The maintained pages. A folder in `results/` is the unedited record of one run.
+/// Returns the paths of the Markdown pages to check. The folders in `results/` are left out,
+/// because each is the unedited record of one benchmark run.
 pub(crate) fn pages() -> Vec<PathBuf> {
     let (top, mut pages) = (top(), Vec::new());
     for folder in ["docs", "engine", "loadgen", "benches", "scripts", "deploy"] {
@@ -59,7 +60,8 @@ pub(crate) fn missing_sources(page: &str, sources: &[PathBuf]) -> Vec<String> {
     spans.filter(|code| code.ends_with(".rs") && !exists(code)).map(str::to_owned).collect()
 }
 
-/// The complaints about the folders in `results/`. An empty `results/` has none.
+/// Returns a message for each folder in `results/` that has a date in its name, is not cited in
+/// `docs/`, or names no commit or another commit than the rest. An empty `results/` is accepted.
 pub(crate) fn stale_results() -> Vec<String> {
     let entries = fs::read_dir(top().join("results")).into_iter().flatten().flatten();
     let mut folders: Vec<(String, Option<String>)> = entries
@@ -75,7 +77,9 @@ pub(crate) fn stale_results() -> Vec<String> {
     complaints_of_results(&folders, &docs)
 }
 
-/// `folders` has the name and the commit of each result.
+/// Returns a message for each result folder that has a date in its name, is not cited in the text
+/// `docs`, or names no commit or another commit than the rest. `folders` has the name and the
+/// commit of each result.
 fn complaints_of_results(folders: &[(String, Option<String>)], docs: &str) -> Vec<String> {
     let date = Regex::new(r"\d{4}-?\d\d-?\d\d").expect("the pattern is valid");
     let first = folders.iter().find_map(|(name, commit)| Some((name, commit.as_ref()?)));
@@ -118,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_files_and_anchors_are_found() {
+    fn markdown_references_to_missing_files_or_anchors_are_reported() {
         let page = "# A `b`, c\n```\n# x [y](z)\n```\n[1](#a-b-c) [2](#x) [3](../README.md#weir) \
                     [4](../README.md#no) [5](no.md) [6](https://example.org)";
         assert_eq!(

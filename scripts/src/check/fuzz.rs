@@ -12,7 +12,8 @@ const PACKAGE: &str = "engine/testing/fuzz";
 const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Cllvm-args=-sanitizer-coverage-trace-compares";
-/// A batch may decompress to 64 MiB, and a store may ask for millions of hash iterations.
+/// libFuzzer's limits on input size, time and memory. They allow for a record batch that
+/// decompresses to 64 MiB, and for a keystore that asks for millions of hash iterations.
 const LIMITS: [&str; 4] = ["-max_len=8192", "-timeout=120", "-malloc_limit_mb=200", "-verbosity=0"];
 
 /// Downloads the crates. The workspace's lock file supplies the versions of those that Weir ships.

@@ -1,4 +1,5 @@
-//! The quick check and the gate.
+//! Runs `cargo xtask check --quick`, and the gate: the default `cargo xtask check`, which every
+//! change must pass.
 
 use crate::check::jobs::{self, Job, run_all};
 use crate::check::report::{Budgets, Report};
@@ -8,7 +9,8 @@ use crate::support::seccomp;
 use crate::support::steps::{self, Done};
 use std::time::Instant;
 
-/// The budgets are for two cores. Those of the gate are for a clean clone.
+/// The time budget in seconds of each step of the default `cargo xtask check`, for a clean clone on
+/// two cores.
 const GATE_BUDGETS: Budgets = &[
     ("tools", 75),
     ("tidy", 25),
@@ -24,7 +26,8 @@ const GATE_BUDGETS: Budgets = &[
     ("work counts", 20),
     ("total", 1200),
 ];
-/// The budgets after a change of one line in `broker`.
+/// The time budget in seconds of each step of `cargo xtask check --quick`, after a change of one
+/// line in the `broker` crate.
 const QUICK_BUDGETS: Budgets = &[
     ("tools", 5),
     ("tidy", 25),
@@ -39,9 +42,10 @@ const PROCESSES: &str = "real clients and process-level tests";
 const COMPUTING: &str = "simulations, unit tests and criterion benches (in the background)";
 const BACKGROUND_CLIPPY: &str = "clippy (in the background)";
 
-/// The verbs of the gate that use real clients.
+/// The xtask subcommands with which the default `cargo xtask check` tests real Kafka clients.
 pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
-/// Seeds below this one are the fixed seeds of the simulations, or noted for mutants.
+/// The lowest simulation seed that is derived from a commit or the clock. Lower seeds are the
+/// simulations' fixed seeds, or are recorded in `mutants.toml` for catching a planted bug.
 pub(crate) const DERIVED_SEEDS_FROM: u64 = 1_000_000;
 
 pub(crate) fn cores() -> usize {
@@ -51,7 +55,7 @@ pub(crate) fn cores() -> usize {
 /// Lints, unit tests and the process-level tests of the main requests.
 pub(crate) fn run_quick() -> Done {
     let mut report = Report::of_check(QUICK_BUDGETS);
-    // After a small change, each of these uses one core most of the time.
+    // Run clippy beside the other lints: after a small change, each mostly uses only one core.
     let (started, clippy) = (Instant::now(), clippy_job());
     let tests = std::thread::scope(|scope| {
         let clippy = scope.spawn(|| (clippy.run(), started.elapsed()));
@@ -69,7 +73,8 @@ pub(crate) fn run_quick() -> Done {
     report.finish()
 }
 
-/// Everything that decides whether a change is accepted.
+/// Runs the default `cargo xtask check`, which decides whether a change is accepted: the lints, the
+/// build, the tests and simulations and, unless `without_compat`, the real clients.
 pub(crate) fn run(without_compat: bool) -> Done {
     let mut report = Report::of_check(GATE_BUDGETS);
     lint_sources(&mut report);
@@ -112,8 +117,9 @@ pub(crate) fn run(without_compat: bool) -> Done {
     report.finish()
 }
 
-/// Lints the workspace. The comparators add 42 crates and change the features of others, so they
-/// are linted only for the 100 commits after a change to them, and by the long check.
+/// Returns the job that runs clippy on the workspace. The `comparators` benchmark crate adds 42
+/// crates and changes the features of others, so it is linted only for the 100 commits after a
+/// change to it, and by `check --long`.
 fn clippy_job() -> Job {
     let are_unchanged =
         steps::works("git", &["diff", "--quiet", "HEAD~100", "--", "benches/comparators"]);
@@ -126,12 +132,14 @@ pub(crate) fn clippy(with_comparators: bool) -> Job {
     Job::new("clippy", "cargo", &line.split_whitespace().collect::<Vec<_>>())
 }
 
-/// A subcommand that uses the programs which the test build has produced.
+/// Returns a job that runs an xtask subcommand with the binaries that the test build has already
+/// produced.
 pub(crate) fn prebuilt(args: &[&str]) -> Job {
     Job::xtask(args).env(steps::PROGRAMS_ARE_BUILT, 1)
 }
 
-/// These tests again, with io_uring denied.
+/// Returns jobs that run `tests` with io_uring denied by a seccomp filter, so that they use epoll.
+/// If the filter is not supported, it reports a skip and returns no jobs.
 pub(crate) fn epoll_jobs<'t>(
     report: &mut Report,
     tests: impl Iterator<Item = &'t Test>,
@@ -165,7 +173,8 @@ pub(crate) fn build_unless_failed(report: &mut Report) -> Option<Vec<Test>> {
     report.step("build", |_| test_plan::build())
 }
 
-/// Each commit tries other seeds, and a second run of the same commit repeats them.
+/// Derives the first simulation seed from the hash of HEAD, so that each commit tries other seeds
+/// and a second run of the same commit repeats them.
 fn seed_of_commit(report: &mut Report) -> u64 {
     let commit = steps::output("git", &["rev-parse", "HEAD"]);
     let number = commit.ok().and_then(|commit| u32::from_str_radix(commit.get(..8)?, 16).ok());

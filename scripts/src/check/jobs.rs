@@ -51,7 +51,8 @@ impl Finished {
     }
 }
 
-/// The test harness may print `test NAME ... ` in front of a test's first line.
+/// Returns the reason from an output line of the form `skipped: REASON`. The test harness may print
+/// `test NAME ... ` in front of a test's first line.
 fn skip_reason(line: &str) -> Option<&str> {
     let own = line.split_once(" ... ").filter(|_| line.starts_with("test "));
     own.map_or(line, |(_, own)| own).trim_start().strip_prefix(SKIP_MARKER)
@@ -130,7 +131,8 @@ impl Job {
         Finished { name: self.name.clone(), status, output, log }
     }
 
-    /// The output goes to a file: a broker that outlives its test would keep a pipe open.
+    /// Starts the job's command with its output in the file `log`. A pipe is not used, because a
+    /// broker that outlives its test would keep it open.
     fn spawn(&self, log: &Path) -> Result<Child, String> {
         let cannot_log = |error: std::io::Error| format!("{}: {error}", log.display());
         std::fs::create_dir_all(logs()).map_err(cannot_log)?;

@@ -1,4 +1,5 @@
-//! The long check: expensive proofs, selected by part and bounded by a time budget.
+//! `cargo xtask check --long`: the expensive tests, divided into parts that can be selected, and
+//! bounded by a time budget.
 
 use crate::check::gate::{self, DERIVED_SEEDS_FROM, cores, prebuilt, run_step};
 use crate::check::jobs::{Job, run_all};
@@ -42,7 +43,7 @@ pub(crate) enum Part {
     Seeds,
 }
 
-/// One unit of work of a part.
+/// One unit of work in a part (a selectable group of tests) of `cargo xtask check --long`.
 #[derive(Clone, Copy)]
 enum Step {
     /// A subcommand of xtask, and the programs that it needs.
@@ -135,7 +136,8 @@ fn schedule(parts: &[Part], seed: u64) -> Vec<Step> {
     steps.into_iter().map(|(_, step)| step).collect()
 }
 
-/// The verbs that `parts` run, with their arguments.
+/// Returns the xtask subcommands, with their arguments, that these parts of the long check run. A
+/// subcommand is left out if a program that it needs is not installed.
 pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
     let verb = |step| match step {
         Step::Xtask(args, needs) => {
@@ -147,7 +149,8 @@ pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
     parts.iter().flat_map(|part| part.steps()).filter_map(verb).collect()
 }
 
-/// Runs `parts`. The budget starts after the build.
+/// Builds the tests and runs the selected parts of `cargo xtask check --long`. The time budget
+/// starts after the build.
 pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Done {
     let mut report = Report::of_check(&[]);
     let Some(tests) = gate::build_unless_failed(&mut report) else { return report.finish() };
@@ -155,7 +158,7 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
     let deadline = Instant::now() + budget;
     for step in schedule(parts, seed) {
         let left = deadline.saturating_duration_since(Instant::now());
-        // Mutants and seeds would use any amount of time, so they get an equal share of it.
+        // Mutation tests and simulator seeds could run forever, so each gets an equal time share.
         let share = left.min(budget / parts.len() as u32);
         match step {
             Step::Xtask(args, needs) => match needs.iter().find(|program| !is_installed(program)) {
@@ -175,7 +178,7 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
                 let args = ["mutants", mutants.unwrap_or_default(), "--budget", &seconds];
                 let mut job = Job::xtask(&args);
                 job.name = "mutants".to_owned();
-                // It stops by itself, and reports the mutants that were missed until then.
+                // The mutation run stops by itself, and reports the mutants missed until then.
                 run_within(&mut report, job, left);
             }
             Step::Seeds => run_seeds(&mut report, &tests, seed, share),
@@ -248,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_budget_has_a_unit() {
+    fn time_budget_parses_only_as_a_positive_integer_with_a_unit() {
         assert_eq!(parse_budget("30m"), Ok(Duration::from_secs(1800)));
         assert_eq!(parse_budget("2h"), Ok(Duration::from_secs(7200)));
         assert!(
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_gets_a_turn_before_any_gets_a_second() {
+    fn long_check_schedules_one_step_of_every_part_before_any_second_step() {
         for seed in 0..10 {
             let steps = schedule(&[Part::Java, Part::Suites, Part::Seeds], seed);
             assert!(matches!(steps[2], Step::Seeds));
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn every_suite_belongs_to_a_part() {
+    fn every_client_test_suite_is_run_by_some_part_of_the_long_check() {
         let steps = schedule(<Part as clap::ValueEnum>::value_variants(), 0);
         for suite in crate::compat::suites::SUITES {
             let runs_it =

@@ -1,4 +1,5 @@
-//! `cargo xtask check` at its three levels: quick, the gate, and long.
+//! `cargo xtask check` at its three levels: `--quick`, the default that every change must pass (the
+//! gate), and `--long`.
 
 mod documents;
 pub(crate) mod fuzz;
@@ -55,7 +56,7 @@ impl Options {
         !self.quick
     }
 
-    /// The other verbs that this check runs, with their arguments.
+    /// The other xtask subcommands that this check runs, with their arguments.
     pub(crate) fn verbs(&self) -> Vec<&'static [&'static str]> {
         match self.long {
             true => long::verbs(&self.chosen_parts()),

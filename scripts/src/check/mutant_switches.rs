@@ -68,7 +68,7 @@ mod tests {
                         fn all() -> impl Sized {\n        five()\n    }\n\n    const fn fixed() {\n        six()\n    }\n}\n";
 
     #[test]
-    fn only_text_inside_plain_function_can_be_switched() {
+    fn body_around_accepts_only_text_in_a_non_const_function_without_impl_return() {
         let body = body_around(CODE, "1 + 2").unwrap();
         assert!(CODE[body.clone()].trim().starts_with("fn inner"));
         assert_eq!(body_around(CODE, "four"), Some(body));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn each_edit_gets_own_body_before_original() {
+    fn each_mutant_gets_its_own_copy_of_the_function_body_before_the_original() {
         let code = with_switches(CODE, &[("a", "1 +", "7 +"), ("b", "+ 2", "+ 8")]);
         let places =
             ["\"a\"", "7 + 2", "\"b\"", "1 + 8", "1 + 2"].map(|text| code.find(text).unwrap());

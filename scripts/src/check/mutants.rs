@@ -49,7 +49,8 @@ pub(crate) fn main_test(simulation: &str) -> String {
 
 const LIST: &str = "engine/testing/sim/mutants.toml";
 
-/// A budget allows one mutant per this much time: the average of a rebuild and a run.
+/// The expected time of one mutant's rebuild and run. A time budget is divided by it to choose the
+/// size of the random sample of mutants.
 const TIME_PER_MUTANT: Duration = Duration::from_secs(20);
 
 /// The place where mutants are compiled: a copy of the checkout and its cargo target directory.

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_file_beside_old_ones_is_linted() {
+    fn python_file_is_linted_even_if_another_file_in_its_directory_is_excluded() {
         let linted = not_excluded(&["a/old.py", "a/new.py"], "extend-exclude = [\"a/old.py\"]");
         assert_eq!(linted, Ok(vec!["a/new.py"]));
     }

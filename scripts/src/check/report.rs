@@ -35,7 +35,9 @@ impl Report {
         }
     }
 
-    /// A report that starts with the installation of tools, and with a missing namespace.
+    /// Creates the report of a check. Its first step is the time already spent on installing tools.
+    /// If the check could not get its own network namespace, network isolation is listed as
+    /// skipped.
     pub(crate) fn of_check(budgets: Budgets) -> Self {
         let (mut report, elapsed) = (Self::new(budgets), isolation::install_time());
         report.started -= elapsed;
@@ -65,7 +67,8 @@ impl Report {
         self.steps.push((name.to_owned(), elapsed, self.failures.len() == failures));
     }
 
-    /// The budget of a step. A check that has budgets has one for every step.
+    /// Returns the time budget of a step, or `None` if this check has no budgets. Panics if the
+    /// check has budgets but none for this step.
     fn budget(&self, step: &str) -> Option<Duration> {
         let budget = self.budgets.iter().find(|(name, _)| *name == step);
         assert!(budget.is_some() || self.budgets.is_empty(), "the step {step:?} has a budget");

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_shared_crate_with_other_features_is_reported() {
+    fn crate_is_reported_only_if_weir_and_loadgen_build_it_with_different_features() {
         let weir = "a v1 [std]\nb v1 []\na v1 [std] (*)";
         assert!(differences(weir, "a v1 [std]\nb v1 [] (*)\nc v1 [std]").is_empty());
         let found = differences(weir, "a v1 [alloc,std]\nb v1 []");

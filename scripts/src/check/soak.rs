@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn leak_is_distinguished_from_warm_up_and_noise() {
+    fn steady_memory_growth_counts_as_a_leak_but_warm_up_and_noise_do_not() {
         let is_flat = |of: &dyn Fn(f64) -> f64| growths(&samples(of))[0].is_flat;
         assert!(is_flat(&|at| 1e8 + 2e6 * (at % 3.0)));
         assert!(is_flat(&|at| 1e8 * (at / 50.0).min(1.0)));

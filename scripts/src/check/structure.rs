@@ -33,7 +33,8 @@ const LAYERS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Only the dispatcher and the data path import `Shard`. Other handlers get a narrower context.
+/// The modules under `api` that may import `Shard`: the dispatcher and the data path. Other request
+/// handlers get a narrower context type.
 const KNOW_THE_SHARD: &[&str] = &[
     "dispatch",
     "mail",
@@ -368,8 +369,8 @@ fn import_cycles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<M
     circles.into_iter().collect()
 }
 
-/// Statistics of a file's functions: the name and length of each overlong one, and the counts
-/// below.
+/// Statistics of a file's functions: the name and length of each overlong one, and the numbers of
+/// functions and assertions.
 #[derive(Default)]
 struct Functions {
     long: Vec<(String, usize)>,
@@ -497,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_import_in_one_direction() {
+    fn import_from_a_higher_layer_or_module_without_a_layer_is_reported() {
         let imports = of(&[("a/x.rs", "use crate::b::y::Y;"), ("b/y.rs", "")]);
         let complaints = |order| upward_imports("crate", order, &imports).len();
         assert_eq!(["b a", "a b", "b", "a b a::x"].map(complaints), [0, 1, 1, 0]);
@@ -514,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn function_length_assertion_count_and_ratchet_are_enforced() {
+    fn long_functions_too_few_assertions_and_outdated_allowances_are_reported() {
         let lines = |count: usize| format!("fn f() {{{}}}", "\n".repeat(count));
         let of = |text: &str| functions_of(&syn::parse_file(text).unwrap());
         let long = |count| of(&lines(count)).long.len();

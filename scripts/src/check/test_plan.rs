@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
 
-/// Modules of the `process` binary of which the gate repeats a sample on the epoll back end.
+/// Modules of the `process` test binary. The default `cargo xtask check` runs a sample of their
+/// tests a second time, on the epoll back end.
 const ON_EPOLL: [&str; 10] = [
     "answers",
     "cluster",
@@ -24,7 +25,8 @@ const ON_EPOLL: [&str; 10] = [
 /// broker does.
 const AS_CLUSTER_OF_ONE: [&str; 6] =
     ["answers", "bad_input", "fetch", "groups", "share_groups", "transactions"];
-/// The gate repeats every sixth test of such a module, and the long check repeats all.
+/// For the modules in `ON_EPOLL` and `AS_CLUSTER_OF_ONE`, the default `cargo xtask check` runs
+/// every sixth test a second time in that mode. `check --long` repeats all of them.
 const GATE_REPEATS_ONE_IN: usize = 6;
 /// Modules that the quick check runs.
 const QUICK: [&str; 8] = [
@@ -37,19 +39,21 @@ const QUICK: [&str; 8] = [
     "reference",
     "transactions",
 ];
-/// This test repeats the tidy step for plain `cargo test`, so no check runs it.
+/// The name of the unit test that runs `cargo xtask tidy` under plain `cargo test`. `cargo xtask
+/// check` leaves it out, because it runs tidy as a step of its own.
 const TIDY_TEST: &str = "check::tidy::tests::the_checkout_is_tidy";
 /// Exhaustive unit tests, which the quick check omits.
 const SLOW_UNIT_TESTS: [&str; 2] = [
-    "directories::a_move_that_is_stopped_at_any_step_loses_nothing",
+    "directories::crash_at_any_step_of_a_move_between_log_directories_loses_no_record",
     "record_walk::tests::valid_records_match_their_batch_header",
 ];
 /// Modules that compare latencies or memory, and therefore run without other work beside them.
 const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "slices"];
 /// The package and the binary whose ignored tests are `Group::Exclusive`.
 const EXCLUSIVE: (&str, &str) = ("loadgen", "program");
-/// Additional seeds of each simulation in one batch. Each count is below the simulation's default,
-/// from which on it also asserts how often every kind of fault occurred.
+/// The number of additional seeds that each simulation runs in one batch. Each is below the
+/// simulation's default number of seeds; with at least the default, a simulation also asserts how
+/// often every kind of fault occurred.
 const SEEDS: [(&str, u64); 9] = [
     ("quorum", 2),
     ("tiered", 1),
@@ -81,7 +85,7 @@ pub(crate) enum Group {
 pub(crate) struct Test {
     package: String,
     target: String,
-    /// Empty for a binary that runs as a whole.
+    /// The test's name, or empty if the whole binary runs as one job, as a criterion bench does.
     name: String,
     executable: PathBuf,
     dir: PathBuf,
@@ -155,13 +159,14 @@ fn sample<'t>(tests: &'t [Test], modules: &'t [&str]) -> impl Iterator<Item = &'
     modules.iter().copied().flat_map(move |module| of(module).step_by(GATE_REPEATS_ONE_IN))
 }
 
-/// The tests that the gate repeats on epoll.
+/// The tests that the default `cargo xtask check` runs a second time on the epoll back end.
 pub(crate) fn on_epoll_in_gate(tests: &[Test]) -> impl Iterator<Item = &Test> {
     let is_of_runtime = |test: &&Test| (&*test.package, test.module()) == ("runtime", "runtime");
     sample(tests, &ON_EPOLL).chain(tests.iter().filter(is_of_runtime))
 }
 
-/// The tests that the gate repeats against a cluster of one node.
+/// The tests that the default `cargo xtask check` runs a second time against a one-node KRaft
+/// cluster.
 pub(crate) fn gate_jobs_as_cluster_of_one(tests: &[Test]) -> impl Iterator<Item = Job> {
     sample(tests, &AS_CLUSTER_OF_ONE).filter_map(Test::job_as_cluster_of_one)
 }
@@ -186,7 +191,8 @@ pub(crate) fn seeds_per_batch() -> u64 {
 }
 
 /// Builds every test binary and every program with one cargo command, and lists the tests. The
-/// comparator runtimes are left to clippy; the workspace has no doctests.
+/// `comparators` crate, which benchmarks other async runtimes, is left to clippy; the workspace has
+/// no doctests.
 pub(crate) fn build() -> Result<Vec<Test>, String> {
     let output = Command::new("cargo")
         .args(["test", "--no-run", "--quiet", "--workspace", "--exclude", "comparators"])
@@ -267,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_simulation_gets_additional_seeds() {
+    fn every_simulation_is_listed_in_the_table_of_additional_seed_counts() {
         assert!(
             mutants::SIMULATIONS
                 .iter()

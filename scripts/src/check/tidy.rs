@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn planted_faults_are_found() {
+    fn tidy_reports_forbidden_dependency_missing_header_long_file_and_unsafe_block() {
         let edge = forbidden_edges("engine/partition", "storage.workspace = true\n", &["model"]);
         assert_eq!(edge.len(), 1, "{edge:?}");
         assert_eq!(forbidden_edges("engine/wire", "model.workspace = true\n", &["model"]).len(), 0);

@@ -13,7 +13,8 @@ const REJECTED: &str = "rot|rotted|rotten|damaged|anew|whoever|somebody|nobody|c
 const PUBLISHED: [&str; 4] =
     ["damaged", "damaged batch", "damaged record", "RECORDS LOST, REPEATED, REORDERED OR DAMAGED"];
 
-/// Code spans and format placeholders are names, not prose.
+/// Returns the words of `text` that the project's glossary rejects. Code spans and format
+/// placeholders are skipped, because they are names, not prose.
 fn in_text(text: &str) -> Vec<String> {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let words = REJECTED.replace(' ', r"\s+");
@@ -135,14 +136,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_and_test_names_are_checked_but_code_is_not() {
+    fn rejected_words_are_found_in_comments_and_test_names_but_not_in_code() {
         let source =
             "/// Waits so\n/// long. `rig`\nfn mend() {}\n#[test]\nfn log_is_made_anew() {}";
         assert_eq!(in_comments_and_test_names(source), ["so long", "anew"]);
     }
 
     #[test]
-    fn only_text_that_users_read_is_checked() {
+    fn rejected_words_are_found_in_pages_help_and_messages_but_not_in_assertions_or_tests() {
         let page = "Nobody rotates `rot` for\ngood.\n## Glossary\nrig\n## Next\nmend";
         assert_eq!(in_page(page), ["Nobody", "for\ngood", "mend"]);
         let source = r#"

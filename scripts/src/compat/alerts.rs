@@ -21,7 +21,8 @@ pub(crate) fn run(only: &str) -> Done {
     }
 }
 
-/// Debian's package starts a Prometheus service, so it is installed only in CI.
+/// Installs Prometheus and openssl, but only in CI, because Debian's Prometheus package starts a
+/// service.
 pub(crate) fn install_prometheus() -> Done {
     debian::in_ci(&[("command -v prometheus", "prometheus"), ("command -v openssl", "openssl")])
 }
@@ -46,7 +47,8 @@ mod tests {
         steps::read(&steps::top().join(name)).unwrap()
     }
 
-    /// The first group of each match. A file without a match fails the test.
+    /// Returns the first capture group of each match of `pattern` in the file `name`. A file
+    /// without a match fails the test.
     fn find_all(pattern: &str, name: &str) -> Vec<String> {
         let (pattern, text) = (Regex::new(pattern).unwrap(), read(name));
         let found: Vec<String> = pattern.captures_iter(&text).map(|at| at[1].to_owned()).collect();

@@ -19,7 +19,8 @@ struct Client {
     programs: &'static [&'static str],
 }
 
-/// Runs the rounds with every client that is installed.
+/// Tests every installed Kafka client against a Weir broker, also across a clean restart and kill
+/// -9. Then runs the security, OAuth and exactly-once tests.
 pub(crate) fn run() -> Done {
     println!("==> compat");
     let home = top().join("target/compat");

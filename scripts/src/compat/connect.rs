@@ -20,7 +20,8 @@ use testkit::free_address;
 /// A Debezium version that supports Java 17 and Connect 4.
 const DEBEZIUM: &str = "3.6.1.Final";
 const WORKERS: [&str; 2] = ["first", "second"];
-/// The number of rounds of writes. Faults are injected in some of them.
+/// The number of rounds in which the test writes to the source file and table. A worker or the
+/// broker is killed in some of the rounds.
 const ROUNDS: usize = 30;
 const ROUND: Duration = Duration::from_millis(1500);
 const LINES_PER_ROUND: usize = 400;
@@ -394,7 +395,7 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
             "key.converter": text, "value.converter": text
         });
         run.connector("sink", "org.apache.kafka.connect.file.FileStreamSinkConnector", &sink)?;
-        // Debezium would merge earlier changes into its initial snapshot.
+        // Wait for Debezium's initial snapshot, which would absorb changes made before its end.
         if run.settled(CHANGES, ROWS_BEFORE)?.len() != ROWS_BEFORE {
             return Err("Debezium has not read the table as it was".to_owned());
         }

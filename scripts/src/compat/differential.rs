@@ -49,7 +49,7 @@ pub(crate) fn run(seed: u64, runs: u64, only: &str, acls: bool) -> Done {
         if acls {
             variables.push(format!("WEIR_KAFKA_SOME={some}"));
         }
-        // With the packages of the gate, cargo reuses its build.
+        // Select the same packages as `cargo xtask check`, so that cargo reuses that build.
         let packages = ["--workspace", "--exclude", "comparators"];
         let cargo = [
             &["cargo", "test", "--quiet"],

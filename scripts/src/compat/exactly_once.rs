@@ -1,10 +1,11 @@
 //! Runs a transactional read-process-write job with confluent-kafka while its workers and the
-//! broker are killed, and gives the observed history to the checker.
+//! broker are killed. The `history` program then checks the operations that the clients recorded.
 
 use crate::support::steps::{self, Done, top};
 use crate::tools::python;
 
-/// Kills processes for `seconds` seconds, then checks the recorded history.
+/// Kills the transactional job's workers and the broker for `seconds` seconds, then checks the
+/// operations that the clients recorded for violations of exactly-once processing.
 pub(crate) fn run(seconds: u64, seed: u64) -> Done {
     println!("==> exactly once, kills for {seconds} s, seed {seed}");
     let python = match python::CLIENTS.interpreter() {

@@ -1,10 +1,12 @@
-//! `cargo xtask fidelity`: loadgen's producer against real clients, behind added network delay.
+//! `cargo xtask fidelity`: compares loadgen's producer with those of real Kafka clients, on a
+//! connection with added network delay.
 
 use crate::support::kafka;
 use crate::support::steps::{self, Done};
 use crate::tools::python;
 
-/// Compares with librdkafka, and optionally with Kafka's Java client.
+/// Compares loadgen's producer with librdkafka's, and with that of Kafka's Java client if
+/// `with_java`.
 pub(crate) fn run(with_java: bool) -> Done {
     steps::build_programs(&["weir", "loadgen"])?;
     let libs = with_java.then(|| kafka::libs_of(kafka::NEWEST)).transpose()?;

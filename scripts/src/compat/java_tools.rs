@@ -22,7 +22,8 @@ const SECONDS_MAX: &str = "40";
 const START_BACKGROUND: &str = "bg";
 const STOP_BACKGROUND: &str = "stop-bg";
 
-/// These cases need a metadata quorum, so their results come from a single-node KRaft cluster.
+/// The tool invocations that need a metadata quorum. They run against Weir as a single-node KRaft
+/// cluster instead of a standalone broker.
 const ON_KRAFT: [&str; 4] = ["features", "quorum", "cluster-unregister", "reassign-throttle"];
 /// This case creates the topic that `reassign-throttle` uses.
 const KRAFT_SETUP: &str = "second-create";
@@ -242,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn normalization_hides_only_irrelevant_differences() {
+    fn tool_output_comparison_ignores_ids_messages_and_order_but_not_error_class_or_offset() {
         let patterns: Vec<(Regex, &str)> =
             NORMALIZATIONS.map(|(pattern, stands)| (Regex::new(pattern).unwrap(), stands)).into();
         let same =
@@ -255,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn case_names_are_unique() {
+    fn every_kafka_tool_case_in_the_tsv_file_has_a_unique_name() {
         let cases = cases().unwrap();
         let names: BTreeSet<&String> = cases.iter().map(|case| &case.name).collect();
         assert!(cases.len() > 100 && names.len() == cases.len());

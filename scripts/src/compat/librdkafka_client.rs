@@ -21,7 +21,8 @@ openssl x509 -in alice.crt -outform DER -out alice.crt.der
 openssl pkey -in alice.key -outform DER -out alice.key.der
 openssl pkcs12 -export -in alice.crt -inkey alice.key -certfile ca.pem -passout file:password -out alice.p12"#;
 
-/// Splits a name of the form `TEST.SUBTEST` or `TEST` into the runner's two filters.
+/// Splits a name of the form `TEST.SUBTEST` or `TEST` into the values of `TESTS` and `SUBTESTS`,
+/// the variables by which librdkafka's test runner selects tests.
 pub(crate) fn filters(name: &str) -> (&str, Option<String>) {
     name.split_once('.')
         .map_or((name, None), |(test, subtest)| (test, Some(format!("do_test_{subtest}:"))))
@@ -73,7 +74,7 @@ pub(crate) fn start_cluster(
         }
         _ => String::new(),
     };
-    // kafka-acls.sh starts a JVM within the timeout of a test.
+    // Extend the test timeouts, because they must cover the JVM start of kafka-acls.sh.
     let properties = properties + "test.timeout.multiplier=4\n";
     configure(runner, home, cluster.address(listener), &properties)?;
     Ok(cluster)

@@ -48,7 +48,8 @@ fn check_cluster(
     run_script("mixed.py", &arguments)
 }
 
-/// Python with librdkafka, and where a script of `testing/system/compat` is.
+/// Returns the paths of the Python interpreter that has the Kafka clients, and of the script `name`
+/// in `engine/testing/system/compat`.
 fn script(name: &str) -> Result<[String; 2], String> {
     let python = python::CLIENTS.interpreter()?;
     let script = top().join("engine/testing/system/compat").join(name).display().to_string();
@@ -73,8 +74,8 @@ pub(crate) fn run_quorum() -> Done {
     run_script("quorum.py", &[&program()?, &empty_home()?.display().to_string(), &libs])
 }
 
-/// Moves a tiered partition between the two. Kafka's test fixtures supply its remote storage
-/// plug-in.
+/// Tests moving a tiered partition from Apache Kafka to Weir and back. Kafka's test fixtures supply
+/// its remote storage plug-in.
 pub(crate) fn run_tiered() -> Done {
     println!("==> a tiered partition between Apache Kafka {} and Weir", kafka::NEWEST);
     let classes = tiered_classes()?;
@@ -126,8 +127,8 @@ pub(crate) fn run_under_weir() -> Done {
     check_cluster(&libs, &listen, &controllers, &home, 0, KILLS)
 }
 
-/// Runs the long test. If possible, it uses a separate network namespace, in which it also injects
-/// network partitions.
+/// Runs the test of a mixed Kafka and Weir cluster with `kills` broker kills. If possible, it uses
+/// a separate network namespace, in which it also injects network partitions.
 pub(crate) fn run_in_network_namespace(kills: u32) -> Done {
     if std::env::var_os(OWN_NETWORK_VARIABLE).is_some()
         || !steps::works("unshare", &["--net", "sh", "-c", OWN_NETWORK])

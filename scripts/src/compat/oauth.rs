@@ -19,7 +19,8 @@ fn run_script(python: &str, name: &str, arguments: &[&str]) -> Done {
     steps::run(python, &[&[&*script, &*weir], arguments].concat())
 }
 
-/// Runs librdkafka against Weir, or notes why it cannot.
+/// Tests OAUTHBEARER authentication of librdkafka against Weir. If a prerequisite is missing, it
+/// adds the reason to `skipped` instead.
 pub(crate) fn run_librdkafka_if_possible(skipped: &mut Vec<String>) -> Done {
     match python() {
         Ok(python) => run_script(&python, "oauth", &[]),
@@ -36,7 +37,8 @@ pub(crate) fn run() -> Done {
     run_script(&python()?, "oauth", &[&libs.display().to_string()])
 }
 
-/// Gives the same tokens and certificate chains to Weir and Apache Kafka.
+/// Presents the same OAuth tokens and certificate chains to Weir and Apache Kafka, and compares
+/// which of them each broker accepts.
 pub(crate) fn compare_admission() -> Done {
     let libs = kafka::libs_of(kafka::NEWEST)?;
     run_script(&python()?, "admission", &[&libs.display().to_string()])

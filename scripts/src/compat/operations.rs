@@ -9,7 +9,8 @@ use std::path::Path;
 pub(crate) const RELEASES: [&str; 3] = ["7b6f476", "919a7f9", "e4b4a877"];
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 
-/// Runs the procedures whose names contain `only`.
+/// Tests the operating procedures of `docs/operations` on real processes. Only the scenarios whose
+/// names contain `only` run.
 pub(crate) fn procedures(only: &str) -> Done {
     steps::build_programs(&["weir"])?;
     run_script("procedures.py", only, &[])

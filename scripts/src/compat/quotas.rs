@@ -14,7 +14,8 @@ const SCRIPT: &str = "engine/testing/system/compat/quotas.py";
 const USERS: [&str; 4] = ["librdkafka-single", "librdkafka-shared", "java-single", "java-shared"];
 const PASSWORD: &str = "quota-secret";
 
-/// The settings of both brokers. `controller` is empty, or Kafka's further listener after a comma.
+/// Returns the properties that Kafka and Weir share. `controller` is appended to `listeners`: it is
+/// empty for Weir, and a comma and the controller listener for Kafka.
 fn settings(plaintext: &str, sasl: &str, controller: &str) -> String {
     let listeners = format!("PLAINTEXT://{plaintext},USERS://{sasl}");
     let users = USERS.map(|user| format!("user_{user}=\"{PASSWORD}\"")).join(" ");
@@ -27,7 +28,8 @@ fn settings(plaintext: &str, sasl: &str, controller: &str) -> String {
     )
 }
 
-/// Runs the comparison with the weir in `programs`, or else with a debug build.
+/// Compares the rates that clients reach under quotas on Apache Kafka and on Weir. It uses the
+/// `weir` binary in the directory `programs`, or else a debug build.
 pub(crate) fn run(programs: Option<&Path>) -> Done {
     let python = match python::CLIENTS.interpreter() {
         Ok(python) => python,

@@ -49,7 +49,8 @@ listener.security.protocol.map=TLS:SSL,SASL:SASL_SSL,OPEN:SASL_PLAINTEXT
 log.dirs=$HOME/data
 ";
 
-/// Runs the part that needs no Apache Kafka, or notes why it cannot.
+/// Runs the TLS, SASL and ACL tests against Weir only. If openssl is missing, it adds that reason
+/// to `skipped` instead.
 pub(crate) fn run_on_weir_if_possible(skipped: &mut Vec<String>) -> Done {
     if !works("openssl", &["version"]) {
         skipped.push("TLS, SASL and ACLs: there is no openssl".to_owned());

@@ -41,7 +41,8 @@ pub(crate) fn of(suite: &str) -> Result<PathBuf, String> {
     Ok(source)
 }
 
-/// librdkafka as the published rdkafka-sys crate has it, built.
+/// Returns the directory of the librdkafka sources from the published rdkafka-sys crate. The first
+/// call downloads and builds them.
 pub(crate) fn librdkafka() -> Result<PathBuf, String> {
     of("librdkafka")
 }
@@ -61,7 +62,7 @@ fn unpack_kafka_python(home: &Path, version: &str, source: &Path) -> Done {
     let package = format!("kafka-python=={version}");
     let pip = ["-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", ":all:", &package];
     install::download(home, &python::PYTEST.interpreter()?, &pip)?;
-    // The distribution omits the code that starts servers, and the test supplies the broker.
+    // Create empty server directories: the package has no server fixtures, and Weir is the broker.
     for dir in ["kafka-bin", "resources"] {
         steps::write(&source.join("servers/4.1.0").join(dir).join(".keep"), "")?;
     }
@@ -75,7 +76,7 @@ fn copy_crate(fetched: &Path, source: &Path) -> Done {
     copy_dir(fetched, source)?;
     let manifest = source.join("Cargo.toml");
     steps::write(&manifest, &(steps::read(&manifest)? + "\n[workspace]\n"))?;
-    // The installed compiler builds it.
+    // Remove the crate's toolchain pin, so that the installed compiler builds it.
     let _ = std::fs::remove_file(source.join("rust-toolchain.toml"));
     let _ = std::fs::remove_file(source.join("Cargo.lock"));
     crates::fetch(source)

@@ -26,7 +26,8 @@ use testkit::free_address;
 
 /// The suite that runs librdkafka's tests again with the consumer group protocol (KIP-848).
 const LIBRDKAFKA_CONSUMER: &str = "librdkafka-consumer";
-/// The tests that this suite excludes, each with the reason.
+/// The librdkafka tests that are excluded when its suite runs with the consumer group protocol
+/// (KIP-848), each with the reason.
 const NOT_FOR_CONSUMERS: [(&str, &str); 6] = [
     ("0045_resubscribe_with_regex", "expects that what a pattern matches is assigned later"),
     ("0045_subscribe_update_non_exist_and_partchange", REVOKES_ALL),

@@ -6,10 +6,12 @@ use crate::tools::{install, python};
 use std::path::{Path, PathBuf};
 
 const SCRIPT: &str = "engine/testing/system/operations/tiered_storage.py";
-/// Conditional writes were not atomic in SeaweedFS 4.16.
+/// The conda-forge package of SeaweedFS, the S3 server of the test. In the older version 4.16,
+/// conditional writes were not atomic.
 const PACKAGE: &str = "seaweedfs=4.18";
 
-/// Runs the test with the weir in `programs`, or else with a debug build.
+/// Runs the tiered storage test on SeaweedFS. It uses the `weir` binary in the directory
+/// `programs`, or else a debug build.
 pub(crate) fn run(programs: Option<&Path>) -> Done {
     let tools = seaweedfs().and_then(|weed| Ok((weed, python::CLIENTS.interpreter()?)));
     let (weed, python) = match tools {

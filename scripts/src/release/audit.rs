@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expression_needs_one_choice_of_allowed_licences() {
+    fn spdx_expression_is_allowed_only_if_one_alternative_has_only_allowed_licences() {
         for allowed in ["MIT/GPL-3.0", "ISC AND (GPL-3.0 OR (MIT))", "MIT OR GPL-3.0 AND ISC"] {
             assert!(is_allowed(allowed), "{allowed}");
         }

@@ -15,7 +15,8 @@ const FILES: [(&str, &str); 7] = [
     ("prerm", "DEBIAN/prerm"),
     ("postrm", "DEBIAN/postrm"),
 ];
-/// Turns the layout of a prefix into Debian's, whatever the umask is.
+/// A shell script that adapts the files of the release archive to Debian policy: it moves and
+/// compresses files, writes `md5sums`, and sets permissions regardless of the umask.
 const FOLLOW_POLICY: &str = "
     mv usr/share/zsh/site-functions usr/share/zsh/vendor-completions
     cd usr/share
@@ -113,14 +114,15 @@ impl Release {
         Ok(Self { version, architecture, commit: commit.to_owned(), committed_s })
     }
 
-    /// The name has no tilde, because GitHub would rename the file and so break the checksums.
+    /// Returns the file name of the Debian package. A tilde in the version is replaced, because
+    /// GitHub would rename the file and so break the checksums.
     pub(crate) fn file_name(&self) -> String {
         format!("weir_{}_{}.deb", self.version.replace('~', "-"), self.architecture)
     }
 }
 
-/// The time makes dpkg treat a later commit of the same version as an upgrade, and the tilde sorts
-/// a pre-release before its release.
+/// Returns the Debian version of a build. The commit's time `stamp` makes dpkg treat a later commit
+/// of the same version as an upgrade, and a tilde sorts a pre-release before its release.
 fn debian_version(version: &str, stamp: &str, commit: &str) -> String {
     format!("{}-{stamp}.g{commit}", version.replace('-', "~"))
 }

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 const ASSEMBLE: &str = "deploy/image/assemble.sh";
 const PACKAGES_HOME: &str = "target/compat/image";
 const PACKED_BYTES_MAX: u64 = 40_000_000;
-/// Testcontainers for Node and Python read a tag as a version of Confluent Platform, and choose
-/// KRaft from it.
+/// An additional tag of the image. Testcontainers for Node and Python read a tag as a version of
+/// Confluent Platform, and choose KRaft mode for this one.
 const TESTCONTAINERS_TAG: &str = "8.0.0";
 const BENCH_ROUNDS: u32 = 9;
 const MEDIA_TYPE: &str = "application/vnd.oci.image";
@@ -51,7 +51,7 @@ pub(crate) fn download_packages() -> Done {
     }
     let run = std::process::id().to_string();
     let (script, dir) = (text(&top().join(ASSEMBLE)), text(&packages()));
-    // The process id is the pin, so that each run downloads once.
+    // Use the process ID as the installed version, so that each xtask run downloads once.
     install::once(&top().join(PACKAGES_HOME), &run, || {
         let _ = std::fs::remove_dir_all(&dir);
         install::download(&top(), &script, &["--download", &dir])
@@ -134,7 +134,8 @@ fn blob_path(descriptor: &Value) -> String {
     format!("blobs/{}", descriptor["digest"].as_str().unwrap_or_default().replace(':', "/"))
 }
 
-/// Moves `file` to the place that its digest gives it, and returns its descriptor.
+/// Moves `file` into `blobs/sha256/` of the OCI layout in `stage`, named by its digest, and returns
+/// its OCI descriptor.
 fn add_blob(stage: &Path, file: &Path, kind: &str) -> Result<Value, String> {
     let (kind, digest) = (format!("{MEDIA_TYPE}.{kind}"), format!("sha256:{}", sha256(file)?));
     let descriptor = json!({"mediaType": kind, "digest": digest, "size": size(file)?});
@@ -150,7 +151,8 @@ fn add_json(stage: &Path, content: &Value, kind: &str) -> Result<Value, String> 
     add_blob(stage, &file, kind)
 }
 
-/// Translates the last stage of a Dockerfile. An instruction that it does not know is an error.
+/// Translates the last stage of a Dockerfile into the `config` object of an OCI image. An
+/// unsupported instruction is an error.
 fn configuration(dockerfile: &str) -> Result<Value, String> {
     let stage = dockerfile.split_once("\nFROM scratch\n").ok_or("no stage starts from scratch")?.1;
     let stage = stage.replace("\\\n", " ");
@@ -211,7 +213,8 @@ pub(crate) fn bench(programs: Option<&Path>) -> Done {
     run_script(&["container_benchmark.py", &BENCH_ROUNDS.to_string()], programs, build)
 }
 
-/// `build_profile` builds the programs and returns the name of their directory.
+/// Builds a container image of `programs`, and runs a Python test script on it. Without `programs`,
+/// `build_profile` builds the binaries and returns the name of their directory in `target`.
 fn run_script(
     [script, argument]: &[&str; 2],
     programs: Option<&Path>,
@@ -245,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_dockerfile_configures_the_archive() {
+    fn oci_config_takes_user_command_ports_and_health_check_from_the_dockerfile() {
         let config = configuration(include_str!("../../../deploy/image/Dockerfile")).unwrap();
         assert_eq!(config["User"], "1000");
         assert_eq!(config["Cmd"], json!(["/etc/kafka/docker/run"]));
@@ -255,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_the_archive_would_lose_is_an_error() {
+    fn dockerfile_line_that_cannot_be_translated_to_oci_config_is_an_error() {
         for line in ["ENTRYPOINT [\"a\"]", "COPY a b", "CMD a", "HEALTHCHECK --x=1s CMD [\"a\"]"] {
             let refusal = configuration(&format!("\nFROM scratch\n{line}\n")).unwrap_err();
             assert!(refusal.ends_with(line), "{refusal}");

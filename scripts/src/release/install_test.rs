@@ -1,5 +1,5 @@
-//! Installs the programs in every documented way and runs the main job with them outside the
-//! checkout.
+//! Installs `weir` and `loadgen` in every documented way, and runs the README's loadgen command
+//! with each installation, outside the checkout.
 
 use crate::bench::measure::number;
 use crate::release::deb_test;

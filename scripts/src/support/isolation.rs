@@ -9,7 +9,8 @@ use std::process::Stdio;
 use std::time::Duration;
 use testkit::Command;
 
-/// Set in the confined program: to `LOOPBACK`, or to `DENIED` and the reason.
+/// The environment variable that xtask sets when it executes itself again for isolation: to
+/// `LOOPBACK` in a network namespace, or to `DENIED` and the reason if it could not create one.
 const NETWORK: &str = "XTASK_NETWORK";
 const LOOPBACK: &str = "loopback";
 const DENIED: &str = "no namespace: ";
@@ -22,8 +23,9 @@ const SET_UP: &str = "(PATH=$PATH:/usr/sbin:/sbin; ip link set lo up && \
     ip address add 127.0.0.2/8 dev lo && { ip address add 2001:db8::1/128 dev lo nodad || true; } 2>/dev/null) \
     && exec \"$@\"";
 
-/// Whether the tools are installed and tests may run. The variable alone is no proof of a
-/// namespace.
+/// Whether xtask has already installed its tools and executed itself again for isolation, so that
+/// tests may run. The variable `XTASK_NETWORK` alone does not prove a network namespace, so the
+/// routing tables are checked too.
 pub(crate) fn is_entered() -> bool {
     let read = |name| std::fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
     let is_confined = std::env::var(NETWORK).is_ok_and(|state| state == LOOPBACK);
@@ -42,13 +44,15 @@ pub(crate) fn denial() -> Option<String> {
     std::env::var(NETWORK).ok()?.strip_prefix(DENIED).map(str::to_owned)
 }
 
-/// The time that the tools took before this program was confined.
+/// The time that xtask spent on installing tools before it executed itself again for isolation.
 pub(crate) fn install_time() -> Duration {
     let ms = std::env::var(INSTALL_MS).ok().and_then(|ms| ms.parse().ok());
     Duration::from_millis(ms.unwrap_or(0))
 }
 
-/// Executes this program again with the same arguments, confined. It returns only an error.
+/// Replaces this process with the same program and arguments in a network namespace that has only
+/// loopback, or without one if the kernel denies it. Returns only on failure, with the error
+/// message.
 pub(crate) fn enter(install_time: Duration) -> String {
     let program = match std::env::current_exe() {
         Ok(program) => program.into_os_string(),
@@ -79,7 +83,8 @@ fn probe() -> Result<(), String> {
     }
 }
 
-/// A user other than root needs a user namespace too. The program keeps that user's id and gets no
+/// Returns a command that runs `program` in a new network namespace that has only loopback. A user
+/// other than root needs a user namespace too. The program keeps that user's id and gets no
 /// capabilities, so the tests that need root still skip themselves.
 fn in_namespace(program: OsString) -> Command {
     let mut command = Command::new("unshare");
@@ -116,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn route_through_any_other_interface_disproves_a_namespace() {
+    fn has_route_is_true_only_for_a_route_through_an_interface_other_than_loopback() {
         let (header, local) = ("Iface Destination\n", "0 80 0 00 0 0 0 0 1 lo\n");
         assert!(!has_route(header, local));
         assert!(has_route(&format!("{header}eth0 00000000\n"), local));

@@ -21,10 +21,10 @@ pub(crate) fn libs() -> Result<PathBuf, String> {
     libs_of(VERSION)
 }
 
-/// Like `libs`, for any version.
+/// Returns the directory of the jars of this Apache Kafka version. The first call downloads them.
 ///
 /// # Errors
-/// As `libs`.
+/// Java or Maven is missing, or the download fails.
 pub(crate) fn libs_of(version: &str) -> Result<PathBuf, String> {
     let home = top().join("target/compat/apache-kafka").join(version);
     let own =
@@ -73,8 +73,8 @@ fn download(home: &Path, wanted: &[Artifact<'_>], libs: &Path) -> Done {
     install::download(home, "mvn", &["-q", "-B", "-f", &file, "dependency:copy-dependencies", &to])
 }
 
-/// `bin/kafka-run-class.sh` and `bin/kafka-acls.sh` in a directory laid out as Kafka's releases,
-/// with its jars beside it.
+/// Creates in `home` a directory laid out like a Kafka release, with `bin/kafka-run-class.sh`,
+/// `bin/kafka-acls.sh` and a `libs` link to the jars.
 pub(crate) fn lay_out(home: &Path) -> Result<(), String> {
     let libs = libs()?;
     let bin = home.join("bin");

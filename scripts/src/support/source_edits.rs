@@ -17,7 +17,7 @@ pub(crate) struct Edit {
     entry: toml::Table,
 }
 
-/// Reads the `[[key]]` entries of a list.
+/// Reads the source text replacements in the `[[key]]` tables of the TOML file `list`.
 pub(crate) fn read(list: &'static str, key: &str) -> Result<Vec<Edit>, String> {
     let text =
         std::fs::read_to_string(top().join(list)).map_err(|error| format!("{list}: {error}"))?;
@@ -52,7 +52,8 @@ pub(crate) fn apply_switched<'e>(edits: impl Iterator<Item = &'e Edit>, copy: &P
 }
 
 impl Edit {
-    /// Whether `apply_switched` can apply this edit.
+    /// Whether this edit lies in a function body that can be duplicated, so that `apply_switched`
+    /// can compile the edit in and enable it at run time.
     pub(crate) fn can_be_switched(&self) -> bool {
         self.original(&top()).is_ok_and(|code| body_around(&code, &self.from).is_some())
     }

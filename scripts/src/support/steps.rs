@@ -38,7 +38,7 @@ pub(crate) fn run_with_env(program: &str, args: &[&str], env: &[(&str, &Path)]) 
     Ok(())
 }
 
-/// Replaces this process with a command line. It returns only an error.
+/// Replaces this process with a command line. Returns only on failure, with the error message.
 pub(crate) fn exec(line: &[OsString]) -> String {
     let Some((program, args)) = line.split_first() else { return "name a command".to_owned() };
     format!("{}: {}", program.display(), Command::new(program).args(args).exec())

@@ -22,12 +22,14 @@ const PACKAGES: [(&str, &str); 14] = [
     ("python3 -c 'import ensurepip'", "python3-venv"),
 ];
 
-/// Installs the packages of the gate if `CI=true`, and otherwise names those that are missing.
+/// Installs the Debian packages that `cargo xtask check` needs if `CI=true`, and otherwise returns
+/// an error that names the missing ones.
 pub(crate) fn of_tests() -> Done {
     in_ci(&PACKAGES)
 }
 
-/// As [`ensure`] if `CI=true`. Elsewhere it installs nothing.
+/// Installs the missing Debian packages if `CI=true`. Otherwise it installs nothing, and returns an
+/// error that names the missing ones.
 pub(crate) fn in_ci(packages: &[(&str, &str)]) -> Done {
     if std::env::var("CI").is_ok_and(|value| value == "true") {
         return ensure(packages);
@@ -38,7 +40,7 @@ pub(crate) fn in_ci(packages: &[(&str, &str)]) -> Done {
     }
 }
 
-/// Installs each package whose probe fails.
+/// Installs each Debian package whose shell command, which tests for its presence, fails.
 pub(crate) fn ensure(packages: &[(&str, &str)]) -> Done {
     let names = missing(packages);
     if names.is_empty() {

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::process::Stdio;
 use testkit::{Command, environment};
 
-/// Installs something that a verb needs.
+/// A function that installs something that an xtask subcommand needs.
 pub(crate) type Tool = Box<dyn Fn() -> Done + Send + Sync>;
 
-/// A tool from a function that also returns its location.
+/// Wraps an install function as a `Tool`, and discards the value that it returns, such as a path.
 pub(crate) fn tool<T>(install: impl Fn() -> Result<T, String> + Send + Sync + 'static) -> Tool {
     Box::new(move || install().map(drop))
 }
@@ -60,11 +60,12 @@ fn proxy_remedy() -> String {
     })
 }
 
-/// Runs `install` unless it has succeeded for `home` with the same `pins`. Concurrent callers wait
-/// until it has finished, because a second installation would overwrite libraries that a program
-/// has mapped.
+/// Runs `install` unless it has already succeeded for `home` with the same `pins` (a text that
+/// identifies the versions). Concurrent callers wait until it has finished, because a second
+/// installation would overwrite libraries that a program has mapped.
 ///
-/// Once tests run, nothing can be downloaded, and the error is that of the earlier attempt.
+/// After xtask has entered network isolation, nothing can be downloaded, so a missing tool returns
+/// the error of the earlier attempt to install it.
 pub(crate) fn once(home: &Path, pins: &str, install: impl FnOnce() -> Done) -> Done {
     once_if(!isolation::is_entered(), home, pins, install)
 }
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn cause_is_the_error_line_and_not_the_backtrace() {
+    fn install_failure_reports_the_error_line_of_the_output_and_not_the_backtrace() {
         assert_eq!(
             cause("info: x\nerror: no toolchain\n\n  0: <unknown>\n"),
             "error: no toolchain"
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_pins_install_again_but_never_while_tests_run() {
+    fn tool_is_reinstalled_when_its_pinned_version_changes_but_never_while_tests_run() {
         let home = std::env::temp_dir().join(format!("weir-pins-{}", std::process::id()));
         let refused = || Err("refused".to_owned());
         assert!(once_if(false, &home, "1", || Ok(())).unwrap_err().contains("is not installed"));

@@ -13,7 +13,8 @@ pub(crate) struct Python {
     pins: &'static [&'static str],
 }
 
-/// The current clients, which the operational suites use too.
+/// The virtual environment with current versions of the Python Kafka clients. The tests in
+/// `engine/testing/system/operations` use it too.
 pub(crate) const CLIENTS: Python = Python {
     name: "python-clients",
     pins: &[

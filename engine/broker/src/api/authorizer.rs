@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use wire::ApiKey;
 
-/// The operations that apply to a topic, a group and the cluster (KIP-430).
+/// The ACL operations that apply to a topic (KIP-430). The next two constants list those of a group
+/// and of the cluster.
 const TOPIC_OPERATIONS: [Operation; 8] = [
     Operation::Read,
     Operation::Write,
@@ -97,7 +98,8 @@ impl Authorizer {
         })
     }
 
-    /// Like `may`, and reports the decision.
+    /// Returns whether the ACLs allow the operation on the resource. Unlike `may`, it also logs and
+    /// counts a denial, and logs an allowed operation if the audit log asks for that.
     fn require(&self, operation: Operation, kind: Kind, name: &str) -> bool {
         let is_allowed = self.may(operation, kind, name);
         if self.looked_up.is_some() && (!is_allowed || audit::reports_allowed()) {
@@ -132,7 +134,8 @@ impl Authorizer {
         self.may(Operation::Describe, kind, name)
     }
 
-    /// Whether the principal has a cluster permission that replaces another check.
+    /// Whether the principal may perform this operation on the cluster. A denial is not logged,
+    /// because this permission is only an alternative to another one.
     pub(crate) fn may_on_cluster(&self, operation: Operation) -> bool {
         self.may(operation, Kind::Cluster, CLUSTER)
     }

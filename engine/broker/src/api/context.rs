@@ -112,7 +112,8 @@ impl<'a> Topics<'a> {
         topics::create_for_client(self.0, wanted, client).await
     }
 
-    /// Has the controller of this standalone broker decide an authorized request.
+    /// Passes an authorized admin request to this standalone broker's built-in controller, and
+    /// returns the controller's response.
     pub(crate) async fn decide<R: ControllerRequest>(
         self,
         body: R,
@@ -132,7 +133,8 @@ fn requester(request: &Request, key: ApiKey) -> Requester {
 pub(crate) struct Partitions<'a>(pub(super) &'a Rc<Shard>);
 
 impl<'a> Partitions<'a> {
-    /// See `Node::is_session_expired`.
+    /// Whether the broker's session with the controller may have expired, so that other brokers may
+    /// now lead its partitions.
     pub(crate) fn is_session_expired(self) -> bool {
         self.0.node.is_session_expired()
     }
@@ -177,7 +179,8 @@ impl<'a> Partitions<'a> {
         self.0.call_owner(id, on_owner).await
     }
 
-    /// As `at`, for work that may also need the records in the bucket.
+    /// Runs `body` on the shard that owns a partition, as `at` does. `body` also gets access to the
+    /// partition's records in the bucket.
     pub(crate) async fn at_owner<T: Send + 'static, F>(
         self,
         id: TopicPartition,
@@ -242,7 +245,8 @@ impl<'a> Partitions<'a> {
         self.0.call_owner(id, on_owner).await
     }
 
-    /// Uploads the records that are about to be deleted, if a restore may need them.
+    /// Starts uploading a tiered partition's records below `offset`, which are about to be deleted,
+    /// if a restore may need them. Waits for the upload until the time `until`.
     pub(crate) async fn upload_below(
         self,
         id: TopicPartition,
@@ -283,7 +287,8 @@ impl<'a> Partitions<'a> {
         self.0.call_owner(id, on_owner).await
     }
 
-    /// The disk usage of each replica on the shards that this advertised broker represents.
+    /// The disk usage of each replica on all shards. If each shard is advertised as a broker of its
+    /// own, only this shard's replicas count.
     pub(crate) async fn sizes(self) -> Vec<ReplicaUsage> {
         let _route = self.0.routes.enter(Traffic::Call, Scope::All).await;
         let mut sizes = Vec::new();
@@ -293,7 +298,8 @@ impl<'a> Partitions<'a> {
         sizes
     }
 
-    /// See `log_dir_mover::request_move`.
+    /// Queues a move of the local replica to the log directory with the index `dir`. See
+    /// `log_dir_mover::request_move`.
     pub(crate) async fn move_to_log_dir(
         self,
         id: TopicPartition,
@@ -328,7 +334,7 @@ impl Tiers {
         self.0.is_tiered(hosted.id)
     }
 
-    /// As `lookup::tiered_end`.
+    /// The offset after the partition's last record in the bucket, if the bucket has any.
     pub(crate) async fn tiered_end(
         &self,
         hosted: &HostedPartition,
@@ -336,12 +342,13 @@ impl Tiers {
         Box::pin(lookup::tiered_end(&self.0, hosted)).await
     }
 
-    /// As `lookup::max_timestamp`.
+    /// The largest timestamp of the partition's local and remote records, or -1.
     pub(crate) async fn max_timestamp(&self, hosted: &HostedPartition) -> Result<i64, Failure> {
         lookup::max_timestamp(&self.0, hosted).await
     }
 
-    /// As `lookup::find_timestamp`.
+    /// The first local or remote record below the offset `below` whose timestamp is at least
+    /// `timestamp`.
     pub(crate) async fn find_timestamp(
         &self,
         hosted: &HostedPartition,
@@ -461,7 +468,8 @@ impl Groups<'_> {
         .await
     }
 
-    /// Runs `step` on every group coordinator of the shards that this advertised broker represents.
+    /// Runs `step` on every group coordinator of this broker, or only on those of this shard if
+    /// each shard is advertised as a broker of its own.
     pub(crate) async fn step_all<T: Send + 'static>(
         self,
         step: impl Fn(StepContext<'_>, &mut GroupCoordinator, Now) -> T + Send + Clone + 'static,
@@ -469,7 +477,8 @@ impl Groups<'_> {
         state_log::step_at_all(self.0, step).await
     }
 
-    /// Runs a step whose response may come later, addressed to the ticket that the step receives.
+    /// Runs `step` on the group's coordinator for a request whose response may be delayed, such as
+    /// JoinGroup. `step` gets a ticket, by which the coordinator later addresses the response.
     pub(crate) async fn parked(
         self,
         group: &str,
@@ -705,8 +714,8 @@ impl Transactions<'_> {
         state_log::step_at(self.0, id, step).await
     }
 
-    /// Runs `step` on every transaction coordinator of the shards that this advertised broker
-    /// represents.
+    /// Runs `step` on every transaction coordinator of this broker, or only on those of this shard
+    /// if each shard is advertised as a broker of its own.
     pub(crate) async fn step_all<T: Send + 'static>(
         self,
         step: impl Fn(StepContext<'_>, &mut TransactionCoordinator, Now) -> T + Send + Clone + 'static,
@@ -726,8 +735,8 @@ impl Transactions<'_> {
         let name = id.to_owned();
         state_log::with_coordinator(self.0, id, move |shard, log: Rc<TransactionLog>| async move {
             let step = log.run(&shard, |here: StepContext<'_>, coordinator, now| {
-                // A new ID is taken only when the epoch is exhausted. IDs come from the controller,
-                // and transactions must continue while it is unavailable.
+                // A new producer ID is taken only when the epoch is exhausted. IDs come from the
+                // controller, and transactions must continue while it is unavailable.
                 let is_last = producer.epoch >= EPOCH_LAST;
                 let fresh = if is_last { here.take_producer_id()? } else { producer.id };
                 coordinator.end(now, &name, producer, commit, version, fresh)

@@ -62,7 +62,7 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
     if matches!(outcome, Outcome::Close(_)) {
         shard.node.apis.on_failure(key);
     }
-    // Fetches measure themselves, without their wait for records.
+    // The fetch handlers record their own latency, which excludes their wait for records.
     if !matches!(key, ApiKey::Fetch | ApiKey::ShareFetch) {
         shard.node.apis.on_completed(shard.id(), key, started);
     }

@@ -7,7 +7,8 @@ use crate::partitions::hosted_partition::Host;
 use crate::shard::shard::{Message, Shard};
 use std::rc::Rc;
 
-/// A spare list of produce results keeps memory for at most this many.
+/// A list of produce results that is kept for reuse is shrunk to a capacity of at most this many
+/// results.
 const RESULTS_KEPT: usize = 4096;
 
 /// Sends the results of the partitions that this shard appends for other shards.

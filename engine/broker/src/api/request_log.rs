@@ -23,7 +23,8 @@ pub(crate) fn admin_change(request: &Request, text: String) {
     audit_log::record(Kind::AdminChange, || text);
 }
 
-/// Audits such a change, if the node's log gets its line elsewhere.
+/// Writes a change that an administrator's request has made to the audit log only. It is for
+/// changes that other code writes to the node's log.
 pub(crate) fn audit_admin_change(request: &Request, text: String) {
     audit_log::record(Kind::AdminChange, || with_requester(text, request));
 }

@@ -9,7 +9,8 @@ use metadata::authorization::NO_AUTHORIZER;
 use model::ErrorCode;
 use wire::{ApiKey, WireError};
 
-/// A response is charged in advance as a multiple of its request, up to this size.
+/// The upper limit of the memory that is reserved in advance for an admin response, whose size is
+/// estimated as a multiple of the request's size.
 const RESPONSE_ESTIMATE_MAX: usize = 16 * 1024 * 1024;
 
 struct Incoming<'a> {
@@ -37,7 +38,8 @@ impl RequestHandler for Incoming<'_> {
     }
 }
 
-/// Serves a request whose ACL on the cluster, if it needs one, the caller has checked.
+/// Serves an admin request with the standalone broker's built-in controller. If the API needs an
+/// ACL on the cluster, the caller has already checked it.
 pub(crate) async fn handle(
     topics: Topics<'_>,
     key: ApiKey,

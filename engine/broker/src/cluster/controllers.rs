@@ -137,7 +137,7 @@ pub(crate) fn forget(shard: &Shard) {
 /// replaced disk may have bootstrapped a new one.
 ///
 /// # Errors
-/// As `open_any`.
+/// No controller responds, or none is active.
 pub(crate) async fn find(shard: &Shard) -> Result<(String, String), ClientError> {
     let member =
         shard.node.config.member.as_ref().expect("only a broker in a cluster contacts controllers");
@@ -171,7 +171,7 @@ pub(crate) async fn find(shard: &Shard) -> Result<(String, String), ClientError>
     Err(last)
 }
 
-/// Whether this broker belongs to that cluster, or to none yet.
+/// Whether this broker belongs to the cluster with this ID, or to no cluster yet.
 fn is_own(shard: &Shard, cluster_id: &str) -> bool {
     shard.node.member_of.get().is_none_or(|own| own == cluster_id)
 }

@@ -1,8 +1,9 @@
 //! Reports each replica's log directory to the controller (KIP-858), so that it can move the
 //! leaderships of a failed disk.
 //!
-//! A single replica is reported in the `LOST` directory for the same purpose: if it alone is
-//! offline, if it cannot be repaired, or if it leads on a slow or full disk.
+//! To move the leadership of a single replica, the broker reports it in Kafka's special directory
+//! `LOST`. It does so if only that replica is offline, if it cannot be repaired, or if it leads on
+//! a slow or full disk.
 
 use crate::cluster::controllers;
 use crate::partitions::hosted_partition::Host;
@@ -119,9 +120,9 @@ async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) -> bool {
     has_changed
 }
 
-/// Whether a replica on a full disk is reported as lost, which keeps it from being elected. A
-/// leader hands over if the other replicas can accept `acks=all` without it, and it stays
-/// ineligible unless the partition has no leader.
+/// Whether a replica on a full disk should be reported in the special directory `LOST`, which keeps
+/// it from being elected. A leader is reported so if the other replicas can accept `acks=all`
+/// without it. The replica then stays ineligible unless the partition has no leader.
 fn avoids_leading(topic: &TopicImage, placed: &PartitionImage, me: BrokerId) -> bool {
     if placed.directory_on(me) == Some(LOST) {
         return placed.leader != NO_LEADER;
@@ -166,8 +167,8 @@ async fn changed_assignments(
             return (may_go && assigned != Some(LOST)).then_some((hosted.id, LOST));
         }
         if hosted.should_step_down() {
-            // This holds only while the replica leads. Its real directory is then reported again,
-            // and it rejoins the ISR once it has caught up.
+            // The replica is reported as lost only while it leads. Afterwards its real directory is
+            // reported again, and it rejoins the ISR once it has caught up.
             return (assigned != Some(LOST)).then_some((hosted.id, LOST));
         }
         if hosted.log.home().reserve().is_disk_full() && avoids_leading(topic, placed, me) {

@@ -34,7 +34,8 @@ const RETRY: Duration = Duration::from_millis(50);
 const IN_SYNC_MIN: &str = "min.insync.replicas";
 /// The maximum wait until this broker has applied a change that the controller has committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The polling interval of that wait. It is short because the records are already in flight.
+/// The interval at which the broker checks whether it has applied a change that the controller has
+/// committed. It is short because the metadata records are already in flight.
 const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Whether the API changes the cluster metadata.
@@ -112,7 +113,8 @@ async fn await_committed_metadata(shard: &Shard, connection: &mut Connection) {
     }
 }
 
-/// Like `await_committed_metadata`, on a new connection to the active controller.
+/// Connects to the active controller, and waits for at most `APPLY_TIMEOUT` until this broker has
+/// applied the metadata that is committed now.
 pub(crate) async fn catch_up(shard: &Shard) {
     if let Ok(mut connection) = controllers::open(shard).await {
         await_committed_metadata(shard, &mut connection).await;

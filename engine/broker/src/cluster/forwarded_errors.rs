@@ -7,7 +7,8 @@ use wire::frame::PREFIX_BYTES;
 use wire::header::read_response_header;
 use wire::messages::{self, Message};
 
-/// A response that this broker cannot decode is not counted.
+/// Adds the error codes in the controller's response to a forwarded request to the broker's
+/// metrics. A response that this broker cannot decode is not counted.
 pub(crate) fn count(counts: &ApiCounts, key: ApiKey, version: i16, outcome: &Outcome) {
     let Outcome::Respond(pieces) = outcome else { return };
     let Some(payload) = pieces.first().and_then(|frame| frame.get(PREFIX_BYTES..)) else { return };

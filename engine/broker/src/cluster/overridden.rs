@@ -20,7 +20,8 @@ use wire::messages::{
 };
 
 const MIN_ISR: &str = "min.insync.replicas";
-/// The controller is asked this many times, with `RETRY` in between.
+/// The number of attempts to raise the cluster's `min.insync.replicas` through the controller, with
+/// the delay `RETRY` in between.
 const ATTEMPTS: usize = 5;
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -39,9 +40,10 @@ pub(crate) async fn reconcile(shard: &Shard) {
     }
 }
 
-/// Raises the cluster's value if it equals what this node was last started with, and the node's
-/// value is now higher. A lower value is never applied, because one node with a wrong flag must not
-/// make the cluster less safe.
+/// Raises the cluster's dynamic `min.insync.replicas` to this node's configured value, and returns
+/// that value. It does so only if the cluster's value equals what this node was last started with,
+/// and the node's value is now higher. A lower value is never applied, because one node with a
+/// wrong flag must not make the cluster less safe.
 async fn apply_raised_min_isr(shard: &Shard, in_force: Option<&String>) -> Option<i32> {
     let number = |text: &String| text.parse::<i32>().ok();
     let configured = shard.node.config.set.get(MIN_ISR).and_then(number).unwrap_or(1);

@@ -13,7 +13,7 @@ use wire::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Requests a block whenever the shard has no spare one.
+/// Requests a block of producer IDs from the controller whenever the shard has no spare block.
 pub(crate) async fn prefetch_blocks(shard: Rc<Shard>) {
     loop {
         let ids = &shard.producer_ids;

@@ -164,7 +164,9 @@ pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), BrokerError> {
     note_synced_epoch(shard, epoch).await
 }
 
-/// Without space the note keeps an older epoch, which the controller takes for an unclean shutdown.
+/// Stores in the log directories the broker epoch that the next start reports to the controller as
+/// its previous one (KIP-966). On a full disk it only logs a warning. The older epoch then stays,
+/// which the controller takes for an unclean shutdown.
 async fn note_synced_epoch(shard: &Shard, epoch: i64) -> Result<(), BrokerError> {
     match notes::put(&dirs(shard), STOPPED_IN_EPOCH, &epoch.to_string()).await {
         Err(error) if error.is_full() => {

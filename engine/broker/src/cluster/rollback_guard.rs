@@ -17,8 +17,8 @@ use std::time::Duration;
 use storage::directory::notes::{self, METADATA_SEEN};
 use wire::messages::LogFetchResponse;
 
-/// The minimum time between two writes of the position. A stale position can miss a rollback, but
-/// never reports a false one.
+/// The minimum time between two writes of the applied metadata offset to disk. A stale offset can
+/// miss a rollback of the metadata log, but never reports a false one.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(200);
@@ -30,13 +30,13 @@ const LOST: &str = "lost";
 pub(crate) struct AppliedMetadata {
     /// The offset after the last applied record.
     pub(crate) offset: i64,
-    /// The leader epoch of that record.
+    /// The leader epoch of the last applied metadata record.
     pub(crate) epoch: i32,
-    /// The epoch of the controller that reported the record as committed. Every controller from
-    /// that epoch on must have it.
+    /// The epoch of the controller that reported the last applied record as committed. Every
+    /// controller from that epoch on must have the record.
     pub(crate) controller_epoch: i32,
-    /// Set once the controllers were found to lack the record. The check is never repeated, because
-    /// their log may grow to this offset with different records.
+    /// Set once the controllers were found to lack the last applied record. The check is never
+    /// repeated, because their log may grow to this offset with different records.
     pub(crate) is_lost: bool,
 }
 

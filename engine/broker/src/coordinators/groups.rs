@@ -82,7 +82,9 @@ impl Machine for GroupCoordinator {
         }
     }
 
-    /// Topics may have been deleted while the state was not loaded.
+    /// After a load, deletes the offsets of topics that were deleted while the state was not
+    /// loaded. Also starts the recovery of offsets that an older data format left in the wrong
+    /// partition.
     fn on_reloaded(log: &Rc<GroupLog>, shard: &Rc<Shard>) {
         if log.is_loaded() {
             let _ = log.step(shard, |here, coordinator, _| coordinator.on_topics(&here.topics()));
@@ -174,8 +176,9 @@ pub(crate) async fn partition_for_group(
 }
 
 impl GroupLog {
-    /// Like `run`, for a step whose response may come later, addressed to the ticket that the step
-    /// receives.
+    /// Runs `step` on this group coordinator for a request whose response may be delayed, such as
+    /// JoinGroup. `step` gets a ticket, by which the coordinator later addresses the response.
+    /// Returns the response once the records behind it are committed.
     pub(crate) async fn run_parked(
         self: &Rc<Self>,
         shard: &Rc<Shard>,

@@ -36,11 +36,12 @@ const TOPICS: [(&str, StateTopic); 3] = [
 /// Batches to append, by partition index.
 type Appends = BTreeMap<i32, Vec<PlannedBatch>>;
 
-/// Migrates the directories if their format requires it. `forms_cluster` says that this node starts
-/// a new cluster with its existing topics.
+/// Moves groups, transactional ids and share-partitions to the partitions that Kafka assigns to
+/// them, if the data format of the log directories requires it. `forms_cluster` says that this node
+/// starts a new cluster with its existing topics.
 ///
-/// A standalone broker starts even if the migration fails, so that an operator can free disk space;
-/// the names that may not have moved have no coordinator until the next start.
+/// A standalone broker starts even if the migration fails, so that an operator can free disk space.
+/// The groups and ids that may not have moved have no coordinator until the next start.
 ///
 /// # Errors
 /// The node was to form a cluster and the migration failed, or a shadow cannot record its format.
@@ -51,17 +52,17 @@ pub(crate) async fn migrate(
     forms_cluster: bool,
 ) -> Result<(), BrokerError> {
     if shard.node.is_shadow() {
-        // The source may still use the legacy placement, so the copy is migrated when it is
-        // promoted.
+        // The source cluster may still map coordinator keys to partitions as before data format 6,
+        // so the shadow is migrated when it is promoted.
         return set_keys_placed(shard, dirs, false).await;
     }
     if dirs.iter().all(|dir| dir.superblock().versions.keys_are_placed) {
         return Ok(());
     }
     if shard.node.is_in_cluster() && !forms_cluster {
-        // In a cluster the leaders restore such keys (`stranded_offsets`), whatever the format
-        // says. Format 6 lets the previous release open the directory, and the next start tries
-        // again.
+        // In a cluster the leaders recover misplaced groups (`stranded_offsets`) in any format.
+        // Format 6 lets the previous release open the directory. If recording it fails, the next
+        // start tries again.
         if let Err(why) = set_keys_placed(shard, dirs, true).await {
             warning!("Failed to record data format 6.", error = why);
         }
@@ -112,12 +113,13 @@ async fn set_keys_placed(
 struct Migration<'a> {
     shard: &'a Rc<Shard>,
     catalog: &'a Catalog,
-    /// The partitions that may still hold names in their legacy placement.
+    /// The partitions that may still hold groups, transactional ids or share-partitions that belong
+    /// in another partition.
     unmigrated: BTreeSet<TopicPartition>,
     /// The first error.
     failure: Option<String>,
-    /// A failed append makes a coordinator load its partition, so nothing more is appended after
-    /// one.
+    /// False once an append has failed. Nothing more is appended then, because a failed append
+    /// makes a coordinator load its partition.
     can_write: bool,
 }
 
@@ -132,7 +134,7 @@ impl<'a> Migration<'a> {
 
     async fn migrate_topic(&mut self, topic: &Topic, kind: StateTopic) {
         let count = topic.partitions;
-        // The misplaced names, by target partition, each with its source partition.
+        // The keys that must move, by target partition, each with its source partition.
         let mut misplaced: BTreeMap<i32, Vec<(i32, String, NameRecords)>> = BTreeMap::new();
         for source in 0..count {
             let is_misplaced =
@@ -178,8 +180,8 @@ impl<'a> Migration<'a> {
         }
     }
 
-    /// Adds the target partition of each pending offset to its transaction. Returns whether that
-    /// succeeded.
+    /// For each offset commit of an open transaction that must move, adds its new partition of
+    /// `__consumer_offsets` to that transaction. Returns whether that succeeded.
     async fn enlist(
         &mut self,
         misplaced: &mut BTreeMap<i32, Vec<(i32, String, NameRecords)>>,
@@ -218,7 +220,8 @@ impl<'a> Migration<'a> {
         self.append(topic, appends).await
     }
 
-    /// Collects the records of the wanted names, or returns `None` if the partition cannot be read.
+    /// Collects a partition's records of the groups, transactional ids or share-partitions that
+    /// `is_wanted` selects by name. Returns `None` if the partition cannot be read.
     async fn read(
         &mut self,
         topic: &Topic,

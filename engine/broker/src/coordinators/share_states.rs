@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use wire::WireError;
 
-/// The states of one partition of `__share_group_state`.
+/// The share coordinator of one partition of `__share_group_state`.
 pub(crate) type ShareStateLog = StateLog<ShareStates>;
 
 impl Machine for ShareStates {
@@ -61,7 +61,8 @@ impl Machine for ShareStates {
 
     fn apply_effects(_: &Rc<ShareStateLog>, _: &Rc<Shard>, (): (), _: CommitPoint) {}
 
-    /// Topics may have been deleted while the state was not loaded.
+    /// After a load, deletes the share state of topics that were deleted while the state was not
+    /// loaded.
     fn on_reloaded(log: &Rc<ShareStateLog>, shard: &Rc<Shard>) {
         <Self as Machine>::on_topics(
             log,

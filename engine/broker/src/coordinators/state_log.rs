@@ -39,7 +39,7 @@ const LOAD_WAIT: Duration = Duration::from_millis(200);
 /// Kafka's `offsets.commit.timeout.ms`.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The records that a step appends.
+/// The records that one operation of a coordinator's state machine appends to its internal topic.
 #[derive(Default)]
 pub(crate) struct Records {
     pub(crate) plain: Vec<LogRecord>,
@@ -53,8 +53,8 @@ pub(crate) trait Machine: Sized + 'static {
     const TOPIC: &'static str;
     /// The name of the state in log lines.
     const NAME: &'static str;
-    /// The effects of a step other than its records. They must not become visible before the
-    /// records are committed.
+    /// The effects of one operation on the state machine, such as delayed responses, other than its
+    /// records. They must not become visible before the records are committed.
     type Effects;
     /// In-memory state that is not derived from the log, and that survives a reload.
     type Transient: Default;
@@ -80,7 +80,8 @@ pub(crate) trait Machine: Sized + 'static {
     fn next_deadline(&self) -> Option<u64>;
     fn on_time(&mut self, here: StepContext<'_>, now: Now);
     fn take_effects(&mut self) -> (Records, Self::Effects);
-    /// Starts the effects of a step. They must wait until the log is committed up to `at`.
+    /// Starts the effects of one operation on the state machine, such as delayed responses or
+    /// marker writes. They must wait until the log is committed up to `at`.
     fn apply_effects(
         log: &Rc<StateLog<Self>>,
         shard: &Rc<Shard>,
@@ -95,7 +96,8 @@ pub(crate) trait Machine: Sized + 'static {
     fn on_unloaded(log: &StateLog<Self>);
 }
 
-/// A step's view of the shard on which it runs.
+/// Gives an operation on a coordinator's state machine access to its shard's metadata and producer
+/// IDs.
 #[derive(Clone, Copy)]
 pub(crate) struct StepContext<'a>(&'a Shard);
 
@@ -122,8 +124,9 @@ enum LoadState {
     Loaded,
 }
 
-/// The log end offset after a step, and the partition's failure count at that time. The step's
-/// responses wait until this offset is committed, and fail if the count changes first.
+/// The log end offset after a coordinator's operation, and the partition's count of failed flushes
+/// and ended leaderships at that time. The operation's responses wait until this offset is
+/// committed, and fail if the count changes first.
 #[derive(Clone, Copy)]
 pub(crate) struct CommitPoint {
     end: Offset,
@@ -141,13 +144,15 @@ pub(crate) struct StateLog<M: Machine> {
     changed: Notify,
     /// The number of loads that have started.
     loads: Cell<i32>,
-    /// The value of `hosted.failures()` at the start of the last load. If they differ, the log may
-    /// have lost records that the state includes.
+    /// The partition's count of failed flushes and ended leaderships (`hosted.failures()`) at the
+    /// start of the last load. If the count has changed since, the log may have lost records that
+    /// the state includes.
     failures: Cell<u64>,
     /// The deadline for which the timer task is waiting.
     armed_for: Cell<Option<u64>>,
     timer_runs: Cell<bool>,
-    /// The value of `hosted.term()` at creation. If they differ, this leadership has ended.
+    /// The partition's local leadership counter (`hosted.term()`) when this `StateLog` was created.
+    /// If the counter has changed since, this leadership has ended.
     term: u64,
     builder: RefCell<BatchBuilder>,
 }
@@ -158,7 +163,7 @@ pub(crate) fn now() -> Now {
 
 /// The segment size of internal topics. Loading a partition reads at most a few segments that are
 /// not yet compacted. It must not be 16777216: a broker of data format 5 in the same cluster takes
-/// that size as a sign of the legacy placement.
+/// that size as a sign that keys map to partitions by the older rule, which differs from Kafka's.
 const SEGMENT_BYTES: &str = "16781312";
 
 /// The partition of the machine's internal topic for a key. Creates the topic if necessary.
@@ -204,8 +209,8 @@ pub(crate) async fn partition_for<M: Machine>(
     known_partition_for::<M>(shard, name).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
-/// Like `partition_for`, but returns `None` if the topic does not exist, or if an incomplete
-/// migration may have left the key in another partition.
+/// The partition of the coordinator's internal topic for a key. Returns `None` if the topic does
+/// not exist, or if an incomplete migration may have left the key in another partition.
 pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Option<TopicPartition> {
     let image = shard.image();
     let topic = image.topic(M::TOPIC)?;
@@ -270,7 +275,8 @@ pub(crate) async fn step_at<M: Machine, T: Send + 'static>(
     .await
 }
 
-/// Runs `step` on every coordinator of the shards that this advertised broker represents.
+/// Runs `step` on every coordinator of type `M` on this broker, or only on those of this shard if
+/// each shard is advertised as a broker of its own.
 pub(crate) async fn step_at_all<M: Machine, T: Send + 'static>(
     shard: &Rc<Shard>,
     step: impl Fn(StepContext<'_>, &mut M, Now) -> T + Send + Clone + 'static,
@@ -333,8 +339,8 @@ impl<M: Machine> StateLog<M> {
         &self.hosted
     }
 
-    /// Loads the state if necessary and runs one step. Returns its value once its records and all
-    /// earlier ones are committed.
+    /// Loads the coordinator's state if necessary, and runs `step` on it. Returns the result of
+    /// `step` once its records and all earlier ones are committed.
     pub(crate) async fn run<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
@@ -346,8 +352,9 @@ impl<M: Machine> StateLog<M> {
         Ok(value)
     }
 
-    /// Like `until_committed`, with a timeout for a waiting client. Nothing commits while the ISR
-    /// is too small.
+    /// Waits until the log is committed up to `written`. With other brokers in the cluster it fails
+    /// after `COMMIT_TIMEOUT`, because a client is waiting and nothing commits while the ISR is too
+    /// small.
     pub(crate) async fn until_committed_or_timeout(
         &self,
         shard: &Shard,
@@ -381,7 +388,8 @@ impl<M: Machine> StateLog<M> {
         confirmed.and_then(Result::ok).ok_or(ErrorCode::NotCoordinator)
     }
 
-    /// The current log end offset and failure count.
+    /// The current log end offset, with the partition's count of failed flushes and ended
+    /// leaderships.
     fn commit_point(&self) -> CommitPoint {
         CommitPoint { end: self.hosted.leader.borrow().log_end(), failures: self.hosted.failures() }
     }
@@ -391,8 +399,9 @@ impl<M: Machine> StateLog<M> {
         durable.map_err(|_| ErrorCode::CoordinatorNotAvailable)
     }
 
-    /// Runs one step, appends its records and starts its effects, without waiting. A failed append
-    /// unloads the state, which is then ahead of the log.
+    /// Runs `step` on the coordinator's state, appends the resulting records and starts its other
+    /// effects, without waiting for the commit. A failed append unloads the state, which is then
+    /// ahead of the log.
     pub(crate) fn step<T>(
         self: &Rc<Self>,
         shard: &Rc<Shard>,

@@ -1,4 +1,5 @@
-//! Recovers the offsets that a cluster holds in their legacy partitions.
+//! Recovers group offsets that an older data format left in the wrong partition of
+//! `__consumer_offsets`.
 //!
 //! A node that formed a cluster before data format 6 left some groups in partitions where no client
 //! looks for them. The leader of such a partition commits their offsets to the right coordinator,
@@ -20,7 +21,8 @@ use wire::messages::{
     OffsetFetchTopicResponse,
 };
 
-/// The last versions that name one group and its topics.
+/// The last version of OffsetFetch that names a single group. The next constant is the OffsetCommit
+/// version, which also identifies topics by name.
 const FETCH_VERSION: i16 = 7;
 const COMMIT_VERSION: i16 = 8;
 /// The first retry waits this long, and each later one twice as long as the one before.
@@ -30,7 +32,8 @@ const LAST_RETRY: Duration = Duration::from_secs(60);
 type GroupLog = StateLog<GroupCoordinator>;
 type Offsets = Vec<OffsetFetchTopicResponse>;
 
-/// Starts the recovery if the partition that was just loaded holds stranded groups.
+/// Starts moving offsets to the right coordinator if the partition of `__consumer_offsets` that was
+/// just loaded holds groups that belong in another partition.
 pub(crate) fn recover_if_any(log: &Rc<GroupLog>, shard: &Rc<Shard>) {
     if shard.node.is_in_cluster() && !stranded(log, shard).is_empty() {
         runtime::spawn(recover_all(Rc::clone(log), Rc::clone(shard)));
@@ -121,8 +124,8 @@ fn first_error(mut codes: impl Iterator<Item = i16>) -> Result<(), BrokerError> 
     codes.find(|code| *code != 0).map_or(Ok(()), |code| Err(ErrorCode::from_code(code).into()))
 }
 
-/// A request that commits the stranded offsets of the partitions for which the group has no current
-/// offset.
+/// A request that commits the `stranded` offsets (found at the wrong coordinator) of those
+/// partitions for which the group has no `current` offset.
 fn commit_of_missing(group: &str, stranded: &Offsets, current: &Offsets) -> OffsetCommitRequest {
     let missing = |topic: &OffsetFetchTopicResponse| {
         let known = current.iter().find(|known| known.name == topic.name);

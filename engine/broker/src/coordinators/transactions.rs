@@ -27,7 +27,7 @@ use wire::messages::{
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-/// The transactional ids of one partition of `__transaction_state`.
+/// The transaction coordinator of one partition of `__transaction_state`.
 pub(crate) type TransactionLog = StateLog<TransactionCoordinator>;
 
 /// The backoff after a failed marker write.
@@ -43,8 +43,8 @@ const MARKER_COMMIT_TIMEOUT: Duration = Duration::from_millis(2_500);
 const END_TXN_WAIT: Duration = Duration::from_secs(2);
 /// The interval at which idle transactional IDs and producer IDs are expired.
 const EXPIRATION_INTERVAL: Duration = Duration::from_secs(600);
-/// The number of coordinator epochs that each start of a standalone broker reserves. Every load
-/// uses one.
+/// The number of transaction coordinator epochs that each start of a standalone broker reserves.
+/// Every load of a coordinator's state uses one.
 const EPOCHS_PER_START: i32 = 4096;
 
 /// A standalone broker's coordinator epoch for the `loads`th load since its start. It exceeds all
@@ -129,7 +129,8 @@ impl Machine for TransactionCoordinator {
         }
     }
 
-    /// An empty step resumes the marker writes of transactions that are decided but not complete.
+    /// After a load, resumes the marker writes of transactions that are decided but not complete.
+    /// It runs an empty operation on the coordinator, which starts the pending effects.
     fn on_reloaded(log: &Rc<TransactionLog>, shard: &Rc<Shard>) {
         let _ = log.step(shard, |_, _, _| ());
     }

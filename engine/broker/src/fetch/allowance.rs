@@ -4,18 +4,21 @@
 //! keeps up. A shard that has more records reads nothing and reports its demand. The second round
 //! divides among those shards what the others have left.
 
-/// What the shard of a fetch's connection allows another shard to read.
+/// The byte limit and options with which the shard that received a fetch has another shard read its
+/// partitions.
 #[derive(Clone, Copy)]
 pub(crate) struct Allowance {
     pub(crate) bytes_max: usize,
-    /// The shard reports its demand instead of reading if `bytes_max` may be too small.
+    /// Whether `bytes_max` is only the shard's initial, equal share of the response size. If it may
+    /// be too small, the shard reports how many bytes it needs instead of reading.
     pub(crate) is_provisional: bool,
-    /// The shard leaves the fetch's token with partitions that have no more records.
+    /// Whether the shard registers the fetch as a waiter with the partitions that have no more
+    /// records.
     pub(crate) wait: bool,
 }
 
-/// Returns the highest limit per shard at which the `demands` fit into `bytes`. A demand below
-/// the limit leaves the difference to the others.
+/// Returns the highest byte limit per shard at which the `demands` (the bytes that each shard could
+/// return) fit into `bytes`. A demand below the limit leaves the difference to the others.
 pub(crate) fn fair_limit(bytes: usize, demands: &(impl Iterator<Item = usize> + Clone)) -> usize {
     let mut limit = 0;
     loop {
@@ -33,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_demands_get_all_bytes_that_they_can_use_and_no_more() {
+    fn response_bytes_are_divided_fairly_among_shards_and_none_gets_more_than_it_needs() {
         let allowances = |bytes, demands: [usize; 4]| {
             let limit = fair_limit(bytes, &demands.into_iter());
             demands.map(|demand| demand.min(limit))

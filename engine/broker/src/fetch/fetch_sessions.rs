@@ -97,10 +97,11 @@ struct Session {
     last_used: Nanos,
     /// Sorted by topic and partition.
     partitions: Vec<SessionPartition>,
-    /// The index of the partition that is served first. See `Served`.
+    /// The index of the partition that the next fetch reads first. It rotates, so that the response
+    /// size limit starves no partition. See `Served`.
     first: usize,
-    /// Whether the response includes each partition of the expanded request, in that request's
-    /// order.
+    /// Whether the response includes each partition of the session, in the order in which the
+    /// current fetch reads them.
     included: Vec<bool>,
     _slot: Slot,
 }
@@ -162,9 +163,9 @@ fn held(sessions: &BTreeMap<i32, Session>) -> usize {
     sessions.values().map(|session| session.partitions.len()).sum()
 }
 
-/// The first consecutive partitions that returned records in a response. The next response starts
-/// after them. Starting after the last served partition could starve one in between that did not
-/// fit.
+/// Tracks the first run of consecutive partitions that returned records in a fetch response. The
+/// session's next response starts after that run. Starting after the last partition with records
+/// could starve one in between that did not fit.
 #[derive(Default)]
 pub(crate) struct Served {
     pub(crate) last: Option<usize>,
@@ -210,7 +211,9 @@ impl FetchSessions {
         self.sessions.borrow_mut().remove(&id).map(|session| SessionHandover(id, session))
     }
 
-    /// If the ID is in use here, the client is told that its session is unknown or out of date.
+    /// Adopts a fetch session that has moved here with its connection from another shard. The
+    /// session is dropped if it does not fit or its ID is in use here, and the client then gets an
+    /// error for an unknown or outdated session.
     pub(crate) fn take_over(&self, SessionHandover(id, session): SessionHandover) {
         let mut sessions = self.sessions.borrow_mut();
         if held(&sessions) + session.partitions.len() <= SHARD_PARTITIONS_MAX {
@@ -218,8 +221,9 @@ impl FetchSessions {
         }
     }
 
-    /// Evicts the unused sessions if the broker has no free slot. Every shard does so periodically,
-    /// because a shard that needs a slot cannot evict the sessions of another.
+    /// Evicts this shard's unused fetch sessions if the broker has reached its limit of sessions.
+    /// Every shard does so periodically, because a shard that needs room for a session cannot evict
+    /// those of another.
     pub(crate) fn evict_if_slots_are_taken(&self) {
         if self.slots.are_all_taken() {
             let now = clock::now();
@@ -227,7 +231,8 @@ impl FetchSessions {
         }
     }
 
-    /// Determines the request's role, and applies its changes to its session.
+    /// Determines whether a fetch has no session, opens one or continues one, and applies its
+    /// partition changes to a session that it continues.
     pub(crate) fn begin(
         &self,
         fetch: &FetchRequest<'_>,
@@ -350,8 +355,8 @@ impl FetchSessions {
     }
 
     /// Selects the partitions that an incremental response includes, and passes one flag per
-    /// partition of the expanded request to `with`. Returns false if the session is gone or no
-    /// longer matches the results.
+    /// partition of the session, in the order of `results`, to `with`. Returns false if the session
+    /// is gone or no longer matches the results.
     pub(crate) fn filter_response(
         &self,
         id: i32,
@@ -431,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn one_shard_can_use_all_slots_and_releases_unused_ones_to_other_shards() {
+    fn one_shard_can_fill_the_fetch_session_limit_and_evicts_idle_sessions_for_other_shards() {
         with_sessions(async |sessions| {
             let other = FetchSessions::new(1, Arc::clone(&sessions.slots));
             assert!((0..100).all(|_| create(&sessions, 1) != 0));

@@ -1,9 +1,10 @@
-//! Fetch linger: a caught-up consumer of busy partitions gets one response per
-//! `weir.fetch.linger.ms`, because a fetch costs about the same for one small batch as for ten.
+//! Fetch linger: the broker delays the fetches of a caught-up consumer of busy partitions, so that
+//! it gets one response per `weir.fetch.linger.ms`. A fetch costs about the same for one small
+//! batch as for ten.
 //!
-//! A fetch lingers only while that gathers several batches. Lagging and mostly idle consumers never
-//! wait. Apart from a rare probe, neither does a consumer whose producer waits for each batch to be
-//! read.
+//! A fetch is delayed only while that gathers several batches. Lagging and mostly idle consumers
+//! never wait. A consumer whose producer waits for each batch to be read is delayed only rarely, to
+//! test whether batches accumulate.
 
 use runtime::clock::Nanos;
 use std::cell::{Cell, RefCell};
@@ -11,8 +12,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// After a linger that gathers only one batch, the consumer skips lingering for a number of quick
-/// responses. The number starts at `SKIPS_MIN` and quadruples each time, up to `SKIPS_MAX`.
+/// After a delayed (lingering) fetch gathers only one batch, the consumer's fetches are not delayed
+/// for a number of responses that follow each other within the linger time. The number starts at
+/// `SKIPS_MIN` and quadruples each time, up to `SKIPS_MAX`.
 const SKIPS_MIN: u16 = 4;
 const SKIPS_MAX: u16 = 4096;
 
@@ -97,8 +99,8 @@ mod tests {
 
     const FETCHES: i64 = 10_000;
 
-    /// The number of fetches that linger for a consumer that fetches again at once, if each fetch
-    /// takes `takes_us`.
+    /// The number of fetches that the broker delays (lingers) for a consumer that fetches again at
+    /// once, if each fetch takes `takes_us` microseconds.
     fn lingered(linger_ms: u64, takes_us: u64, tail: impl Fn(i64, bool) -> Option<Tail>) -> i64 {
         let lingers = Lingers::new(Duration::from_millis(linger_ms));
         let (peer, mut now, mut count) = (SocketAddr::from(([10, 0, 0, 1], 9)), Nanos(1), 0);
@@ -119,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn caught_up_consumer_of_busy_partitions_lingers() {
+    fn fetches_of_a_caught_up_consumer_of_busy_partitions_are_delayed_to_gather_batches() {
         assert_eq!(lingered(1, 100, busy), FETCHES - 2);
         let with_gaps = |ends, has_lingered| busy(ends, has_lingered && ends % 11 != 0);
         assert!(lingered(1, 100, with_gaps) > FETCHES / 2);
     }
 
     #[test]
-    fn consumer_rarely_lingers_when_no_batches_accumulate() {
+    fn fetches_are_rarely_delayed_when_a_delay_gathers_no_further_batches() {
         assert_eq!(lingered(0, 100, busy), 0, "linger is disabled");
         assert_eq!(lingered(1, 1_000, busy), 0, "responses are infrequent");
         assert_eq!(lingered(1, 100, |_, _| None), 0, "the consumer lags");

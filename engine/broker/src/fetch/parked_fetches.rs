@@ -12,7 +12,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use wire::primitives::Reader;
 
-/// A larger request is not parked. The connection's shard is notified instead, and sends it again.
+/// The maximum size of another shard's fetch request that this shard stores while it waits for
+/// records. For a larger one, this shard only notifies the connection's shard, which sends the
+/// fetch again.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 /// The maximum total size of the requests that are parked on a shard.
 const ALL_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -46,10 +48,12 @@ impl<I> ParkedFetch<I> {
     }
 }
 
-/// A shard's parked fetches, at most one per request slot of each other shard. An entry stays until
-/// its slot is reused, even if the request has completed, so that its memory is reused too.
+/// The fetches from other shards that wait for records on this shard, at most one for each slot in
+/// the sending shard's table of pending requests. A fetch stays here until that slot is reused,
+/// even if it has completed, so that its memory is reused too.
 pub(crate) struct ParkedFetches<I> {
-    /// Indexed by the connection's shard, and then by request slot.
+    /// The waiting fetches, indexed by the connection's shard and then by the request's index in
+    /// that shard's table of pending requests.
     fetches: RefCell<Vec<Vec<Option<ParkedFetch<I>>>>>,
     /// The total capacity of the stored request bodies.
     bytes: Cell<usize>,
@@ -114,19 +118,19 @@ impl<I> ParkedFetches<I> {
         .is_some()
     }
 
-    /// Waits for the next queued fetch, and returns it with the time of the advance. Advances
-    /// within one iteration of the event loop cause a single read.
+    /// Waits for the next parked fetch whose partition has advanced, and returns its token with the
+    /// time of the advance. Advances within one iteration of the event loop cause a single read.
     pub(crate) async fn next_due(&self) -> (Token, Nanos) {
         self.changed.until(|| self.due.borrow_mut().pop_front()).await
     }
 
-    /// Invalidates the parked fetch in this slot, because the connection's shard has sent a new
-    /// read.
+    /// Invalidates the parked fetch that has the same index as `token` in its shard's table of
+    /// pending requests, because the connection's shard has sent a new read.
     pub(crate) fn unpark(&self, token: Token) {
         let mut fetches = self.fetches.borrow_mut();
         let Some(parked) = in_slot(&mut fetches, token) else { return };
         if parked.token != token {
-            // A new request uses the slot, so the parked one has completed.
+            // A new request has reused the token's index, so the parked fetch has completed.
             if parked.state == ParkedState::Waiting {
                 parked.state = ParkedState::Due;
             }
@@ -158,7 +162,8 @@ impl<I> ParkedFetches<I> {
     }
 }
 
-/// The fetch that was last parked in this token's slot.
+/// The fetch that was last parked under this token's shard and request index. It may belong to an
+/// earlier request.
 fn in_slot<I>(
     fetches: &mut [Vec<Option<ParkedFetch<I>>>],
     token: Token,

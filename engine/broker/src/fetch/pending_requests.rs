@@ -1,7 +1,8 @@
-//! Requests that wait for results from partitions on this shard or on others.
+//! A shard's table of the requests that wait for results from partitions on this shard or on
+//! others.
 //!
-//! Slots are reused, so a warm shard allocates nothing per request. A token identifies one use of a
-//! slot, so a result that arrives after its request has ended is dropped.
+//! The table's slots are reused, so a warm shard allocates nothing per request. A token identifies
+//! one use of a slot, so a result that arrives after its request has ended is dropped.
 
 use crate::fetch::shard_part::ShardPart;
 use runtime::clock::Nanos;
@@ -11,7 +12,8 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use wire::produce::ProduceResult;
 
-/// The identifier of one use of a shard's request slot.
+/// Identifies a pending request: its shard, its slot in that shard's table of pending requests, and
+/// how often that slot has been reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) shard: u16,
@@ -26,16 +28,18 @@ struct Slot {
     /// The number of outstanding produce results.
     missing: usize,
     produced: Vec<ProduceResult>,
-    /// Fetch parts from other shards, in arrival order, because a shard's newer part must replace
-    /// its older one.
+    /// Other shards' results for a fetch, in arrival order, because a shard's newer result must
+    /// replace its older one.
     parts: VecDeque<Box<ShardPart>>,
     /// The time at which an awaited partition first advanced.
     moved: Option<Nanos>,
-    /// The parts that must be read again. A refreshed part does not set this.
+    /// Which shards' partitions the fetch must read again. It is not set when another shard has
+    /// already read its partitions again and sent the new result.
     stale: Stale,
 }
 
-/// The parts of a waiting fetch that are out of date and must be read again.
+/// Which partitions of a waiting fetch must be read again: those of this shard, those of other
+/// shards, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stale {
     /// The partitions of the connection's shard.
@@ -49,7 +53,8 @@ impl Stale {
 }
 
 impl Token {
-    /// A number that identifies the request within the broker, until the slot's generation wraps.
+    /// A number that identifies the request within the broker, until the reuse counter of its slot
+    /// in the table of pending requests wraps.
     pub(crate) fn number(self) -> u64 {
         u64::from(self.shard) << 56
             | u64::from(self.slot & 0xff_ffff) << 32
@@ -60,8 +65,9 @@ impl Token {
         self.slot
     }
 
-    /// Adds this token to `waiters`, which keep only the latest generation of each slot. An older
-    /// token can arrive last, because a disk read can outlive its request.
+    /// Adds this request's token to `waiters`, which keep only the latest request for each slot in
+    /// a shard's table of pending requests. An older token can arrive last, because a disk read can
+    /// outlive its request.
     pub(crate) fn wait_among(self, waiters: &mut Vec<Self>) {
         match waiters.iter_mut().find(|one| (one.shard, one.slot) == (self.shard, self.slot)) {
             Some(one) if one.generation.wrapping_sub(self.generation) < 1 << 16 => {}
@@ -71,7 +77,7 @@ impl Token {
     }
 }
 
-/// The request slots of a shard.
+/// A shard's table of pending Produce and Fetch requests, whose slots are reused.
 pub(crate) struct Requests {
     shard: u16,
     slots: RefCell<Vec<Slot>>,
@@ -83,7 +89,8 @@ impl Requests {
         Self { shard: shard as u16, slots: RefCell::default(), free: RefCell::default() }
     }
 
-    /// Takes a slot that expects this number of produce results.
+    /// Registers a pending request that expects this number of produce results, which is 0 for a
+    /// fetch.
     pub(crate) fn open(&self, partitions: usize) -> OpenRequest<'_> {
         let mut slots = self.slots.borrow_mut();
         let index = self.free.borrow_mut().pop().unwrap_or_else(|| {
@@ -124,7 +131,8 @@ impl Requests {
         });
     }
 
-    /// Delivers another shard's part of a fetch. Returns the part for reuse if the fetch has ended.
+    /// Delivers another shard's results to a pending fetch. Returns them, for the reuse of their
+    /// memory, if the fetch has ended.
     pub(crate) fn on_part(&self, token: Token, share: Box<ShardPart>) -> Option<Box<ShardPart>> {
         let mut share = Some(share);
         self.with(token, |slot| {
@@ -134,7 +142,9 @@ impl Requests {
         share
     }
 
-    /// Like `on_part`, for a part that was read again because a partition advanced.
+    /// Delivers the results that another shard has read again for a pending fetch, because a
+    /// partition advanced at the time `at`. Returns them, for the reuse of their memory, if the
+    /// fetch has ended.
     pub(crate) fn on_refreshed(
         &self,
         token: Token,
@@ -157,7 +167,8 @@ impl Requests {
     }
 }
 
-/// One request's use of a slot; dropping it frees the slot.
+/// A request's registration in its shard's table of pending requests. Dropping it frees the table's
+/// slot.
 pub(crate) struct OpenRequest<'a> {
     requests: &'a Requests,
     pub(crate) token: Token,
@@ -193,22 +204,24 @@ impl OpenRequest<'_> {
         self.with(|slot| std::mem::take(&mut slot.produced))
     }
 
-    /// Returns the vector to the slot, for the next request.
+    /// Returns the vector of produce results to the table of pending requests, so that a later
+    /// request reuses its memory.
     pub(crate) fn give_back(&self, produced: Vec<ProduceResult>) {
         self.with(|slot| slot.produced = produced);
     }
 
-    /// Waits for the next part from another shard.
+    /// Waits for the next fetch results from another shard.
     pub(crate) async fn next_part(&self) -> Box<ShardPart> {
         self.until(|slot| slot.parts.pop_front()).await
     }
 
-    /// Takes a part that has already arrived.
+    /// Takes the next fetch results from another shard, if any have already arrived.
     pub(crate) fn take_part(&self) -> Option<Box<ShardPart>> {
         self.with(|slot| slot.parts.pop_front())
     }
 
-    /// Waits until a partition advances. Returns the time, and the parts that must be read again.
+    /// Waits until one of the fetch's partitions advances. Returns the time, and whether this
+    /// shard's or other shards' partitions must be read again.
     pub(crate) async fn until_moved(&self) -> (Nanos, Stale) {
         self.until(|slot| Some((slot.moved.take()?, std::mem::take(&mut slot.stale)))).await
     }
@@ -231,10 +244,10 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    /// A shard's newer part must replace its older one. In the opposite order the new records would
-    /// be missed, because their shard sends no further update.
+    /// A shard's newer fetch result must replace its older one. In the opposite order the new
+    /// records would be missed, because their shard sends no further update.
     #[test]
-    fn fetch_parts_are_taken_in_arrival_order() {
+    fn fetch_results_from_another_shard_are_taken_in_arrival_order() {
         let requests = Requests::new(0);
         let open = requests.open(0);
         let share =
@@ -250,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_token_does_not_replace_a_waiting_one() {
+    fn ended_request_does_not_replace_a_newer_one_in_a_list_of_waiters() {
         let requests = Requests::new(0);
         let [gone, waits] = [0, 1].map(|_| requests.open(0).token);
         let mut waiters = Vec::new();

@@ -19,23 +19,28 @@ use wire::fetch::{
     BY_ID, FetchPartition, FetchRequest, FetchResult, next_session_epoch, put_full_request,
 };
 
-/// The session epoch that marks an expanded request as a full scan.
+/// The session epoch that the leader puts into a follower's fetch to mark it as a full scan, which
+/// reads all partitions of the session.
 const FULL_SCAN_EPOCH: i32 = 0;
-/// The number of full scans per `replica.lag.time.max.ms`. Without them, an idle follower would
-/// count as lagging when the next record arrives.
+/// How often per `replica.lag.time.max.ms` a follower's fetch reads all partitions of its session,
+/// including idle ones. Otherwise an idle follower would count as lagging when the next record
+/// arrives.
 const FULL_SCANS_PER_LAG_TIME: u64 = 4;
-/// The minimum interval between periodic full scans. They return at once, so they would otherwise
-/// form a busy loop.
+/// The minimum interval between the periodic fetches that read all partitions of a follower's
+/// session. They return at once, so they would otherwise form a busy loop.
 const FULL_SCAN_INTERVAL_MIN_MS: u64 = 50;
 
-/// A full scan is due once the metadata of one in this many partitions has changed.
+/// A follower's fetch reads all partitions of its session once more than one in this many have been
+/// added or had a metadata change.
 const CHANGED_SHARE: usize = 8;
-/// A session of this size is too costly for its follower to start again for a new partition.
+/// A follower's fetch session with at least this many partitions is too costly to recreate for a
+/// new partition. When this broker gains a leadership, it therefore responds early to such a
+/// session's fetches, so that the follower can add the partition.
 const LARGE: usize = 64;
 const HURRIED_MS_MIN: u64 = 5;
 
-/// Whether the request is a full scan. Partitions that it finds idle notify the session of their
-/// next change.
+/// Whether a follower's fetch is a full scan, which reads all partitions of its session. Partitions
+/// in which it finds the follower caught up notify the session of their next change.
 pub(crate) fn is_full_scan(fetch: &FetchRequest<'_>) -> bool {
     fetch.replica_id >= 0 && fetch.session_id != 0 && fetch.session_epoch == FULL_SCAN_EPOCH
 }
@@ -59,19 +64,20 @@ struct Session {
     partitions: BTreeMap<TopicPartition, SessionPartition>,
     /// The partitions that are not idle, which every fetch reads.
     busy: BTreeSet<TopicPartition>,
-    /// The partitions of the current expanded request, in order, and whether the response includes
-    /// each.
+    /// The partitions that the current fetch reads, in order. `included` says whether the response
+    /// includes each.
     read: Vec<TopicPartition>,
     included: Vec<bool>,
-    /// Set when a partition outside the current request changes. The next expansion clears it.
+    /// Set when a partition that the current fetch does not read has changed. It is cleared when
+    /// the list of partitions to read is built again.
     has_updates: bool,
     /// The token of the current request, while it waits.
     waiting: Option<Token>,
     /// The next response starts after this partition, because not all may fit. See `Served`.
     last: Option<TopicPartition>,
     next_full_scan_at: Nanos,
-    /// The number of partitions that were added or whose metadata has changed since the last full
-    /// scan.
+    /// The number of partitions that were added or whose metadata has changed since a fetch last
+    /// read all partitions of the session.
     changed: usize,
     /// The metadata at the last request.
     image: Option<Arc<MetadataImage>>,
@@ -83,9 +89,9 @@ fn id_of(topic: TopicRef<'_>, partition: i32) -> TopicPartition {
 }
 
 impl Session {
-    /// Makes the partitions busy whose leader may have forgotten the follower because of new
-    /// metadata. Returns whether a full scan is due, because all are concerned or too many would
-    /// stay busy.
+    /// Adds the partitions whose metadata has changed to those that every fetch reads, because
+    /// their leader state may have forgotten the follower. Returns whether the next fetch must read
+    /// all partitions of the session, because the change concerns all or too many of them.
     fn follow(&mut self, image: &Arc<MetadataImage>) -> bool {
         if !self.image.as_ref().is_some_and(|known| Arc::ptr_eq(known, image)) {
             let before = self.image.replace(Arc::clone(image));
@@ -147,7 +153,8 @@ impl ReplicaSessions {
         }
     }
 
-    /// Determines the request's role, and applies its changes to the connection's session.
+    /// Determines whether a follower's fetch has a session, opens one if the fetch asks for that,
+    /// and applies the fetch's partition changes to it.
     pub(crate) fn begin(
         &self,
         peer: Option<SocketAddr>,
@@ -199,7 +206,8 @@ impl ReplicaSessions {
         }
     }
 
-    /// Encodes the expanded request: the busy partitions, or all partitions for a full scan.
+    /// Encodes the Fetch request that the leader serves for a follower's session. It lists the
+    /// partitions that are not idle, or all partitions if a full scan of the session is due.
     pub(crate) fn put_request(
         &self,
         out: &mut Vec<u8>,
@@ -218,7 +226,7 @@ impl ReplicaSessions {
         if let Some(at) =
             self.new_leaderships_at.get().filter(|_| session.partitions.len() >= LARGE)
         {
-            // The follower learns of them soon, and can add them only with its next request.
+            // The follower soon learns of the new leaderships, but only a new fetch can add them.
             let wait_ms =
                 if now < at { 0 } else { (now.since(at) / 1_000_000).max(HURRIED_MS_MIN) };
             fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
@@ -241,8 +249,8 @@ impl ReplicaSessions {
         put_full_request(out, version, &fetch, requested.iter().copied());
     }
 
-    /// Marks an idle partition as busy. Returns the waiting request, if any, which must be expanded
-    /// again.
+    /// Makes a follower's session read an idle partition again, because the partition has changed.
+    /// Returns the session's waiting fetch, if any, whose list of partitions must be rebuilt.
     pub(crate) fn on_partition_update(&self, id: i32, partition: TopicPartition) -> Option<Token> {
         let mut sessions = self.sessions.borrow_mut();
         let session = sessions.get_mut(&id)?;
@@ -253,8 +261,9 @@ impl ReplicaSessions {
         session.waiting.take()
     }
 
-    /// Returns the waiting requests that must be answered, so that their followers can add
-    /// partitions.
+    /// Records that this broker has become the leader of more partitions. Returns the waiting
+    /// fetches of large follower sessions, which must get a response so that their followers can
+    /// add those partitions.
     pub(crate) fn on_new_leaderships(&self, now: Nanos) -> Vec<Token> {
         self.new_leaderships_at.set(Some(now));
         let mut sessions = self.sessions.borrow_mut();
@@ -266,8 +275,8 @@ impl ReplicaSessions {
         large.filter_map(wake).collect()
     }
 
-    /// Registers the request as waiting. Returns false if it omits a changed partition, and must be
-    /// expanded again instead.
+    /// Registers a follower's fetch as waiting in its session. Returns false if the fetch omits a
+    /// partition that has changed, so that its list of partitions must be rebuilt instead.
     pub(crate) fn may_wait(&self, id: i32, token: Token) -> bool {
         self.sessions.borrow_mut().get_mut(&id).is_none_or(|session| {
             session.waiting = Some(token);
@@ -275,7 +284,8 @@ impl ReplicaSessions {
         })
     }
 
-    /// See `FetchSessions::filter_response`.
+    /// Selects the partitions that a follower's incremental response includes, and passes one flag
+    /// per result to `with`. Returns false if the session is gone or no longer matches the results.
     pub(crate) fn filter_response(
         &self,
         id: i32,
@@ -381,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_partition_is_read_only_when_listed_or_updated() {
+    fn follower_session_skips_an_idle_partition_until_it_is_listed_or_changes() {
         let mut follower = Follower::in_first_full_scan();
         assert_eq!(follower.respond(&[5, 4, 5]), [true; 3]);
         assert_eq!(follower.fetch(&[], &[]), Ok(vec![1]), "the high watermark is still behind");
@@ -400,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn update_during_a_full_scan_is_not_lost() {
+    fn partition_that_changes_while_a_fetch_reads_the_whole_session_is_read_by_the_next_fetch() {
         let mut follower = Follower::in_first_full_scan();
         follower.sessions.on_partition_update(follower.session.0, id_of(TOPIC, 2));
         follower.respond(&[5; 3]);
@@ -408,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn full_scan_runs_within_the_lag_time_and_after_new_metadata() {
+    fn follower_fetch_reads_all_partitions_within_the_lag_time_and_after_a_metadata_change() {
         let mut follower = Follower::in_first_full_scan();
         follower.respond(&[5; 3]);
         follower.now = follower.now + Duration::from_millis(LAG_MS / 3);

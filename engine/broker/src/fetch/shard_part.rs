@@ -12,7 +12,8 @@ use std::sync::Arc;
 use storage::{FileRecords, Log};
 use wire::fetch::{AbortedTransaction, FetchResult};
 
-/// A spare part keeps memory for at most this many partitions.
+/// A `ShardPart` (one shard's fetch results) that is kept for reuse keeps memory for at most this
+/// many partitions.
 const ENTRIES_KEPT: usize = 16 * 1024;
 
 /// One shard's results for a fetch. It is boxed, sent between shards and reused.
@@ -26,18 +27,20 @@ pub(crate) struct ShardPart {
     /// Set if the response must not wait for `min_bytes`, for example because a follower needs a
     /// new high watermark.
     pub(crate) respond_now: bool,
-    /// The shard that read this part, and whether it refreshed a parked fetch. After a refresh,
-    /// that shard sends no further update by itself.
+    /// The shard that read these results. `is_refreshed` says that it read them again on its own
+    /// for a waiting fetch, after which it sends no further update by itself.
     pub(crate) from: usize,
     pub(crate) is_refreshed: bool,
-    /// Set while the part is on its way to the shard that reads.
+    /// The byte limit and options for the read. They are set while this empty `ShardPart` is on its
+    /// way to the shard that fills it.
     pub(crate) allowance: Option<Allowance>,
-    /// If the shard read nothing because a provisional allowance was too small, the most that it
-    /// could return. Otherwise 0.
+    /// If the shard read nothing because its initial share of the response size was too small, the
+    /// most bytes that it could return. Otherwise 0.
     pub(crate) demand: usize,
     pub(crate) held: Option<HeldFetch>,
-    /// Used only on the connection's shard: the other shards' parts, the position of each
-    /// partition's entry, and the points at which records are inserted into the encoded response.
+    /// The other shards' results for the fetch. Only the connection's shard uses this field and the
+    /// next two: the position of each partition's result, and the positions at which records are
+    /// inserted into the encoded response.
     pub(crate) others: Vec<Box<Self>>,
     pub(crate) order: Vec<(u32, u32)>,
     pub(crate) cuts: Vec<usize>,
@@ -48,7 +51,8 @@ pub(crate) struct Entry {
     pub(crate) index: u32,
     pub(crate) result: FetchResult,
     pub(crate) pieces: (u32, u32),
-    /// The records, if they are sent from the page cache. There are no pieces then.
+    /// The records, if they are sent from the page cache. The range `pieces` of buffers in memory
+    /// is then empty.
     pub(crate) file: Option<Box<FileRecords>>,
     pub(crate) aborted: (u32, u32),
 }
@@ -70,13 +74,15 @@ impl ShardPart {
         self.failed || self.respond_now || self.others.iter().any(|other| other.is_urgent())
     }
 
-    /// Whether this part completes the fetch, regardless of what other shards return.
+    /// Whether these results suffice to send the fetch response, regardless of what other shards
+    /// return.
     pub(crate) fn is_enough(&self, min_bytes: i32) -> bool {
         self.is_urgent() || self.bytes as i64 >= i64::from(min_bytes)
     }
 
-    /// Summarizes the response for the fetch linger. Returns `None` unless it is small, not empty,
-    /// and reaches the visible end of each partition that has records.
+    /// Summarizes the response for the decision whether to delay the consumer's next fetch (the
+    /// fetch linger). Returns `None` unless the response is small, not empty, and reaches the
+    /// visible end of each partition that has records.
     pub(crate) fn tail(&self, read_committed: bool) -> Option<Tail> {
         /// From this size on, the fixed cost of a fetch is negligible.
         const BYTES_MAX: usize = 256 * 1024;
@@ -119,12 +125,13 @@ impl ShardPart {
         self.held.get_or_insert_with(|| memory.hold()).set(bytes);
     }
 
-    /// The part that another shard has returned.
+    /// The fetch results that the shard with this number has returned, if any.
     pub(crate) fn of(&self, shard: usize) -> Option<&Self> {
         self.others.iter().map(|other| &**other).find(|other| other.from == shard)
     }
 
-    /// The limit per shard for a second round of reads, if any shard has reported a demand.
+    /// The byte limit per shard for a second round of reads, if any shard has reported that its
+    /// initial share of the response size was too small.
     pub(crate) fn second_limit(&self, bytes_max: usize) -> Option<usize> {
         let parts = std::iter::once(self).chain(self.others.iter().map(|other| &**other));
         parts.clone().any(|part| part.demand > 0).then(|| {
@@ -133,8 +140,9 @@ impl ShardPart {
         })
     }
 
-    /// Replaces the pieces from `first` on with a copy if the tail cache is over its budget. A
-    /// response pins the slabs that it references, whereas an unread copy holds only its own bytes.
+    /// Replaces the record buffers from the index `first` on with a copy if the tail cache is over
+    /// its budget. A response pins the slabs that it references, whereas a copy that the client
+    /// does not read holds only its own bytes.
     pub(crate) fn unpin_slabs(&mut self, log: &Log, first: usize) {
         if !log.home().cache_is_over_budget() || self.pieces.len() == first {
             return;
@@ -178,8 +186,9 @@ impl ShardPart {
         }
     }
 
-    /// Rewrites a leading gap batch to start at `from`, if the follower's log ends inside the gap.
-    /// Kafka's followers reject a batch that starts below their log end offset.
+    /// If the records start with an empty batch that covers a gap in the offsets, and the
+    /// follower's log ends inside that gap, rewrites the batch to start at `from`. Kafka's
+    /// followers reject a batch that starts below their log end offset.
     pub(crate) fn shorten_gap(&mut self, first_piece: usize, from: Offset) {
         let mut head = [0; BATCH_HEADER_BYTES];
         let read = self.pieces[first_piece..].iter().flat_map(|piece| piece.iter());
@@ -197,7 +206,8 @@ impl ShardPart {
         self.pieces.push(SharedBytes::copy_of(&[&prefix, &rest.bytes()[prefix.len()..]].concat()));
     }
 
-    /// Adds another shard's part. Returns that shard's previous part for reuse.
+    /// Adds another shard's fetch results. Returns that shard's previous results, for the reuse of
+    /// their memory.
     pub(crate) fn put(&mut self, other: Box<Self>) -> Option<Box<Self>> {
         match self.others.iter_mut().find(|before| before.from == other.from) {
             Some(before) => Some(std::mem::replace(before, other)),
@@ -208,9 +218,9 @@ impl ShardPart {
         }
     }
 
-    /// Drops the records of the last partitions until all parts together fit in `bytes_max`. The
-    /// first partition with records keeps them. This is needed because each shard may exceed its
-    /// allowance by one batch.
+    /// Drops the records of the last partitions until the results of all shards together fit in
+    /// `bytes_max`. The first partition with records keeps them. This is needed because each shard
+    /// may exceed its byte limit by one batch.
     pub(crate) fn trim(&mut self, bytes_max: usize) {
         let total =
             |share: &Self| share.bytes + share.others.iter().map(|o| o.bytes).sum::<usize>();
@@ -238,7 +248,8 @@ impl ShardPart {
         self.entries.iter().chain(of_others).map(|entry| entry.result.records_bytes).sum()
     }
 
-    /// Adds the aborted transactions that overlap the records of the last entry.
+    /// Adds the aborted transactions that overlap the records of the partition result that was
+    /// added last.
     pub(crate) fn collect_aborted(&mut self, producers: &Producers) {
         if producers.none_aborted() {
             return;
@@ -254,12 +265,13 @@ impl ShardPart {
         entry.aborted.1 = self.aborted.len() as u32;
     }
 
-    /// The present size of this shard's own part, for `roll_back`.
+    /// The current sizes of this shard's own fetch results, to which `roll_back` can later truncate
+    /// them.
     pub(crate) fn mark(&self) -> [usize; 4] {
         [self.entries.len(), self.aborted.len(), self.pieces.len(), self.bytes]
     }
 
-    /// Removes everything that was added after the mark.
+    /// Truncates this shard's own fetch results to the sizes that `mark` returned earlier.
     pub(crate) fn roll_back(&mut self, [entries, aborted, pieces, bytes]: [usize; 4]) {
         self.entries.truncate(entries);
         self.aborted.truncate(aborted);
@@ -268,8 +280,8 @@ impl ShardPart {
         self.failed = self.entries.iter().any(|entry| entry.result.error != model::ErrorCode::None);
     }
 
-    /// Like `collect_aborted`, for records from the bucket, which come with their aborted
-    /// transactions.
+    /// Attaches these aborted transactions to the partition result that was added last. This is for
+    /// records from the bucket, which come with their aborted transactions.
     pub(crate) fn add_aborted(&mut self, aborted: &[partition::Aborted]) {
         self.aborted.extend(aborted.iter().map(|aborted| AbortedTransaction {
             producer_id: aborted.producer.0,
@@ -289,7 +301,8 @@ impl ShardPart {
         self.entries.push(Entry { index, result, pieces, file: None, aborted });
     }
 
-    /// Gives the entry that was pushed last its records from the page cache.
+    /// Attaches records that will be sent from the page cache to the partition result that was
+    /// added last.
     pub(crate) fn add_file(&mut self, file: FileRecords) {
         let entry = self.entries.last_mut().expect("the caller has pushed an entry");
         assert_eq!(entry.result.records_bytes, 0, "records come from memory or from a file");
@@ -340,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn response_is_a_tail_only_if_it_reaches_the_visible_end() {
+    fn response_counts_as_caught_up_only_if_it_reaches_the_visible_end_of_its_partitions() {
         let mut builder = BatchBuilder::default();
         builder.begin(0);
         builder.push(0, None, Some(&[7; 40]), &[]);
@@ -363,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_last_batch_is_dropped_at_any_piece_boundary() {
+    fn partial_last_batch_is_dropped_however_the_records_are_split_into_buffers() {
         let mut builder = BatchBuilder::default();
         builder.begin(0);
         builder.push(0, None, Some(&[7; 40]), &[]);

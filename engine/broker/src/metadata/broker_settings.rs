@@ -49,7 +49,8 @@ const LISTS: [&str; 12] = [
     "quorum.voters",
 ];
 
-/// The only replica count of an internal topic whose type in Kafka is int and not short.
+/// The only replication factor or minimum ISR setting of an internal topic whose type in Kafka is
+/// int and not short.
 const TRANSACTIONS_ISR: &str = "transaction.state.log.min.isr";
 
 /// The type code of a setting (DescribeConfigs v3).
@@ -116,7 +117,8 @@ pub(crate) fn unapplied(image: &MetadataImage) -> impl Iterator<Item = String> {
     })
 }
 
-/// The settings of single listeners.
+/// Describes the configured settings that apply to a single listener, such as
+/// `listener.name.NAME.ssl.keystore.key`.
 fn of_listeners(node: &Node) -> impl Iterator<Item = DescribeConfigsEntry> {
     node.config.set.iter().filter_map(|(name, value)| {
         let setting = of_listener(name)?;

@@ -11,7 +11,8 @@ use storage::StorageError;
 use storage::directory::catalog_change::{CatalogChange, Placed};
 use storage::directory::topic_changes::{PartitionChanges, TopicStep};
 
-/// What changes for this broker's catalog. In a cluster, it has no groups and lists the local
+/// The change of this broker's catalog between two metadata images, and the local replicas that it
+/// adds and removes. In a cluster, the catalog has no group settings and lists the local
 /// partitions.
 pub(super) async fn between(
     shard: &Shard,
@@ -57,7 +58,8 @@ pub(super) async fn between(
     (change, partitions)
 }
 
-/// Performs a step of a change on a shard.
+/// Has the shard `to` perform one step of a change of topics: it prepares the directories of new
+/// partitions, rolls that back, or adopts the change.
 pub(super) async fn on_shard(
     shard: &Rc<Shard>,
     (to, step): (usize, TopicStep),
@@ -68,8 +70,9 @@ pub(super) async fn on_shard(
     shard.call(to, async move |shard| shard.change_topics(step, &partitions, image).await).await
 }
 
-/// Stores a change, and gives every shard the image. The results are those of
-/// `CatalogStore::apply`.
+/// Stores a change of the catalog, and gives every shard the new metadata image. The outer error
+/// means that nothing was changed. The inner error means that the change is durable, but that a
+/// shard could not apply all of it.
 pub(super) async fn apply(
     shard: &Rc<Shard>,
     (change, partitions): (CatalogChange, PartitionChanges),

@@ -1,7 +1,8 @@
 //! Makes a change of a standalone broker's catalog durable, and then gives every shard the new
-//! image.
+//! metadata image.
 //!
-//! These functions run on shard 0, and the caller holds the catalog's turn.
+//! These functions run on shard 0, and the caller holds the lock that serializes changes of the
+//! catalog.
 
 use crate::metadata::{catalog_delta, catalog_records};
 use crate::shard::shard::Shard;
@@ -22,7 +23,8 @@ use wire::metadata_records::MetadataRecord;
 /// Clients retry many times a second, so a storage failure is logged only once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Applies any change of the topics. Its cost grows with their number.
+/// Applies an arbitrary `change` to the catalog's topics, and rebuilds the whole metadata image.
+/// Its cost grows with the number of topics.
 pub(super) async fn rewrite(
     shard: &Rc<Shard>,
     change: impl FnOnce(&mut Catalog) -> Result<(), Refusal>,
@@ -45,7 +47,8 @@ pub(super) async fn rewrite(
     }
 }
 
-/// Applies the controller's records, without work for anything that they do not change.
+/// Applies the controller's metadata records to the catalog and to all shards, without work for
+/// anything that they do not change.
 pub(super) async fn apply(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Result<(), Refusal> {
     let invalid = |why| (ErrorCode::UnknownServerError, why);
     let (catalogue, before, mut slice) = (shard.catalogue(), shard.image(), Slice::begin());

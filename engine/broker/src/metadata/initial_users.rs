@@ -8,7 +8,8 @@ use std::path::Path;
 use std::rc::Rc;
 use storage::directory::notes::{self, INITIAL_USERS_CREATED};
 
-/// Logs a failure and goes on, because a broker with a full disk must still start.
+/// Creates the configured initial SCRAM users on a standalone broker. A failure is only logged,
+/// because a broker with a full disk must still start.
 pub(crate) async fn create_initial_users(shard: &Rc<Shard>) {
     let has_users = shard.node.config.initial_users.credentials().next().is_some();
     if has_users

@@ -291,8 +291,9 @@ impl MetadataListener {
     }
 }
 
-/// Gives every shard the image. The catalog's turn excludes a handover, in which a partition could
-/// miss the image or meet an older one.
+/// Gives every shard the new metadata image, from which its replicas become leaders or followers.
+/// It holds the catalog's lock, which excludes moves of partitions between shards. During such a
+/// move a partition could miss the image or meet an older one.
 async fn apply_roles(shard: &Rc<Shard>, image: &Arc<MetadataImage>) {
     let turn = shard.catalogue().turns.take(());
     turn.wait().await;

@@ -18,7 +18,8 @@ use std::rc::Rc;
 use wire::messages::{CreatableTopic, CreatableTopicConfig};
 use wire::metadata_records::MetadataRecord;
 
-/// Decides a request. When this returns, its changes are durable and visible on every shard.
+/// Executes an admin request in the standalone broker's built-in controller. When this returns, the
+/// request's changes are durable and visible on every shard.
 pub(crate) async fn decide<R: ControllerRequest>(
     shard: &Rc<Shard>,
     request: R,

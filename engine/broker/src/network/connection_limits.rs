@@ -27,7 +27,8 @@ pub(crate) struct ConnectionLimits {
     connections: Mutex<BTreeMap<Scope, usize>>,
 }
 
-/// One counted connection. Dropping it frees its place.
+/// One connection that counts against the limit of an address or a listener. Dropping it lowers the
+/// count.
 pub(crate) struct ConnectionPermit {
     peers: Arc<ConnectionLimits>,
     scope: Scope,
@@ -37,7 +38,7 @@ pub(crate) struct ConnectionPermit {
 struct Rate {
     /// The average time between two connections.
     distance: Duration,
-    /// When the next connection would start if they all kept that distance.
+    /// The time at which the next connection would start if all connections were `distance` apart.
     next: Mutex<Nanos>,
 }
 
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn address_limit_holds_and_closed_connections_leave_no_entry() {
+    fn per_address_connection_limit_is_enforced_and_closing_all_connections_clears_the_counts() {
         let peers = ConnectionLimits::new(&Config::from_pairs([]).unwrap());
         let address = Scope::Address([10, 0, 0, 1].into());
         assert!(peers.connect(Scope::Listener(1), 0).is_none());

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// A fetch may read this much even if the budget is used up, so that every client makes progress.
 const AVAILABLE_BYTES_MIN: usize = 64 * 1024;
 
-/// The broker's budget. Shards that read at the same moment can exceed it by what they read.
+/// The broker-wide memory budget for fetch responses. Shards that read at the same moment can
+/// exceed it by what they read.
 pub(crate) struct FetchMemory {
     bytes_max: usize,
     held: AtomicUsize,
@@ -39,7 +40,7 @@ impl FetchMemory {
         granted
     }
 
-    /// Returns a holder of no bytes.
+    /// Returns an empty reservation of fetch memory, whose size can be set later.
     pub(crate) fn hold(self: &Arc<Self>) -> HeldFetch {
         HeldFetch { memory: Arc::clone(self), bytes: Cell::new(0) }
     }
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grants_shrink_to_the_minimum_and_recover_when_they_are_released() {
+    fn fetch_memory_grants_shrink_to_a_minimum_as_the_budget_fills_and_recover_on_release() {
         let memory = FetchMemory::new(1 << 20);
         let held: Vec<HeldFetch> = (0..6).map(|_| memory.grant(50 << 20)).collect();
         let kib: Vec<usize> = held.iter().map(|granted| granted.bytes() / 1024).collect();

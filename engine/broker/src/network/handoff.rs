@@ -18,9 +18,11 @@ pub(crate) enum ShardPreference {
     Here,
     /// The connection belongs on this shard.
     At(usize),
-    /// The connection belongs on the active shard that its number selects.
+    /// The connection belongs on one of the shards that currently serve load, chosen in turn by its
+    /// sequence number (`ClientConnection::number`).
     Active,
-    /// As `Active`, but a later request may name a better shard.
+    /// The connection belongs on one of the shards that currently serve load, as with `Active`, but
+    /// a later request may name a better shard.
     ActiveForNow,
 }
 
@@ -31,7 +33,8 @@ pub(crate) struct ClientConnection {
     pub(crate) login: Login,
     /// The received bytes that no shard has processed. They are present only after a move.
     pub(crate) unread: Vec<u8>,
-    /// Its number among the broker's producers and consumers, once it has sent such a request.
+    /// The connection's sequence number among the broker's producer and consumer connections, which
+    /// selects its shard. It is assigned at the first such request.
     pub(crate) number: Option<usize>,
     /// The fetch session that its first unread request continues, or 0.
     pub(crate) fetch_session: i32,

@@ -22,7 +22,8 @@ const SMALL_BYTES_MAX: usize = 16 * 1024;
 /// A longer wait for memory is logged.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 
-/// The results for a fetch's partitions take up to this many times the bytes that name them.
+/// A fetch is charged this multiple of its request's size, because the results for its partitions
+/// take up to this many times the bytes that name them.
 const FETCH_EXPANSION: usize = 10;
 
 /// The budgets for requests, from when they are read until their responses are encoded.
@@ -33,7 +34,8 @@ pub(crate) struct RequestBudgets<B> {
     fetching: B,
     /// For small requests other than Produce.
     small: B,
-    /// For requests that exceed a receive chunk, from the start of their receipt.
+    /// The budget for requests that are larger than one receive buffer, which they hold from the
+    /// start of their receipt.
     pub(crate) receiving: B,
     /// For fetches that wait for records, for a time that the client chooses.
     waiting: B,
@@ -143,7 +145,8 @@ pub(crate) struct ResponseMemory {
 /// would not exclude others, because a `Budget` admits a request if half of its capacity is free.
 const TURN: usize = 2;
 
-/// The budget share of one response or one connection. Dropping it releases the bytes.
+/// The bytes of the budget for unsent responses that one response or one connection holds. Dropping
+/// it releases them.
 pub(crate) struct HeldResponse {
     memory: Rc<ResponseMemory>,
     bytes: Cell<usize>,
@@ -199,8 +202,9 @@ impl HeldResponse {
         self.bytes.get()
     }
 
-    /// Waits in FIFO order for free budget and for one of the `slots` in which large responses are
-    /// built. Returns `None` if the budget stays exhausted for too long.
+    /// Waits in FIFO order until the budget for unsent responses has room, and then for one of the
+    /// permits (`slots`) that limit how many large responses are built at once. Returns `None` if
+    /// the budget stays exhausted for too long.
     pub(crate) async fn acquire_slot(&self, slots: &Rc<Budget>) -> Option<Held> {
         let queued_at = clock::now();
         let mut taking = pin!(self.memory.turns.take(TURN));
@@ -209,8 +213,8 @@ impl HeldResponse {
             match timer::before(Some(look_at), taking.as_mut()).await {
                 Some(turn) => break turn,
                 None if self.memory.is_short_since(queued_at) => return None,
-                // The first response may be waiting for a slot and not for memory, which has no
-                // timeout.
+                // The first response in the queue may be waiting for a permit to build, and not for
+                // memory. That wait has no timeout.
                 None => {}
             }
         };
@@ -222,8 +226,8 @@ impl HeldResponse {
                 }
                 timer::sleep(BUDGET_POLL_INTERVAL).await;
             }
-            // The slot is released again if the budget is exhausted, because other requests of the
-            // shard need it.
+            // The permit to build a large response is released again if the budget is exhausted,
+            // because other requests of the shard need it.
             let place = slots.take(1).await;
             if self.memory.has_room() {
                 return Some(place);
@@ -259,7 +263,8 @@ mod tests {
         simulation.block_on(body).expect("no power cut")
     }
 
-    /// Queues two large responses. Returns whether each got a slot, in the order of completion.
+    /// Queues two large responses for a permit to be built. Returns whether each got one, in the
+    /// order of completion.
     fn two_wait(
         memory: &Rc<ResponseMemory>,
         places: &Rc<Budget>,
@@ -276,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn large_response_waiting_for_a_slot_does_not_time_out_with_free_budget() {
+    fn large_response_waiting_for_a_build_permit_does_not_time_out_while_memory_is_free() {
         in_simulation(async {
             let memory = ResponseMemory::new(ResponseBudget::new(1 << 20));
             let places = Budget::new(2);
@@ -320,7 +325,7 @@ mod tests {
             let got = two_wait(&memory, &places);
             timer::sleep(LARGE_RESPONSE_TIMEOUT / 2).await;
             assert!(got.borrow().is_empty() && memory.is_short());
-            // A later response stays behind them, even if it polls first.
+            // A later response stays behind the two queued ones, even if it polls first.
             let (held, later) = (memory.hold(), Rc::clone(&places));
             let behind = Rc::clone(&got);
             spawn(async move {

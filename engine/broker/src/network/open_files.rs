@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The descriptors reserved for signals, metrics, the catalog and briefly opened files.
 const RESERVED: usize = 64;
-/// The descriptors reserved per shard for its ring and mailbox, and again per log directory for its
-/// journal and side files.
+/// The descriptors reserved per shard for its io_uring and its mailbox, and again per log directory
+/// for its journal and the small files beside its segments.
 const RESERVED_OF_SHARD: usize = 16;
-/// For each shard's connections to the object store.
+/// The descriptors reserved for each shard's connections to the object store.
 const STORE_CONNECTIONS_OF_SHARD: u64 = 32;
-/// The minimum share for the connections and for each log directory.
+/// The minimum number of file descriptors for the connections, and for each log directory.
 pub(crate) const SHARE_MIN: usize = 16;
 /// The maximum share for a controller's connections. Each broker opens about three, and one more
 /// per shard.
@@ -84,13 +84,14 @@ impl OpenFiles {
         self.connections_limit.store(limit, Relaxed);
     }
 
-    /// Takes a connection slot, if one is free.
+    /// Counts a new connection, unless `max.connections` or the open file limit is reached.
     pub(crate) fn connect(&self) -> Option<Slot> {
-        // The check follows the count, so that two shards cannot both take the last slot.
+        // The check follows the increment, so that two shards cannot together exceed the limit.
         self.connections.take().filter(|_| self.connections() <= self.connections_max())
     }
 
-    /// As `connect`, for a connection to which only the open file limit applies.
+    /// Counts a new connection that is exempt from `max.connections`, unless the open file limit is
+    /// reached.
     pub(crate) fn connect_exempt(&self) -> Option<Slot> {
         self.connections.take()
     }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn closed_connection_frees_its_slot() {
+    fn closing_a_connection_makes_room_for_another_under_max_connections() {
         let files = OpenFiles::divide(1 << 20, 1, 1, 2);
         let (one, two) = (files.connect(), files.connect());
         assert!(one.is_some() && two.is_some() && files.connect().is_none());

@@ -23,8 +23,8 @@ pub(crate) struct Request {
     pub(crate) principal: Option<Arc<RequestPrincipal>>,
     /// The connection's listener, as an index into `Node::listeners`.
     pub(crate) listener: u16,
-    /// Whether a fetch got memory from the waiting budget, so that it may wait for its full
-    /// `max_wait_ms`.
+    /// Whether the memory budget of waiting fetches had room for this fetch, so that it may wait
+    /// for its full `max_wait_ms`.
     pub(crate) may_wait: bool,
     /// `None` if no quota applies to the client.
     pub(crate) quotas: Option<Arc<ClientQuotas>>,

@@ -14,13 +14,15 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The budget of the broker. No request waits for more than half of it, so a larger one exceeds it.
+/// A memory budget that all shards of the broker share. No request waits for more than half of it
+/// to be free, so a larger request may exceed the budget.
 pub(crate) struct SharedBudget {
     bytes_max: usize,
     held: AtomicUsize,
     waiting_shards: AtomicUsize,
     next_ticket: AtomicUsize,
-    /// By shard, the ticket and the amount of its first waiter. The amount is 0 if none waits.
+    /// For each shard, the arrival number and the needed bytes of its first waiting request. The
+    /// bytes are 0 if none waits.
     reservations: Vec<(AtomicUsize, AtomicUsize)>,
 }
 
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn one_shard_may_use_all_and_a_large_request_is_not_starved_by_other_shards() {
+    fn one_shard_may_use_the_whole_budget_and_other_shards_cannot_starve_a_large_request() {
         let simulation = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let shared = SharedBudget::new(100, 64);

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// A fixed number of slots that any shard can take.
+/// A broker-wide limit on a number of sessions or connections, as a fixed number of permits that
+/// any shard can take.
 #[derive(Debug)]
 pub(crate) struct Slots {
     free: AtomicUsize,
 }
 
-/// One slot, which is released on drop.
+/// A permit for one session or connection under a broker-wide limit. It is released on drop.
 #[derive(Debug)]
 pub(crate) struct Slot(Arc<Slots>);
 

@@ -10,7 +10,8 @@ use wire::api_key::APIS;
 use wire::messages::Message;
 
 const KEYS: usize = APIS[APIS.len() - 1].key as usize + 1;
-/// Error codes are dense and start at -1.
+/// The number of error counters per API. Error codes are consecutive from -1, so a code plus one is
+/// its index.
 const CODES: usize = ErrorCode::ALL.len();
 /// The upper bounds of the latency buckets, in microseconds.
 const BOUNDS_US: [u64; 17] = [
@@ -95,8 +96,8 @@ impl ApiCounts {
         APIS.iter().for_each(|api| self.put_latencies(api.key, out));
     }
 
-    /// Produce and Fetch always have a histogram, and other APIs have one after their first
-    /// request.
+    /// Writes an API's latency histogram in Prometheus format. Produce and Fetch always have one,
+    /// and other APIs have one after their first request.
     fn put_latencies(&self, key: ApiKey, out: &mut String) {
         let shards = || self.latencies.iter().skip(key as usize).step_by(KEYS);
         let buckets: [u64; BOUNDS_US.len() + 1] =
@@ -128,7 +129,7 @@ mod tests {
     };
 
     #[test]
-    fn nested_errors_count_each_and_their_request_once() {
+    fn each_partition_error_in_a_response_is_counted_and_the_request_counts_as_failed_once() {
         let counts = ApiCounts::new(2);
         let partition =
             |error_code| ListOffsetsPartitionResponse { error_code, ..Default::default() };

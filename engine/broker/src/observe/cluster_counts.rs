@@ -17,7 +17,8 @@ pub(crate) struct ClusterCounts {
     pub(crate) metadata_epoch: AtomicI32,
     /// All replicas of this broker were in their ISR at some time since it was last fenced.
     has_caught_up: AtomicBool,
-    /// Until then, the number of its replicas outside their ISR.
+    /// The number of this broker's replicas outside their ISR. It is updated only until the broker
+    /// has caught up (`has_caught_up`).
     replicas_behind: AtomicUsize,
     isr_shrinks: AtomicUsize,
     isr_expands: AtomicUsize,
@@ -26,13 +27,16 @@ pub(crate) struct ClusterCounts {
 }
 
 impl ClusterCounts {
-    /// The number of replicas that the broker is waiting for, unless it has caught up.
+    /// The number of this broker's replicas that have yet to join their ISR since its start or its
+    /// last fencing. It is `None` once all have joined.
     pub(crate) fn catching_up(&self) -> Option<usize> {
         (!self.has_caught_up.load(Relaxed)).then(|| self.replicas_behind.load(Relaxed))
     }
 
-    /// A later lag does not count: under overload, it would take all brokers out of service at
-    /// once. Nor does a partition without a leader, which no replica can fetch.
+    /// Tracks whether all replicas of this broker have joined their ISR since it was last fenced,
+    /// which the endpoint `/insyncz` reports. A later lag does not count: under overload, it would
+    /// take all brokers out of service at once. Nor does a partition without a leader, which no
+    /// replica can fetch.
     fn follow_catch_up(&self, image: &MetadataImage, me: BrokerId) {
         let is_fenced = image.brokers.get(&me).is_none_or(|broker| broker.is_fenced);
         if is_fenced || !self.has_caught_up.load(Relaxed) {

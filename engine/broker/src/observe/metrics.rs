@@ -534,7 +534,8 @@ const fn alias(name: &'static str, of: &'static str, only: &'static str) -> Kafk
     KafkaAlias { name, of, only }
 }
 
-/// All aliases. In them, the label `group` is called `consumergroup`.
+/// The Kafka-style second names of Weir's metrics. In their samples, the label `group` is called
+/// `consumergroup`.
 pub const KAFKA_ALIASES: &[KafkaAlias] = &[
     alias("kafka_server_brokertopicmetrics_bytesin_total", "weir_topic_bytes_in_total", ""),
     alias("kafka_server_brokertopicmetrics_bytesout_total", "weir_topic_bytes_out_total", ""),

@@ -28,7 +28,8 @@ impl ScrubStatus {
         *self.state.lock().expect("no holder panics") = Some(state.clone());
     }
 
-    /// There is none before the broker serves, or if scrubbing is disabled.
+    /// The scrubber's last published state. There is none before the broker serves, or if scrubbing
+    /// is disabled.
     pub(crate) fn state(&self) -> Option<ScrubState> {
         self.state.lock().expect("no holder panics").clone()
     }

@@ -39,12 +39,12 @@ const STAGES: [(Stage, &str); 7] = [
 /// The upper bound of the first bucket.
 const FLOOR_NS: u64 = 1 << FLOOR_BITS;
 const FLOOR_BITS: u32 = 10;
-/// The number of buckets per power of two above the floor, which bounds a quantile's error to a
-/// fifth.
+/// The number of histogram buckets per power of two above `FLOOR_NS`, which bounds a quantile's
+/// error to a fifth.
 const SUB_BUCKETS: u64 = 4;
 const SUB_BUCKET_BITS: u32 = SUB_BUCKETS.trailing_zeros();
-/// The number of powers of two above the floor. The last bucket holds everything from 2^36 ns,
-/// about 69 s.
+/// The number of powers of two above `FLOOR_NS` that the histogram covers. The last bucket holds
+/// everything from 2^36 ns, about 69 s.
 const POWERS: usize = 26;
 const BUCKETS: usize = 1 + POWERS * SUB_BUCKETS as usize + 1;
 

@@ -21,8 +21,9 @@ use wire::produce::ProduceResult;
 
 impl HostedPartition {
     /// Appends a validated batch, unless it is a duplicate. Returns the result if it is known now,
-    /// as for `acks=0` or a rejection. Otherwise the result goes to `token` once `demand` is met.
-    /// `guard` is from the transaction's verification with the coordinator.
+    /// as for `acks=0` or a rejection. Otherwise the result goes to the pending request `token`
+    /// once the batch is as durable and replicated as `demand` requires. `guard` is from the
+    /// transaction's verification with the coordinator.
     pub(crate) fn append<H: Host>(
         self: &Rc<Self>,
         host: &Rc<H>,
@@ -43,7 +44,7 @@ impl HostedPartition {
             None => Ok(Admission::New),
         };
         let (base, append_time, records) = match admission {
-            // The response to a duplicate waits for the original batch to meet the same demand.
+            // The response to a duplicate waits until the original batch can be acknowledged.
             Ok(Admission::Duplicate(known)) => {
                 (known.base, known.append_time, known.last.since(known.base) + 1)
             }
@@ -86,8 +87,9 @@ impl HostedPartition {
         None
     }
 
-    /// Like `Producers::admit`. But a batch that leaves a sequence gap after a recent retriable
-    /// rejection gets that same error, so that the producer retries in order.
+    /// Checks a batch against its producer's state with `Producers::admit`. However, a batch that
+    /// leaves a sequence gap after a recent retriable rejection gets the error of that rejection,
+    /// so that the producer retries in order.
     fn admit(
         &self,
         of: ProducerId,
@@ -163,10 +165,10 @@ impl HostedPartition {
         Ok(base)
     }
 
-    /// The level that a batch must reach on the leader before the high watermark passes it. With
-    /// replicas and `Durability::Acks` this is an fsync, as on the followers, whatever `acks` is.
-    /// The leader may be elected again after a power loss, and must then have every record that
-    /// consumers have seen.
+    /// The durability (written or fsynced) that a batch must reach on the leader before the high
+    /// watermark passes it. With replicas and `Durability::Acks` this is an fsync, as on the
+    /// followers, whatever `acks` is. The leader may be elected again after a power loss, and must
+    /// then have every record that consumers have seen.
     fn committed_at(&self, level: Level) -> Level {
         let syncs = self.flushing.get().durability == Durability::Acks;
         if self.has_followers() && syncs { Level::Durable } else { level }

@@ -28,7 +28,7 @@ pub(crate) async fn checked<'a>(
     rest: &mut impl AsyncFnMut(),
 ) -> Result<RecordBatch<'a>, ProduceResult> {
     let batch = match validate(topic, requested, version) {
-        // As in Kafka, only these two errors take precedence over an invalid `acks` value.
+        // As in Kafka, only the two errors in `early` take precedence over an invalid `acks`.
         found if acks.is_none() => {
             let early = [ErrorCode::InvalidRecord, ErrorCode::UnsupportedCompressionType];
             let refused = ProduceResult::refused(ErrorCode::InvalidRequiredAcks, None);

@@ -63,7 +63,8 @@ impl HostedPartition {
         self.log.delete_below(start).await
     }
 
-    /// Writes the log start offset to the file `remote`, unless that exists.
+    /// Durably records the log start offset in the partition's local file `remote`, unless that
+    /// file already exists.
     pub(crate) async fn record_start(&self) -> Result<(), StorageError> {
         let _turn = self.tier.lock().await;
         let recorded = self.tier.recorded.get();

@@ -197,8 +197,8 @@ impl HostedPartition {
         }
     }
 
-    /// Replays the range whose aborted transactions are unknown, unless the log is still known to
-    /// be corrupt.
+    /// Replays the offset range whose aborted transactions are unknown because it was unreadable,
+    /// to recover them. It does nothing while the log is still known to be corrupt.
     pub(crate) async fn rebuild_aborted_transactions(&self) {
         if !self.log.is_corrupt() {
             let committed = self.leader.borrow().high_watermark();

@@ -9,12 +9,13 @@ use partition::{InSyncReplicas, Leader};
 use std::rc::Rc;
 use storage::Log;
 
-/// The state of a partition between two shards, apart from its log.
+/// The state of a partition while it moves from one shard to another, apart from its log.
 pub(crate) struct PartitionHandover {
     name: Box<str>,
     leader: Leader,
     producers: ProducerState,
-    /// The arguments of `Tier::new`. The next shard reads the head again.
+    /// The tiered storage state, as the arguments of `Tier::new`. The new shard reads the head
+    /// object (the partition's manifest in the bucket) again.
     tier: (bool, Recorded),
     refusals: Rejections,
     role: Role,
@@ -23,8 +24,9 @@ pub(crate) struct PartitionHandover {
 }
 
 impl HostedPartition {
-    /// Whether a fault or a long operation needs this shard. The controller's decision on an ISR
-    /// change returns to the shard that proposed it.
+    /// Whether the partition must stay on this shard because of a fault, a long operation or a
+    /// pending ISR change. The controller's decision on an ISR change returns to the shard that
+    /// proposed it.
     pub(crate) fn is_tied_to_shard(&self) -> bool {
         let has_proposal = self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_proposal);
         let is_faulty = self.producers.in_doubt.get() || self.needs_resync.get();
@@ -35,8 +37,9 @@ impl HostedPartition {
             || self.log.is_tied_to_shard()
     }
 
-    /// Whether nothing waits for it, and no task but its flusher holds it. The caller accounts for
-    /// `references` to it.
+    /// Whether the partition can move to another shard now: its log is fsynced, no Produce request
+    /// waits for it, and no task but its flush task holds it. `references` is the number of `Rc`
+    /// references that the caller accounts for.
     pub(crate) fn can_be_handed_over(self: &Rc<Self>, references: usize) -> bool {
         let is_unused = Rc::strong_count(self) == references + usize::from(self.flusher_runs.get());
         let is_settled = self.leader.borrow().durable() == self.log.log_end()
@@ -45,7 +48,8 @@ impl HostedPartition {
         is_unused && is_settled && self.log.can_be_handed_over()
     }
 
-    /// Takes its state and leaves it closed.
+    /// Takes the partition's state for a move to another shard, and leaves this `HostedPartition`
+    /// closed.
     pub(crate) fn hand_over(&self, host: &impl Host) -> PartitionHandover {
         self.closing.set(true);
         self.log.changed().notify();

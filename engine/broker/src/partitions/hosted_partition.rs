@@ -51,8 +51,9 @@ pub(crate) trait Host: 'static {
     fn watch_followers(&self, id: TopicPartition);
     /// The value of `replica.lag.time.max.ms`.
     fn lag_ms_max(&self) -> u64;
-    /// Runs `Replication::check_leads` on the partition's current metadata. Returns the replica
-    /// counts, or `None` if the metadata lacks the partition.
+    /// Checks that this broker may still act as the partition's leader
+    /// (`Replication::check_leads`), given the current metadata. Returns the replica counts, or
+    /// `None` if the metadata lacks the partition.
     fn check_leads(&self, id: TopicPartition) -> Result<Option<Replication>, ErrorCode>;
     /// Whether consumers may be redirected to followers (KIP-392).
     fn has_follower_fetching(&self) -> bool;
@@ -221,7 +222,8 @@ impl HostedPartition {
         self.tier.start().is_some_and(|start| (start..self.log.log_start()).contains(&offset))
     }
 
-    /// The largest epoch up to `asked` that has records in either tier, and its end offset.
+    /// The largest leader epoch up to `requested` that has records in the local log or in the
+    /// bucket, and its end offset.
     pub(crate) fn end_of_epoch(&self, requested: LeaderEpoch) -> (LeaderEpoch, Offset) {
         self.log.end_of_epoch_from(requested, self.log_start())
     }
@@ -272,7 +274,8 @@ impl HostedPartition {
     }
 
     /// Waits until all records below `end` are fsynced on this replica, regardless of the others.
-    /// `failures` is as for `until_committed`.
+    /// `failures` is the value of `failures()` at the time of the append. The wait fails if that
+    /// changes, because the records may then be lost.
     pub(crate) async fn until_durable(&self, end: Offset, failures: u64) -> Result<(), ErrorCode> {
         let over = || {
             let is_lost = self.failures.get() != failures || self.closing.get();

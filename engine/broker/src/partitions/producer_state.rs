@@ -48,7 +48,7 @@ pub(crate) struct ProducerState {
 }
 
 impl ProducerState {
-    /// Takes the whole state, for another shard.
+    /// Takes the whole producer state, for a move of the partition to another shard.
     pub(crate) fn hand_over(&self) -> Self {
         assert!(!self.saving.get(), "a task that saves holds the partition");
         Self {

@@ -10,11 +10,13 @@ use runtime::clock::{self, Nanos};
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// The lifetime of a partition-wide rejection. Batches that were sent before the client saw the
-/// error arrive within this time. A real sequence gap also gets the retriable error meanwhile.
+/// The time for which a retriable error that affected all producers of a partition is repeated for
+/// batches that leave a sequence gap. Batches that were sent before the client saw the error arrive
+/// within this time. A real sequence gap also gets the retriable error meanwhile.
 const PARTITION_REJECTION_TTL: Duration = Duration::from_secs(1);
-/// The lifetime of one producer's rejection. It is longer because the later batches may first wait
-/// for the transaction coordinator. It ends early when the expected batch arrives.
+/// The time for which one producer's retriable error is repeated for its batches that leave a
+/// sequence gap. It exceeds `PARTITION_REJECTION_TTL` because those batches may first wait for the
+/// transaction coordinator. It ends early when the expected batch arrives.
 const PRODUCER_REJECTION_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of rejections, beyond which the oldest is evicted.
 const KEPT_MAX: usize = 64;
@@ -31,7 +33,7 @@ struct Rejection {
 pub(crate) struct Rejections(RefCell<Vec<Rejection>>);
 
 impl Rejections {
-    /// Takes all rejections, for another shard.
+    /// Takes all remembered rejections, for a move of the partition to another shard.
     pub(crate) fn hand_over(&self) -> Self {
         Self(self.0.take().into())
     }

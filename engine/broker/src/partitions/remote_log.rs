@@ -41,35 +41,43 @@ pub(crate) struct TierStatus {
     pub(crate) stored_bytes: u64,
 }
 
-/// What a leader remembers between two rounds of maintenance.
+/// The tiered storage state that a partition's leader keeps between two rounds of its upload and
+/// maintenance task.
 pub(crate) struct LeaderState {
     pub(crate) epoch: LeaderEpoch,
-    /// The last head that it has read or written, once it has checked it against its log.
+    /// The last head object (the partition's manifest in the bucket) that the leader has read or
+    /// written, once it has checked it against its log.
     pub(crate) stored: Option<StoredHead>,
-    /// Whether that head is the result of its own last swap.
+    /// Whether the manifest in `stored` is the result of this leader's own last compare-and-swap.
     pub(crate) is_claimed: bool,
     pub(crate) swapped_at: Option<Nanos>,
-    /// The producer state as of an offset, normally the head's end.
+    /// The producer state as of an offset, normally the end offset of the records in the bucket.
     pub(crate) producers: Option<(Producers, Offset)>,
-    /// No record above the head's end was appended before this time, in milliseconds since the Unix
-    /// epoch.
+    /// No record that is not in the bucket yet was appended before this time, in milliseconds since
+    /// the Unix epoch.
     pub(crate) pending_since_ms: Option<i64>,
-    /// The cut and the head's end for which `Archive::settled_end` was last computed, and its
-    /// result.
+    /// The cached result of `Archive::settled_end` (the offset below which no restore aborts a
+    /// committed transaction), preceded by the restore point and the bucket's end offset for which
+    /// it was computed.
     pub(crate) settled: Option<((i64, Offset), Offset)>,
-    /// The log start offsets that the head does not have yet, each with a time after it was set.
+    /// The log start offsets that the head object (the partition's manifest in the bucket) does not
+    /// have yet, each with a time by which it had been set.
     pub(crate) starts: VecDeque<(i64, Offset)>,
-    /// The objects that its swaps have removed from the head, with the time of their deletion.
+    /// The data objects that this leader has removed from the head object (the partition's
+    /// manifest), each with the time at which it will be deleted from the bucket.
     pub(crate) retired: VecDeque<(Nanos, ObjectName)>,
     pub(crate) sweep_at: Nanos,
 }
 
-/// What a replica knows of its log's relation to the bucket before it has read the head.
+/// What a replica knows from its local files about its log's relation to the bucket, before it has
+/// read the head object (the partition's manifest).
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Recorded {
-    /// The log start offset in the file. Without a file it is the local one.
+    /// The log start offset that the partition's local file `remote` records. With `None`, the
+    /// start of the local log applies.
     pub(crate) start: Option<Offset>,
-    /// The file is missing, so `start` is zero until the head or the leader tells.
+    /// The local file `remote` is missing, so `start` is zero until the partition's manifest in the
+    /// bucket or the leader supplies the log start offset.
     pub(crate) is_start_missing: bool,
     /// `weir repair` has truncated the log, so the bucket may be ahead of it.
     pub(crate) is_truncated: bool,
@@ -79,9 +87,11 @@ pub(crate) struct Recorded {
 #[derive(Clone, Copy)]
 pub(crate) struct PendingCommits {
     pub(crate) epoch: LeaderEpoch,
-    /// The log end offset when it first looked. It has appended all later batches itself.
+    /// The log end offset when this leader first checked for commit markers in this epoch. It has
+    /// appended all later batches itself.
     pub(crate) own_from: Offset,
-    /// The earliest timestamp of the markers from this offset on, as of its last look.
+    /// An offset, and the earliest timestamp of the commit markers from that offset on, as of the
+    /// leader's last check.
     pub(crate) earliest: (Offset, Option<i64>),
 }
 
@@ -95,9 +105,11 @@ pub(crate) struct Tier {
     head: RefCell<Option<Rc<Head>>>,
     pub(crate) leader: Cell<Option<Box<LeaderState>>>,
     pub(crate) status: Cell<TierStatus>,
-    /// A task maintains the partition, or waits to.
+    /// A tiered storage maintenance task exists for the partition, and is running or waiting to
+    /// run.
     pub(crate) is_busy: Cell<bool>,
-    /// That task is running, so the partition stays on its shard.
+    /// The partition's tiered storage maintenance task is running, so the partition must not move
+    /// to another shard.
     pub(crate) is_working: Cell<bool>,
     /// The earliest start of the next maintenance, and the backoff that led to it.
     pub(crate) retry: Cell<(Nanos, Duration)>,
@@ -107,8 +119,8 @@ pub(crate) struct Tier {
     pub(crate) next_head_read: Cell<Nanos>,
     /// The base offset of a lost object that the leader can upload again from its log.
     pub(crate) lost_object: Cell<Option<Offset>>,
-    /// Neither tier has the records just below this offset, so even a compacted topic may delete up
-    /// to it.
+    /// Neither the bucket nor the local log has the records just below this offset, so
+    /// DeleteRecords may delete up to it even in a compacted topic.
     pub(crate) lost_below: Cell<Offset>,
     /// DeleteRecords waits for the upload of the records below this offset.
     pub(crate) awaited_end: Cell<Offset>,
@@ -118,8 +130,9 @@ pub(crate) struct Tier {
     pub(crate) new_commits_ms: Cell<Option<i64>>,
 }
 
-/// The content of the file. `end`, `epochs` and `markers` describe an `install`, so that recovery
-/// can finish it.
+/// The content of the partition's local file `remote`: the log start offset. The fields `end`,
+/// `epochs` and `markers` describe a jump of the local log to the bucket's end offset (`install`),
+/// so that recovery can finish it.
 #[derive(Default)]
 struct Stored {
     start: Offset,
@@ -156,8 +169,9 @@ impl Stored {
         with_reserve(home.reserve(), async || log.store_side_file(FILE, &bytes).await).await
     }
 
-    /// Brings the local log to the start that the file implies. Empty batches take the log to `end`
-    /// and give it the leader epochs, and their deletion completes the installation.
+    /// Brings the local log to the start offset that the file `remote` implies. If the log must
+    /// jump to the bucket's end offset, empty batches take it to `end` and give it the leader
+    /// epochs, and are then deleted.
     async fn finish(&self, log: &Log) -> Result<(), StorageError> {
         if log.log_start() < self.end {
             let mut builder = BatchBuilder::default();
@@ -177,8 +191,9 @@ impl Stored {
     }
 }
 
-/// The abort markers for the transactions that are open in `producers`. An `install` that aborts
-/// them appends them at `end`, so its head must list the transactions first.
+/// The abort markers for the transactions that are open in `producers`, each with the transaction's
+/// offset range if the markers are appended from `end` on. Before `install` appends them, the head
+/// object (the partition's manifest) must list these transactions as aborted.
 pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Marker, Aborted)> {
     let open = producers.iter().filter_map(|one| Some((one, one.open_since?)));
     let abort = |((one, first), index): ((partition::ProducerDescription, Offset), i64)| {
@@ -208,12 +223,13 @@ pub(crate) async fn abort(
     Ok(())
 }
 
-/// Makes a log that nothing else uses, and that ends below the head's end, continue there.
-/// `producers` is the state there. With `aborts_in`, the `open_transactions` get markers in that
-/// leader epoch.
+/// Makes a local log continue at the end offset of `head` (the partition's manifest in the bucket).
+/// The log must end below that offset, and nothing else may use it. `producers` is the producer
+/// state at that offset. With `aborts_in`, the open transactions get abort markers in that leader
+/// epoch.
 ///
 /// # Errors
-/// A disk operation fails. If the file was written, `Tier::recover` finishes the installation.
+/// A disk operation fails. If the file `remote` was written, `Tier::recover` finishes the change.
 pub(crate) async fn install(
     log: &Log,
     head: &Head,
@@ -239,7 +255,8 @@ impl Tier {
         Self { has_store, recorded: Cell::new(recorded), ..Self::default() }
     }
 
-    /// Reads the file of a log that has just been opened, and finishes what a crash has
+    /// Reads the file `remote`, which records the log start offset, for a log that has just been
+    /// opened. Finishes a deletion or a jump to the bucket's end offset that a crash has
     /// interrupted.
     ///
     /// # Errors
@@ -259,8 +276,8 @@ impl Tier {
         if has_start {
             recorded.start = Self::read_start(log, name).await?;
         }
-        // The local start alone must not count as a deletion, or the leader would delete the
-        // objects below.
+        // The start of the local log must not become the log start offset, or the leader would
+        // delete the objects below it from the bucket.
         if recorded.start.is_none() && is_tiered && log.log_start() > Offset::ZERO {
             (recorded.start, recorded.is_start_missing) = (Some(Offset::ZERO), true);
         }
@@ -285,7 +302,8 @@ impl Tier {
         Ok(Some(stored.start))
     }
 
-    /// The log start offset, if it is recorded apart from the local one.
+    /// The log start offset, if it is recorded separately from the start of the local log, as for a
+    /// tiered partition.
     pub(crate) fn start(&self) -> Option<Offset> {
         self.recorded.get().start
     }
@@ -300,8 +318,8 @@ impl Tier {
         Some(turn)
     }
 
-    /// Records the log start offset durably. The caller holds the lock, and the log is durable up
-    /// to it.
+    /// Durably records `start` as the log start offset in the file `remote`. The caller holds
+    /// `Tier::lock`, and the log is fsynced up to `start`.
     pub(super) async fn store_start(&self, log: &Log, start: Offset) -> Result<(), StorageError> {
         Stored { start, ..Stored::default() }.write(log).await?;
         self.recorded.set(Recorded {
@@ -312,8 +330,8 @@ impl Tier {
         Ok(())
     }
 
-    /// Notes that the log no longer depends on the bucket's records for what `weir repair` has
-    /// removed.
+    /// Removes the marker file which says that `weir repair` has truncated the log, because the
+    /// replica no longer needs the bucket to recover the removed records.
     pub(crate) async fn forget_truncation(&self, log: &Log) -> Result<(), StorageError> {
         if self.recorded.get().is_truncated {
             log.remove_side_file(TRUNCATED_FILE).await?;
@@ -328,12 +346,13 @@ impl Tier {
             .set(Some(self.new_commits_ms.get().map_or(decided_ms, |ms| ms.min(decided_ms))));
     }
 
-    /// The newest head that this replica has seen.
+    /// The newest head object (the partition's manifest in the bucket) that this replica has seen.
     pub(crate) fn head(&self) -> Option<Rc<Head>> {
         self.head.borrow().clone()
     }
 
-    /// Notes a head that was read or written. Responses can overtake each other.
+    /// Remembers a head object (the partition's manifest) that was read or written, unless a newer
+    /// one is known. The store's responses can overtake each other.
     pub(crate) fn see(&self, head: &Rc<Head>) {
         let mut known = self.head.borrow_mut();
         if known.as_ref().is_none_or(|known| known.sequence <= head.sequence) {

@@ -207,8 +207,8 @@ impl HostedPartition {
         self.in_sync.borrow().as_ref().is_some_and(|all| all.should_resign(&self.leader.borrow()))
     }
 
-    /// Called once this replica was reported as lost. A leader with followers then rejects appends,
-    /// because the controller elects another.
+    /// Called once this replica was reported to the controller as being in the special directory
+    /// `LOST`. A leader with followers then rejects appends, because the controller elects another.
     pub(crate) fn on_reported_lost(&self) {
         let mut in_sync = self.in_sync.borrow_mut();
         if let Some(in_sync) = in_sync.as_mut().filter(|all| all.has_others()) {
@@ -216,8 +216,8 @@ impl HostedPartition {
         }
     }
 
-    /// Whether this leader was reported as lost, so that another broker may lead before the local
-    /// metadata shows it.
+    /// Whether this leader was reported to the controller as being in the special directory `LOST`,
+    /// so that another broker may lead before the local metadata shows it.
     pub(super) fn has_stepped_down(&self) -> bool {
         self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_resigned)
     }

@@ -46,8 +46,8 @@ impl HostedPartition {
         }
     }
 
-    /// Wakes the fetch with `token` once, when the high watermark advances. Each request slot has
-    /// at most one entry.
+    /// Registers the fetch with `token` to be woken once, when the high watermark advances. It
+    /// replaces an earlier fetch that had the same slot in its shard's table of pending requests.
     pub(crate) fn wait_for_records(&self, token: Token) {
         token.wait_among(&mut self.fetch_waiters.borrow_mut());
     }

@@ -17,8 +17,9 @@ const PERCENT_NS: f64 = 1e7;
 const KINDS: [QuotaKind; 4] =
     [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request, QuotaKind::ControllerMutation];
 
-/// A member that has received records must be able to acknowledge them before their locks expire.
-/// Its next request serves the rest of the throttle time.
+/// The maximum throttle time of a share fetch that has delivered records, because the member must
+/// be able to acknowledge them before their locks expire. Its next request serves the rest of the
+/// throttle time.
 const DELIVERY_THROTTLE_MS_MAX: u32 = 500;
 const RESERVATION_RETRY: Duration = Duration::from_millis(1);
 
@@ -32,14 +33,14 @@ struct Limit {
     meter: Arc<Meter>,
 }
 
-/// The limits of a client, with the meters that it shares with others. The shards that work on its
-/// requests add their time.
+/// The quotas of a client, with the usage meters that it shares with other clients of the same
+/// quota. Every shard that works on its requests adds the time spent, for the request quota.
 pub(crate) struct ClientQuotas {
     limits: [Option<Limit>; KINDS.len()],
     windows: QuotaWindows,
     /// The request time that has not been recorded yet.
     busy_ns: AtomicU64,
-    /// The result of the fetch in progress. A connection has one at a time.
+    /// The throttle time of the fetch in progress. A connection has one fetch at a time.
     fetch_throttle_ms: AtomicU32,
     is_replica_fetch: AtomicBool,
 }
@@ -67,7 +68,7 @@ impl ClientQuotas {
         self.limits.get(kind as usize)?.as_ref()
     }
 
-    /// The values of its quotas.
+    /// The limit per second of each of the client's quotas, in the order of `KINDS`.
     pub(crate) fn values(&self) -> [Option<f64>; KINDS.len()] {
         KINDS.map(|kind| Some(self.limit(kind)?.per_second))
     }
@@ -118,8 +119,9 @@ impl ClientQuotas {
         })
     }
 
-    /// Reserves a part of the allowance for a share fetch, because acquired records cannot be
-    /// withheld afterwards. Returns `None`, and throttles the fetch, if nothing is left.
+    /// Reserves a part of the client's remaining fetch quota before a share fetch reads, because
+    /// acquired records cannot be withheld afterwards. Returns `None`, and throttles the fetch, if
+    /// nothing is left.
     pub(crate) async fn reserve_fetch(&self, wanted: usize) -> Option<Reservation<'_>> {
         let Some(Limit { per_second, meter }) = self.limit(QuotaKind::Fetch) else {
             return Some(Reservation { client: self, bytes: wanted });
@@ -127,7 +129,7 @@ impl ClientQuotas {
         loop {
             let reserved = meter.with_rate(|rate| {
                 let left = rate.allowance(*per_second, now_ms())?;
-                // Each fetch may exceed its part by a batch, so few of them run at once.
+                // Each fetch may exceed its reservation by a batch, so only a few may run at once.
                 let is_free = rate.reserved <= left / 2.0;
                 let bytes = wanted.min((left / 2.0) as usize).max(1);
                 rate.reserved += if is_free { bytes as f64 } else { 0.0 };
@@ -172,7 +174,8 @@ impl ClientQuotas {
     }
 }
 
-/// The bytes that one share fetch may acquire. Dropping it returns them to the allowance.
+/// The bytes of the client's fetch quota that are reserved for one share fetch. Dropping it
+/// releases them.
 pub(crate) struct Reservation<'a> {
     client: &'a ClientQuotas,
     pub(crate) bytes: usize,
@@ -217,8 +220,8 @@ impl Drop for Stopwatch<'_> {
     }
 }
 
-/// Runs one step of a request as the client's request time, including the tasks that the step
-/// starts with `spawn_for(running_client(), ..)`.
+/// Runs `step` and charges its duration to the client's request time quota. This includes the tasks
+/// that `step` starts with `spawn_for(running_client(), ..)`.
 pub(crate) fn run_for<T>(client: &Arc<ClientQuotas>, step: impl FnOnce() -> T) -> T {
     let Some(_stopwatch) = Stopwatch::start(Some(client)) else { return step() };
     let outer = RUNNING.replace(Some(Arc::clone(client)));
@@ -227,12 +230,13 @@ pub(crate) fn run_for<T>(client: &Arc<ClientQuotas>, step: impl FnOnce() -> T) -
     output
 }
 
-/// The client of the enclosing `run_for`.
+/// The client whose request quota is charged for the code that is running now, as set by the
+/// enclosing `run_for`.
 pub(crate) fn running_client() -> Option<Arc<ClientQuotas>> {
     RUNNING.with_borrow(Clone::clone)
 }
 
-/// Starts a task whose running time is the client's request time.
+/// Starts a task whose running time is charged to the client's request time quota.
 pub(crate) fn spawn_for(
     client: Option<Arc<ClientQuotas>>,
     mut task: Pin<Box<dyn Future<Output = ()>>>,

@@ -26,7 +26,8 @@ const NAME_CHARS_MAX: usize = 100;
 /// A meter that no connection uses is removed this long after its last use, as in Kafka.
 const EXPIRY_MS: u64 = 60 * 60 * 1000;
 
-/// The clients that share one allowance. A part that does not distinguish them is `None`.
+/// Identifies the clients that share one quota. A field is `None` if the quota does not distinguish
+/// clients by it.
 #[derive(Clone, Copy, Default, Hash)]
 pub(crate) struct Sharers<'a> {
     pub(crate) user: Option<&'a str>,
@@ -59,7 +60,8 @@ struct Table {
 /// All meters of a broker.
 pub(crate) struct Meters {
     pub(crate) windows: QuotaWindows,
-    /// Its random key prevents a client from choosing an id that shares another client's meter.
+    /// Hashes a quota's kind and clients to the key of their meter in the table. Its random key
+    /// prevents a client from choosing an id that shares another client's meter.
     hasher: OnceLock<SipHasher13>,
     table: Mutex<Table>,
     /// Throttled requests and their throttle time in milliseconds, by `QuotaKind`.
@@ -89,8 +91,9 @@ impl Meter {
 }
 
 impl Table {
-    /// Keeps the half of the unused meters that are closest to their quotas. A flood of client ids
-    /// therefore displaces its own meters, and not those of throttled clients that reconnect.
+    /// Removes the usage meters that no connection uses, except for the `UNUSED_MAX / 2` that are
+    /// closest to their quotas. A flood of client ids therefore displaces its own meters, and not
+    /// those of throttled clients that reconnect.
     fn evict(&mut self, now_ms: u64) {
         let unused = self.meters.iter().filter(|(_, meter)| Arc::strong_count(meter) == 1);
         let mut unused: Vec<_> = unused.map(|(key, one)| (one.usage_ratio(now_ms), *key)).collect();
@@ -185,7 +188,7 @@ impl Meters {
             let _ = writeln!(out, "weir_client_throttle_seconds_total{{{labels}}} {total}");
         }
         put_header(out, "weir_client_quota_usage_ratio");
-        // The controller measures mutations.
+        // Controller mutation quotas get no ratio here, because the controller measures their use.
         for (meter, _, ratio) in
             reported.iter().filter(|one| one.0.kind != QuotaKind::ControllerMutation)
         {
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn client_ids_stay_short_and_distinct_text_in_the_metrics() {
+    fn client_ids_in_metric_labels_are_escaped_and_shortened_but_stay_distinct() {
         let (meters, long) = (meters(), "é".repeat(15_000));
         for id in ["a\"} 1\n", &format!("{long}1"), &format!("{long}2")] {
             meters.get(QuotaKind::Fetch, of_id(id), 1.0);

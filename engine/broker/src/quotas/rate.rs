@@ -5,14 +5,17 @@ use std::collections::VecDeque;
 
 /// A recently throttled client may send at most this multiple of its quota.
 const PACE_FACTOR: f64 = 2.0;
-/// It may be ahead of that pace by this time without a delay.
+/// A recently throttled client may be this far ahead of `PACE_FACTOR` times its quota before it is
+/// delayed.
 const PACE_SLACK_MS: f64 = 20.0;
 
-/// The pacing of a client that was throttled under `limit`.
+/// The state that limits a client to `PACE_FACTOR` times its quota `limit` for some time after it
+/// was throttled.
 struct Pace {
     limit: f64,
     ends_ms: u64,
-    /// When the usage so far would have been sent at that pace.
+    /// The time at which the client's usage so far would have been sent at `PACE_FACTOR` times its
+    /// quota.
     free_ms: f64,
 }
 
@@ -32,8 +35,9 @@ pub(crate) struct SampledRate {
     pace: Option<Pace>,
     /// The bytes that share fetches in progress may still add.
     pub(super) reserved: f64,
-    /// A limit, and the time at which it has earned all that share fetches have acquired. This
-    /// outlasts the samples, because every member of a group could otherwise repeat an excess.
+    /// A quota in bytes per second, and the time by which that rate covers all bytes that share
+    /// fetches have acquired. This outlasts the samples, because every member of a share group
+    /// could otherwise exceed the quota again.
     earned: Option<(f64, f64)>,
 }
 
@@ -70,9 +74,10 @@ impl SampledRate {
         excess_ms.clamp(0.0, f64::from(i32::MAX)) as u32
     }
 
-    /// Extends the throttle time of `amount`, so that a client with a backlog does not send a whole
-    /// burst at full speed each time that its oldest window expires. Its average rate stays the
-    /// same.
+    /// Returns the throttle time for a request of size `amount`: `throttle_ms`, or else a delay
+    /// that holds a recently throttled client to `PACE_FACTOR` times its quota. A client with a
+    /// backlog then does not send a whole burst at full speed each time that its oldest window
+    /// expires. Its average rate stays the same.
     pub(crate) fn paced_ms(
         &mut self,
         amount: f64,
@@ -168,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_exceed_the_allowance_by_a_batch_stay_within_the_quota_together() {
+    fn share_fetches_that_each_overshoot_by_a_batch_stay_near_the_fetch_quota_on_average() {
         for batch in [100.0, 5000.0, 50_000.0] {
             let (mut rate, mut delivered) = (SampledRate::new(DEFAULT), 0.0);
             for now_ms in (0..1_000_000).step_by(10) {
@@ -183,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn pacing_removes_the_repeated_bursts_but_not_the_average_rate() {
+    fn pacing_a_throttled_client_removes_its_repeated_bursts_and_keeps_its_average_rate() {
         let run = |paces: bool| {
             let (mut rate, mut now_ms, mut seconds) = (SampledRate::new(DEFAULT), 0, [0.0; 600]);
             while now_ms < 600_000 {

@@ -1,4 +1,5 @@
-//! Checks that a head describes the same records as a replica's log.
+//! Checks that a head object (the partition's manifest in the bucket) describes the same records as
+//! a replica's local log.
 
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
@@ -7,8 +8,9 @@ use remote_storage::Head;
 use remote_storage::builder::header_crc;
 use remote_storage::failure::Failure;
 
-/// Checks that the head ends within the local log, and with the same batch. A head whose records
-/// are all deleted agrees with any log.
+/// Checks that the records in the bucket, as `head` (the partition's manifest) lists them, end
+/// within the local log, and with the batch that the log has there. A manifest whose records are
+/// all deleted matches the batches of any log.
 pub(super) async fn check(
     shard: &Shard,
     hosted: &HostedPartition,
@@ -40,8 +42,8 @@ pub(super) async fn check(
     }
     let last = end.plus(-1);
     let mut is_same = log.epoch_of(last).is_none_or(|epoch| Some(epoch) == head.last_epoch());
-    // Clones of a log directory append different records in the same epochs. Replicas of a
-    // compacted topic may differ in their batches without that.
+    // Only the batch's CRC exposes a cloned log directory, which has other records in the same
+    // epochs. It is not compared for a compacted topic in a cluster, whose replicas may differ.
     let image = shard.image();
     let topic = image.by_id.get(&hosted.id.topic_id);
     let may_differ =

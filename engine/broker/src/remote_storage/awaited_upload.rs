@@ -1,5 +1,6 @@
-//! Uploads records at once for a request that is about to delete them. `purged_input` has the
-//! reason.
+//! Uploads records at once for a DeleteRecords request that is about to delete them. A restore from
+//! the bucket may move a consumer's offsets back, so that it needs those records again (see
+//! `purged_input`).
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::remote_storage::maintenance;
@@ -10,7 +11,8 @@ use runtime::timer;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// One request waits this long for all its uploads, so that a slow store cannot prevent a deletion.
+/// A DeleteRecords request waits at most this long for the upload of all records that it deletes,
+/// so that a slow object store cannot prevent a deletion.
 pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 

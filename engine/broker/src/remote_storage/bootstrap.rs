@@ -16,8 +16,8 @@ use remote_storage::{Head, Writer};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Discards a replica that has records, unless it grows beyond `log_end_max` meanwhile. Its empty
-/// successor gets the next round of maintenance.
+/// Replaces a replica that has records with an empty one, unless its log grows beyond `log_end_max`
+/// meanwhile. The next round of tiered storage maintenance handles the empty replica.
 pub(super) async fn discard(
     shard: &Rc<Shard>,
     hosted: &HostedPartition,
@@ -32,7 +32,8 @@ pub(super) async fn discard(
     Ok(())
 }
 
-/// Makes a replica continue at the head's end, unless its log no longer ends at `log_end`.
+/// Makes a replica's log continue at the end offset of `head` (the partition's manifest in the
+/// bucket), unless the log no longer ends at `log_end`.
 async fn install(
     shard: &Rc<Shard>,
     (hosted, log_end): (&Rc<HostedPartition>, Offset),
@@ -61,7 +62,7 @@ pub(super) async fn follow(
     if shard.remote.bootstrapped.borrow().get(&hosted.id) == Some(&epoch) {
         return Ok(());
     }
-    // A follower gets the records that a repair has removed from its leader.
+    // A follower fetches from its leader the records that `weir repair` has removed from its log.
     hosted.tier.forget_truncation(&hosted.log).await?;
     let archive = shard.remote.readable().await?;
     let head = archive.head(hosted.id).await?.head;
@@ -101,7 +102,7 @@ pub(super) async fn reconcile(
         Err(Failure::Mismatch(_)) => head.end >= hosted.log.log_start(),
         other => other.map(|()| false)?,
     };
-    // What a repair has left is the start of the bucket's records, so the log continues in place.
+    // A log that is empty, or that a repair has truncated, is extended and need not be discarded.
     let is_prefix =
         log_end == Offset::ZERO || hosted.tier.recorded.get().is_truncated && log_end < head.end;
     let adopts = differs && (is_prefix || is_unclean(shard, hosted));
@@ -134,7 +135,9 @@ fn is_unclean(shard: &Shard, hosted: &HostedPartition) -> bool {
         .is_some_and(|placed| placed.is_recovering)
 }
 
-/// The footers were written when these transactions had other outcomes, so the head overrides them.
+/// Lists these open transactions as aborted in the head object (the partition's manifest). This
+/// overrides the footers of the data objects, which were written when the transactions had other
+/// outcomes.
 fn list_as_aborted(head: &mut Head, open: &[(Marker, Aborted)]) {
     for (_, aborted) in open.iter().filter(|(_, aborted)| aborted.first < head.end) {
         head.aborted.retain(|known| known.first != aborted.first);
@@ -142,8 +145,9 @@ fn list_as_aborted(head: &mut Head, open: &[(Marker, Aborted)]) {
     }
 }
 
-/// Claims the head for a log that stays as it is. Its open transactions are aborted first, because
-/// their markers may have been in the lost records, and no coordinator would write them again.
+/// Takes over the head object (the partition's manifest) for a new leader that keeps its local log.
+/// The log's open transactions are aborted first, because their markers may have been in the lost
+/// records, and no coordinator would write them again.
 async fn lead(
     shard: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,

@@ -1,7 +1,9 @@
-//! Schedules compaction in the bucket: one pass at a time on a shard, and one step in each round.
+//! Schedules compaction in the bucket: one pass at a time on a shard, and one step of that pass in
+//! each round of the partition's maintenance task.
 //!
 //! A pass belongs to the task that maintains its partition, and ends with any failure or change of
-//! the leader. The next pass starts again from the head, which every step leaves correct.
+//! the leader. The next pass starts again from the head object (the partition's manifest), which
+//! every step leaves correct.
 
 use crate::remote_storage::compaction_pass::Pass;
 use crate::remote_storage::leader::Leadership;
@@ -17,7 +19,8 @@ use runtime::{clock, timer};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// A partition's place in its shard's queue, and its pass once it is first.
+/// A partition's position in its shard's queue for compaction in the bucket, and its compaction
+/// pass once it is first in that queue.
 struct Job {
     turn: Turn<()>,
     pass: Option<Pass>,
@@ -27,13 +30,14 @@ struct Job {
 #[derive(Default)]
 pub(super) struct Compaction {
     job: Option<Job>,
-    /// The current round has called `compact_if_due`.
+    /// Whether the current round of the partition's maintenance task has called `compact_if_due`.
     is_attended: bool,
 }
 
 impl Compaction {
-    /// Ends a round, and returns whether compaction needs another. A round that failed or did not
-    /// compact gives up the place in the queue.
+    /// Ends a round of the partition's maintenance task, and returns whether compaction needs
+    /// another. After a round that failed or did not compact, the partition leaves the shard's
+    /// compaction queue.
     pub(super) fn continues(&mut self, has_succeeded: bool) -> bool {
         if !(std::mem::take(&mut self.is_attended) && has_succeeded) {
             self.job = None;
@@ -49,8 +53,9 @@ impl Compaction {
     }
 }
 
-/// The offset up to which a pass should collect keys, if one is due. The search for unsettled
-/// transactions needs requests, so it runs only when it could change the answer.
+/// The offset up to which a compaction pass should collect record keys, if one is due. The search
+/// for transactions that a restore could still abort needs requests to the object store, so it runs
+/// only when it could change the result.
 async fn due(
     leader: &mut Leadership<'_>,
     rules: CompactionRules,
@@ -86,7 +91,8 @@ fn due_below(
     leader.head().compaction_due(&policy, clock::unix_ms())
 }
 
-/// Queues for a pass if one is due, and performs one step of it.
+/// Puts the partition into the shard's compaction queue if a pass is due, and performs one step of
+/// the pass once the partition is first.
 pub(super) async fn compact_if_due(
     leader: &mut Leadership<'_>,
     rules: CompactionRules,
@@ -118,7 +124,8 @@ pub(super) async fn compact_if_due(
     Ok(())
 }
 
-/// Returns whether the job has more to do.
+/// Performs one step of the partition's compaction pass if the partition is first in the shard's
+/// queue. Returns whether work remains.
 async fn advance(
     leader: &mut Leadership<'_>,
     rules: CompactionRules,

@@ -1,8 +1,9 @@
-//! One pass of compaction over a partition's objects, in steps of bounded size.
+//! One pass of compaction over a partition's objects in the bucket, in steps of bounded size.
 //!
-//! The pass collects the keys of the dirty objects, and then cleans all objects, oldest first. A
-//! step commits its objects with one swap. A tombstone or marker therefore gets its horizon only
-//! when the older objects no longer have the records that it ends. Only a later pass removes it.
+//! The pass collects the record keys of the dirty objects, and then cleans all objects, oldest
+//! first. A step commits its objects with one compare-and-swap of the partition's manifest. A
+//! tombstone or transaction marker therefore gets its delete horizon only when the older objects no
+//! longer have the records that it deletes or ends. Only a later pass removes it.
 
 use crate::remote_storage::leader::Leadership;
 use crate::shard::cleaning;
@@ -22,17 +23,18 @@ use storage::{AbortedSpan, CleanedBatches, Cleaning, CompactionPlan, KeyMap};
 
 /// One request downloads at most this many chunks.
 const CHUNKS_PER_REQUEST: usize = 4;
-/// A step reads at most the bytes of this many full objects, because the partition's uploads wait.
+/// One step of a compaction pass reads at most the bytes of this many full objects, because the
+/// partition's uploads wait meanwhile.
 const STEP_FULL_OBJECTS: u64 = 8;
 /// A step reads at most this many objects of any size.
 const STEP_OBJECTS: usize = 64;
 
-/// The progress of a pass.
+/// The state of one compaction pass over a partition's objects in the bucket.
 pub(super) struct Pass {
     writer: Writer,
     started: Nanos,
     map: KeyMap,
-    /// The map has the keys from the head's dirty start up to this offset.
+    /// `map` has the record keys from the partition's first dirty offset up to this offset.
     mapped_to: Offset,
     /// The offset up to which keys are collected. A full map lowers it to `mapped_to`.
     limit: Offset,
@@ -40,29 +42,34 @@ pub(super) struct Pass {
     has_keys: bool,
     /// The objects below this offset are cleaned.
     cursor: Offset,
-    /// The producers whose transaction at the cursor has records left.
+    /// The producers whose transaction is open at the offset `cursor`, and has records that
+    /// compaction has kept.
     with_data: BTreeSet<ProducerId>,
-    /// The earliest horizon that a later pass must act on.
+    /// The earliest delete horizon of a kept tombstone or marker that a later pass must remove.
     horizon_ms: i64,
     bytes_before: u64,
     bytes_after: u64,
 }
 
-/// An object that replaces one or more sources.
+/// A compacted object under construction, which will replace one or more source objects.
 struct Output {
     builder: ObjectBuilder,
-    /// The aborted transactions that have records in it, by marker.
+    /// The aborted transactions that have records in this object, by the offset of their abort
+    /// marker.
     aborted: BTreeMap<Offset, Aborted>,
-    /// The batch that stays in place of the last one, if no other follows.
+    /// A stand-in for the batch that compaction has just removed. It is appended if no other batch
+    /// follows, so that the object still covers its last offset.
     tail: Option<Vec<u8>>,
-    /// The header of the source's current batch. Any change of the records changes it.
+    /// The header of the source batch that is being cleaned. Any change of the records changes the
+    /// header, so a comparison shows whether compaction has changed the batch.
     header: [u8; BATCH_HEADER_BYTES],
-    /// What remains of that batch, if it still has records.
+    /// Describes what remains of the source batch that is being cleaned. It is `None` if compaction
+    /// keeps none of its records.
     kept: Option<Kept>,
     is_changed: bool,
 }
 
-/// A batch with records in an output.
+/// Describes a batch that still has records after compaction.
 #[derive(Clone, Copy)]
 struct Kept {
     horizon_ms: Option<i64>,
@@ -85,8 +92,8 @@ impl CleanedBatches for Output {
     }
 }
 
-/// The objects that the next step reads: those from `from` on that start below `below`, within its
-/// limits.
+/// The objects that the next step of a compaction pass reads: those from the offset `from` on that
+/// start below `below`, within the step's limits on bytes and objects.
 fn step_sources<'h>(
     leader: &Leadership<'_>,
     head: &'h Head,
@@ -116,7 +123,8 @@ async fn open(
     Ok(footer)
 }
 
-/// Downloads consecutive chunks, past the cache, and checks that their batches cover their offsets.
+/// Downloads consecutive chunks without using the chunk cache, and checks that their batches cover
+/// their offsets.
 async fn download(
     leader: &Leadership<'_>,
     entry: &Entry,
@@ -127,7 +135,8 @@ async fn download(
 }
 
 impl Pass {
-    /// Starts a pass over a claimed head, which collects the keys below `limit`.
+    /// Starts a compaction pass that collects the record keys below `limit`. The leader must
+    /// already have taken over the head object (the partition's manifest) for writing.
     pub(super) fn new(leader: &Leadership<'_>, limit: Offset) -> Self {
         let head = leader.head();
         let from = head.dirty_start();
@@ -156,7 +165,7 @@ impl Pass {
         leader: &mut Leadership<'_>,
         rules: CompactionRules,
     ) -> Result<bool, Failure> {
-        // Between two steps of one writer, the head only gains new objects and loses the oldest.
+        // Under one writer, the manifest only gains new objects and loses its oldest between steps.
         if leader.writer() != self.writer {
             return Ok(false);
         }
@@ -267,8 +276,9 @@ impl Pass {
         Ok(has_more)
     }
 
-    /// Cleans the first sources into one object, which it uploads and puts into `head` unless it
-    /// equals its only source. Returns the number of these sources.
+    /// Compacts one or more of the first `sources` into one object. Unless the result equals its
+    /// only source, uploads it and lists it in `head` (the partition's manifest) in their place.
+    /// Returns the number of sources that it has used.
     async fn rewrite(
         &mut self,
         leader: &mut Leadership<'_>,
@@ -327,7 +337,7 @@ impl Pass {
         let (mut cleaning, mut slice) =
             (Cleaning::new(plan, &self.map, self.mapped_to), Slice::begin());
         cleaning.with_data = std::mem::take(&mut self.with_data);
-        // Above this offset, the local logs may still serve the records that a tombstone ends.
+        // Above this offset, the local logs may still serve the records that a tombstone deletes.
         cleaning.expires_below = leader.head().cleaned_to;
         for chunks in footer.chunks.chunks(CHUNKS_PER_REQUEST) {
             let parts = download(leader, entry, chunks).await?;
@@ -343,8 +353,8 @@ impl Pass {
                         out.aborted.insert(last, Aborted { producer, first, last });
                     }
                 }
-                // A batch that stays although it could expire must not start one pass after
-                // another.
+                // A batch that is kept although its delete horizon has passed must not start one
+                // compaction pass after another.
                 let is_pending = |at: &i64| {
                     *at > plan.now_ms - plan.grace_ms
                         || batch.last_offset() >= cleaning.expires_below

@@ -29,8 +29,10 @@ fn compacted(hosted: &HostedPartition, head: &Head) -> Option<Offset> {
     Some(head.cleaned_to.min(head.end)).filter(|end| *end > hosted.log.log_start())
 }
 
-/// Reads the footers of the objects that are about to be the only copy. A head does not prove that
-/// they exist: some stores let a swap recreate it after the bucket was emptied.
+/// Checks that the objects for the local records below `end` exist, by reading their footers,
+/// before those records are deleted locally. The head object (the partition's manifest) does not
+/// prove that they exist: some stores let a compare-and-swap recreate it after the bucket was
+/// emptied.
 async fn check_objects(
     archive: &Archive,
     hosted: &HostedPartition,
@@ -53,8 +55,10 @@ async fn check_objects(
     Ok(())
 }
 
-/// Evicts on a leader or a follower. It always reads the head first, so nothing is evicted while
-/// the store is unavailable. Returns false if segments are due that the bucket does not have yet.
+/// Deletes the local segments of a leader or a follower that the bucket has and that are due for
+/// eviction. It always reads the head object (the partition's manifest) first, so nothing is
+/// deleted while the store is unavailable. Returns false if segments are due that the bucket does
+/// not have yet.
 pub(super) async fn evict(
     shard: &Shard,
     hosted: &HostedPartition,
@@ -65,7 +69,7 @@ pub(super) async fn evict(
         && hosted.role() != Role::Leader
         && now >= tier.next_head_read.get();
     let is_compacted = tier.head().is_some_and(|head| compacted(hosted, &head).is_some());
-    // A leader knows where the head ends, and a follower must look.
+    // A leader knows the bucket's end offset, whereas a follower must read the manifest.
     let known = hosted.tier.head().filter(|_| hosted.role() == Role::Leader);
     let is_expired = expired(hosted, retention, known.map_or(Offset(i64::MAX), |head| head.end))
         .await?

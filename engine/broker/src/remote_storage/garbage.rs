@@ -1,7 +1,9 @@
-//! Applies retention to the bucket, and deletes the objects that no head names.
+//! Applies retention to the bucket, and deletes the objects that their partition's head object (its
+//! manifest in the bucket) does not list.
 //!
-//! The order is: raise the log start offset, wait for the ISR, swap the head, and delete later. A
-//! deposed leader cannot pass the second step, because its followers no longer fetch from it.
+//! The order is: raise the log start offset, wait until the ISR has it, replace the head object,
+//! and delete later. A deposed leader cannot pass the second step, because its followers no longer
+//! fetch from it.
 
 use crate::remote_storage::leader::Leadership;
 use crate::remote_storage::purged_input;
@@ -38,8 +40,8 @@ pub(super) async fn apply_retention(
     Ok(())
 }
 
-/// Removes the records below the log start offset from the head, once all of the ISR have that
-/// offset.
+/// Removes the records below the log start offset from the head object (the partition's manifest in
+/// the bucket), once every replica in the ISR has that log start offset.
 pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Result<(), Failure> {
     let (hosted, start) = (leader.hosted, purged_input::head_start(leader, topic.retention).await?);
     let is_behind = |head: &Head| !head.entries.is_empty() && head.start < start;
@@ -56,9 +58,9 @@ pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Res
     Ok(())
 }
 
-/// Removes all objects from the head, because tiering was disabled with
-/// `remote.log.delete.on.disable`. The head then starts at its former end, which tells each replica
-/// that nothing below is remote.
+/// Removes all objects from the head object (the partition's manifest in the bucket), because
+/// tiering was disabled with `remote.log.delete.on.disable`. The manifest then starts at its former
+/// end offset, which tells each replica that the bucket has no earlier records.
 pub(super) async fn clear(leader: &mut Leadership<'_>) -> Result<(), Failure> {
     if leader.head().entries.is_empty()
         || !leader.hosted.isr_has_deleted_below(leader.hosted.log_start())
@@ -84,7 +86,8 @@ async fn delete(
     Ok(())
 }
 
-/// Deletes the retired objects whose delay has passed, and sweeps if that is due.
+/// Deletes the objects that were removed from the partition's manifest in the bucket, once their
+/// deletion delay has passed. If a sweep is due, it also finds and deletes orphaned objects.
 pub(super) async fn collect(leader: &mut Leadership<'_>) -> Result<(), Failure> {
     let now = clock::now();
     let count = leader.state.retired.partition_point(|(due, _)| *due <= now);
@@ -97,7 +100,8 @@ pub(super) async fn collect(leader: &mut Leadership<'_>) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Deletes what failed uploads and earlier leaders have left.
+/// Lists the partition's objects in the bucket, and deletes the orphans that failed uploads and
+/// earlier leaders have left behind.
 async fn sweep(leader: &mut Leadership<'_>) -> Result<(), Failure> {
     let layout = leader.archive.layout.clone();
     let listed = leader.archive.bucket.list(&layout.partition_prefix(leader.hosted.id)).await?;
@@ -114,7 +118,7 @@ async fn sweep(leader: &mut Leadership<'_>) -> Result<(), Failure> {
     if unnamed.is_empty() {
         return Ok(());
     }
-    // Objects without a head mean that the head was lost, and they may be all that is left.
+    // Objects without a manifest mean that it was lost, and they may be the only records left.
     if head.sequence == 0 {
         leader.read().await?;
         if leader.head().sequence == 0 {
@@ -124,7 +128,7 @@ async fn sweep(leader: &mut Leadership<'_>) -> Result<(), Failure> {
             )));
         }
     }
-    // Until a swap of this leader has succeeded, a swap in flight may still name any of them.
+    // Until this leader has written the manifest, a write in flight may still list these objects.
     leader.claim().await?;
     let head = leader.head();
     delete(leader, unnamed.into_iter().filter(|name| head.is_garbage(*name))).await

@@ -1,8 +1,9 @@
-//! Finds out which object store is this cluster's, for a broker that has not recorded one.
+//! Finds the store id, the random id that marks an object store as this cluster's, for a broker
+//! that has not recorded one.
 //!
 //! The broker takes the id from another broker, or from a store that has one of its topics. Only
-//! the lowest broker creates an identity in an empty location, and only if no broker knows of
-//! another.
+//! the broker with the lowest id creates a store id in an empty location, and only if no broker
+//! knows of another store id.
 
 use crate::cluster::peers;
 use crate::shard::shard::Shard;
@@ -23,15 +24,16 @@ use wire::messages::{ASKS_FOR_STORE_ID, ApiVersionsRequest, ApiVersionsResponse}
 
 /// A broker that waits for the metadata or for another broker tries again after this time.
 const RETRY: Duration = Duration::from_millis(200);
-/// It reports the wait after this time.
+/// A broker that still waits for the object store's id after this time reports a failure.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The log directories that can take a note.
+/// The paths of the online log directories, in which the broker can record the object store's id.
 pub(super) fn directories(shard: &Shard) -> Vec<&Path> {
     shard.node.dirs.iter().filter(|dir| !dir.health.is_offline()).map(|dir| &*dir.path).collect()
 }
 
-/// Runs on shard 0 until the broker has a confirmed id.
+/// Determines the random id that marks the object store as this cluster's, and records it in the
+/// log directories. Runs on shard 0, and retries until the id is confirmed.
 pub(super) async fn establish(shard: Rc<Shard>) {
     let (identity, interval) =
         (&shard.node.remote.identity, shard.node.config.remote.task_interval);
@@ -45,7 +47,7 @@ pub(super) async fn establish(shard: Rc<Shard>) {
     identity.set_claim(claim);
     if let Claim::Confirmed(_) = claim {
         if noted.iter().any(|other| *other != claim) {
-            // One directory with the record is enough, and the next start tries again.
+            // One log directory with the store id is enough; the next start retries the others.
             let _ = record(&shard, claim).await;
         }
         return;
@@ -81,10 +83,12 @@ async fn record(shard: &Shard, claim: Claim) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The claims of this broker and of the other unfenced ones that have a store.
+/// The object store ids, proposed or confirmed, that this broker and the other unfenced brokers
+/// with an object store report.
 struct Claims {
     all: Vec<Claim>,
-    /// Whether this broker is unfenced, every other has responded, and none has a lower id.
+    /// Whether this broker may create the object store's id: it is unfenced, every other broker has
+    /// responded, and none of them has a lower broker id.
     may_create: bool,
 }
 
@@ -118,14 +122,15 @@ async fn claims(shard: &Shard) -> Result<Claims, Failure> {
     }
 }
 
-/// Returns whether the id is confirmed. False means that the broker waits for others.
+/// Tries once to determine and record the object store's id, and returns whether that id is
+/// confirmed. False means that the broker waits for the metadata or for other brokers.
 async fn attempt(shard: &Shard) -> Result<bool, Failure> {
     let (node, bucket) = (&shard.node, shard.remote.bucket()?);
     if node.is_in_cluster() && node.cluster.metadata_as_of_ns.load(Relaxed) == 0 {
         return Ok(false);
     }
     let (cluster_id, location) = (node.cluster_id(), node.remote.location());
-    // The store is read first, so that the broker that has written its identity has a claim by now.
+    // Read the store first: a broker that has written the store id there reports that id by now.
     let archive = Archive::open(Rc::clone(bucket), cluster_id).await;
     let stored = match &archive {
         Ok(Some(archive)) => archive.identity().await?,
@@ -169,12 +174,13 @@ async fn attempt(shard: &Shard) -> Result<bool, Failure> {
     record(shard, Claim::Confirmed(id)).await.map(|()| true)
 }
 
-/// Whose topics a directory of the bucket has. Topic ids are random, so one is proof enough.
+/// Which cluster's topics a directory of the bucket holds. Topic ids are random, so one matching
+/// topic id proves that the directory is this cluster's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Content {
     Nothing,
     Own,
-    /// It has records, and none of this cluster's topics.
+    /// The bucket directory has records, and none of this cluster's topics.
     Foreign,
 }
 

@@ -1,7 +1,8 @@
-//! A leader's exclusive access to its partition's head.
+//! A leader's exclusive access to its partition's head object (the manifest in the bucket).
 //!
-//! The leader reads without a claim, and claims before its first change. After any failed swap it
-//! claims again, because the swap may still take effect until a later one has succeeded.
+//! The leader can read the head object at any time. Before its first change it claims the object,
+//! by writing itself into it as the writer. After any failed compare-and-swap it claims the object
+//! again, because the failed write may still take effect until a later one has succeeded.
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::remote_log::LeaderState;
@@ -17,12 +18,14 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Some stores allow one write of a key in this time.
+/// The minimum time between two writes of a partition's manifest, because some object stores allow
+/// only one write of a key per second.
 const SWAP_INTERVAL: Duration = Duration::from_secs(1);
 /// An upload that waits for memory or for the throttle checks this often.
 const WAIT: Duration = Duration::from_millis(20);
 
-/// One round of maintenance by a partition's leader.
+/// The context in which a partition's leader runs one round of tiered storage maintenance:
+/// retention, uploads, compaction and deletion.
 pub(super) struct Leadership<'a> {
     pub(super) shard: &'a Rc<Shard>,
     pub(super) hosted: &'a Rc<HostedPartition>,
@@ -30,7 +33,7 @@ pub(super) struct Leadership<'a> {
     pub(super) state: &'a mut LeaderState,
 }
 
-/// The right to hold one object in memory.
+/// A permit to hold one object in memory for an upload. Dropping it lets another upload start.
 pub(super) struct UploadPermit(Rc<Shard>);
 
 impl Drop for UploadPermit {
@@ -54,12 +57,14 @@ impl Leadership<'_> {
         if leads && is_open { Ok(()) } else { Err(Failure::Ended) }
     }
 
-    /// Whether this process may remove records from the bucket. A copy of the broker must not.
+    /// Whether this process may remove records from the bucket. That requires it to be the only
+    /// process that runs as this broker, so that a clone of the broker deletes nothing.
     pub(super) fn may_delete(&self) -> bool {
         self.shard.node.remote.is_sole.load(Relaxed)
     }
 
-    /// The last head that was read or written. It can differ after `claim`.
+    /// The version of the head object (the partition's manifest in the bucket) that was last read
+    /// or written. It can differ after `claim`.
     pub(super) fn head(&self) -> Rc<Head> {
         let stored = self.state.stored.as_ref();
         stored.map_or_else(|| Rc::new(Head::absent()), |stored| Rc::clone(&stored.head))
@@ -72,14 +77,15 @@ impl Leadership<'_> {
         self.state.stored = Some(stored);
     }
 
-    /// Reads the head, and checks it against the log. A leader with other records must not claim
-    /// it, because that would also fence the leader that has the right ones.
+    /// Reads the head object (the partition's manifest in the bucket), and checks it against the
+    /// local log. A leader whose records differ must not become the object's writer, because that
+    /// would also fence the leader that has the correct records.
     pub(super) async fn read(&mut self) -> Result<(), Failure> {
         (self.state.stored, self.state.is_claimed) = (None, false);
         let stored = self.archive.head(self.hosted.id).await?;
         self.check()?;
         stored.head.admits(self.writer()).map_err(Failure::Fenced)?;
-        // Records below the head's start were deleted by an earlier leader.
+        // Records below the manifest's start offset were deleted by an earlier leader.
         let (head, hosted) = (&stored.head, self.hosted);
         let (local_start, is_start_missing) =
             (hosted.log.log_start(), hosted.tier.recorded.get().is_start_missing);
@@ -107,21 +113,23 @@ impl Leadership<'_> {
         Ok(())
     }
 
-    /// Makes this leader the head's writer, unless it is already.
+    /// Records this leader as the writer in the head object (the partition's manifest in the
+    /// bucket), which fences earlier leaders. Writes nothing if this leader is the writer already.
     pub(super) async fn claim(&mut self) -> Result<(), Failure> {
         if self.state.is_claimed {
             return self.check();
         }
         self.read().await?;
         if self.head().sequence == 0 {
-            // The head may be missing because the whole location was emptied.
+            // The partition's manifest may be missing because the whole store location was emptied.
             self.shard.remote.writable(clock::now()).await?;
         }
         self.hosted.record_start().await?;
         self.swap(Head::clone(&self.head())).await
     }
 
-    /// Replaces the claimed head. The objects that it no longer names are deleted after a delay.
+    /// Replaces the head object (the partition's manifest in the bucket), which this leader must
+    /// have claimed. The data objects that it no longer lists are deleted after a delay.
     pub(super) async fn commit(&mut self, next: Head) -> Result<(), Failure> {
         assert!(self.state.is_claimed, "a leader claims the head before it changes it");
         let before = self.head();
@@ -142,7 +150,7 @@ impl Leadership<'_> {
         self.check()?;
         let before = self.state.stored.take().ok_or(Failure::Ended)?;
         self.state.is_claimed = false;
-        // The eviction of compacted records follows at once.
+        // Raise `local_start` past the compacted records, because they are evicted at once.
         let next = Head { local_start: self.hosted.log.log_start().max(next.cleaned_to), ..next };
         let swapped = self.archive.swap(self.hosted.id, &before, self.writer(), next).await;
         self.state.swapped_at = Some(clock::now());
@@ -164,7 +172,8 @@ impl Leadership<'_> {
         Ok(UploadPermit(Rc::clone(self.shard)))
     }
 
-    /// Uploads an object, which counts only once a commit names it.
+    /// Uploads a data object. It becomes part of the log only once `commit` lists it in the
+    /// partition's manifest in the bucket.
     pub(super) async fn put_object(&mut self, object: NewObject) -> Result<Entry, Failure> {
         assert!(self.state.is_claimed, "a leader claims the head before it uploads");
         self.check()?;
@@ -177,7 +186,8 @@ impl Leadership<'_> {
         Ok(entry)
     }
 
-    /// Schedules a sweep, because a failure may have left objects that no head names.
+    /// Schedules a search for orphaned objects, because a failure may have left objects that the
+    /// partition's manifest in the bucket does not list.
     pub(super) fn sweep_soon(&mut self) {
         let at = clock::now() + self.shard.node.config.remote.delete_delay;
         self.state.sweep_at = self.state.sweep_at.min(at);

@@ -13,7 +13,8 @@ use runtime::buffer::SharedBytes;
 use std::rc::Rc;
 use storage::{Read, TimestampOffset, find_in_batch};
 
-/// The head, if it has records that the local log does not.
+/// Returns the head object (the partition's manifest in the bucket), if the bucket has records that
+/// the local log no longer has.
 async fn remote_part(shard: &Shard, hosted: &HostedPartition) -> Result<Option<Rc<Head>>, Failure> {
     let local_start = hosted.log.log_start();
     if hosted.log_start() >= local_start {
@@ -42,7 +43,7 @@ pub(crate) async fn tiered_end(
 
 /// The largest timestamp of the partition, or -1.
 pub(crate) async fn max_timestamp(shard: &Shard, hosted: &HostedPartition) -> Result<i64, Failure> {
-    // In this order, an eviction in between hides nothing.
+    // The local log is read before the bucket, so that an eviction in between hides no record.
     let local = hosted.log.max_timestamp().await?;
     let head = remote_part(shard, hosted).await?;
     let entries = head.iter().flat_map(|head| head.entries_from(hosted.log_start()));

@@ -98,7 +98,9 @@ fn urgent_work(shard: &Shard, hosted: &HostedPartition, topic: &TopicImage) -> O
     (is_new && shard.is_spare_replica(hosted.id, epoch)).then_some(Urgent::Follow(epoch))
 }
 
-/// Starts a task for a partition that has urgent work, or for any tiered one if `slots` are given.
+/// Starts a maintenance task for a tiered partition, unless one is running. Without `slots`, the
+/// limit on concurrent routine tasks, it starts only the work that must precede following or
+/// leading.
 fn consider(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, slots: Option<&Rc<Budget>>) {
     let (image, tier) = (shard.image(), &hosted.tier);
     let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { return };
@@ -118,7 +120,8 @@ fn consider(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, slots: Option<&Rc<B
     }
 }
 
-/// Starts a round for a partition now, unless one is running or it is backing off.
+/// Starts a round of tiered storage maintenance for a partition now, unless one is running or the
+/// partition is backing off after a failure.
 pub(super) fn hurry(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>) {
     consider(shard, hosted, Some(&Budget::new(1)));
 }
@@ -132,8 +135,8 @@ async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent)
                 true => bootstrap::follow(&shard, &hosted, epoch).await,
                 false => disabling::copy_again(&shard, &hosted, epoch).await,
             };
-            // After a failure the follower fetches from its leader, which may still have
-            // everything.
+            // After a failed comparison with the bucket, the follower fetches from its leader,
+            // which may still have all records.
             hosted.tier.compared_in.set(Some(epoch));
             let was_held = was_held || hosted.log.log_end() == Offset::ZERO;
             if was_held {
@@ -147,7 +150,8 @@ async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent)
     shard.membership.changed.notify();
 }
 
-/// The reference is weak while the task queues, so that the partition can move to another shard.
+/// Runs rounds of routine maintenance for one tiered partition until no work remains. `hosted` is a
+/// weak reference while the task queues, so that the partition can move to another shard.
 async fn run_routine(shard: Rc<Shard>, hosted: Weak<HostedPartition>, slots: Rc<Budget>) {
     let (mut compaction, mut has_more) = (Compaction::default(), false);
     loop {
@@ -176,7 +180,8 @@ async fn run_routine(shard: Rc<Shard>, hosted: Weak<HostedPartition>, slots: Rc<
     }
 }
 
-/// Reports the result of a round, and backs off unless it is `Ok(true)`.
+/// Reports the result of a round of tiered storage maintenance, and delays the partition's next
+/// round unless the result is `Ok(true)` or `Failure::Ended`.
 fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>) {
     let (tier, interval) = (&hosted.tier, shard.node.config.remote.task_interval);
     let backoff = match result {
@@ -208,8 +213,8 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
     }
 }
 
-/// Notes whether the objects of a partition may be another process's, so that this one never
-/// deletes them.
+/// Records whether a partition's objects in the bucket may belong to another broker process, so
+/// that this process never deletes them.
 fn note_dispute(shard: &Shard, hosted: &HostedPartition, result: &Result<bool, Failure>) {
     let (remote, is_standalone) = (&shard.node.remote, !shard.node.is_in_cluster());
     match result {
@@ -225,7 +230,8 @@ fn note_dispute(shard: &Shard, hosted: &HostedPartition, result: &Result<bool, F
     }
 }
 
-/// One round of a replica. Returns false if a follower waits for its leader's uploads.
+/// Runs one round of tiered storage maintenance for a replica: the leader's work on the bucket, and
+/// then the eviction of local segments. Returns false if a follower waits for its leader's uploads.
 async fn maintain(
     shard: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,

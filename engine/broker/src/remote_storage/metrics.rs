@@ -16,7 +16,7 @@ const STALLS: [(Stall, &str); 4] = [
     (Stall::Mismatch, "mismatch"),
 ];
 
-/// The sums over the partitions of one shard.
+/// The tiered storage metrics of one shard, aggregated over its partitions.
 #[derive(Default)]
 pub(crate) struct TierFigures {
     lag_bytes: u64,

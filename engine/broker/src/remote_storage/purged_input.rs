@@ -1,9 +1,10 @@
-//! Keeps the records that DeleteRecords removes in the bucket until the cut has passed their
-//! deletion.
+//! Keeps the records that DeleteRecords removes in the bucket until the restore point (the time as
+//! of which a restore keeps transactions) is later than their deletion.
 //!
 //! An exactly-once application, such as Kafka Streams, purges its input once it has committed it. A
-//! restore takes its offsets back to the cut, so it needs that input again. DeleteRecords therefore
-//! waits for the upload, and the head's start follows the log start offset as of the cut.
+//! restore resets the application's offsets to the restore point, so it needs that input again.
+//! DeleteRecords therefore waits for the upload, and the start offset of the partition's manifest
+//! in the bucket follows the log start offset as of the restore point.
 
 use crate::remote_storage::leader::Leadership;
 use crate::shard::shard::Shard;
@@ -23,7 +24,9 @@ pub(crate) fn is_kept(shard: &Shard, id: TopicPartition) -> bool {
         && rules.is_some_and(|rules| rules.is_enabled && rules.copies && rules.copy_lag.is_none())
 }
 
-/// The offset at which the head may start. Retention does not wait for the cut.
+/// The offset below which records may be removed from the partition's manifest in the bucket.
+/// Records that DeleteRecords removed stay until the restore point (the time as of which a restore
+/// keeps transactions) has passed their deletion. Retention does not wait for that time.
 pub(super) async fn head_start(
     leader: &mut Leadership<'_>,
     retention: Retention,

@@ -24,11 +24,12 @@ const THROTTLE_WAIT: Duration = Duration::from_millis(20);
 /// The number of offsets that a shard's fetches may wait for. Further fetches wait until their
 /// timeout.
 const REQUESTED_MAX: usize = 10_000;
-/// A sequential reader's window grows to 2, 8 and then this number of chunks.
+/// A sequential reader's read-ahead window grows to 2, 8 and then this number of chunks.
 const WINDOW_MAX: usize = 48;
-/// With chunks below this size, the window grows to 16 at once.
+/// With chunks below this size, the read-ahead window grows to 16 chunks in its first step.
 const SMALL_CHUNK_BYTES: usize = 64 * 1024;
-/// An object up to this size, and up to a quarter of a full one, is read with one request.
+/// An object is downloaded with one request if it has at most this size, and at most a quarter of
+/// the configured object size.
 const SMALL_BYTES: u64 = 256 * 1024;
 /// One request reads ahead at most this many chunks.
 const CHUNKS_PER_REQUEST: usize = 4;
@@ -132,8 +133,8 @@ fn is_named(head: &Head, entry: &Entry) -> bool {
     head.entry_at(entry.base()).is_some_and(|named| named.name == entry.name)
 }
 
-/// Notes a head that was read or written, and drops the cached chunks of the objects that it
-/// replaces.
+/// Remembers a head object (the partition's manifest in the bucket) that was read or written, and
+/// drops the cached chunks of the data objects that it no longer lists.
 pub(super) fn see(shard: &Shard, hosted: &HostedPartition, head: &Rc<Head>) {
     if let Some(before) = hosted.tier.head().filter(|before| before.sequence < head.sequence) {
         let replaced = before.entries.iter().filter(|entry| !is_named(head, entry));
@@ -142,7 +143,8 @@ pub(super) fn see(shard: &Shard, hosted: &HostedPartition, head: &Rc<Head>) {
     hosted.tier.see(head);
 }
 
-/// A head that `is_enough`, or else the current one.
+/// Returns the head object (the partition's manifest in the bucket): the cached version if
+/// `is_enough` accepts it, or else the current version from the bucket.
 pub(super) async fn head(
     shard: &Shard,
     id: TopicPartition,
@@ -232,8 +234,8 @@ fn is_small(shard: &Shard, entry: &Entry) -> bool {
     entry.object_bytes() <= SMALL_BYTES.min(shard.node.config.remote.object_bytes as u64 / 4)
 }
 
-/// Caches the footer of a small object, unless that has been done, and its chunks as far as memory
-/// is free.
+/// Downloads a small object with one request, unless its footer is cached already. Caches the
+/// footer, and as many chunks as the free memory allows.
 async fn load_small(
     shard: &Rc<Shard>,
     id: TopicPartition,
@@ -336,7 +338,7 @@ async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: 
             return;
         }
         let first = footer.chunk_index(from);
-        // Whole groups keep the requests large while the window slides by single chunks.
+        // Round up to whole groups of chunks, so that requests stay large as the window slides.
         let group = if is_wide { CHUNKS_PER_REQUEST } else { 1 };
         let end = (first + left).next_multiple_of(group).min(footer.chunks.len());
         left = left.saturating_sub(end - first);

@@ -1,9 +1,10 @@
 //! Finds out whether another process runs as this broker, on a copy of its log directories.
 //!
-//! Each process writes its token to one object whenever it finds another token there. A token that
-//! stays for several intervals proves that its writer is alone. Until then the process deletes no
-//! object and replaces no snapshot, because a copy with a shorter retention would destroy the
-//! original's records. A new process that meets an earlier one stops writing altogether.
+//! Each process writes its random token to one object in the bucket whenever it finds another token
+//! there. A token that stays for several task intervals proves that no other process runs as this
+//! broker. Until then the process deletes no object and replaces no snapshot, because a clone with
+//! a shorter retention would destroy the original's records. A new process that detects an earlier
+//! one stops writing to the bucket altogether.
 
 use crate::shard::shard::Shard;
 use config::logging::{warning, warning_of};
@@ -18,11 +19,12 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// Another process gets this many of its task intervals to write its token again.
+/// Another process with this broker's id gets this many of its task intervals to show that it still
+/// runs, by writing its token to the bucket again.
 const INTERVALS: u64 = 3;
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The content of the object.
+/// The content of the bucket object that identifies the process that runs as this broker.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Process {
     token: u64,
@@ -42,16 +44,19 @@ impl Process {
 
 struct Watch {
     own: Process,
-    /// Whether the object has had this process's token, so that another one means a running
-    /// process.
+    /// Whether this process has written its token to the broker's process object in the bucket. If
+    /// so, another token in that object means that a second process is running.
     has_written: bool,
-    /// When the token proves that this process is alone, if it is still there.
+    /// The time from which this process counts as the only one with its broker id, if its token is
+    /// still in the bucket then.
     sole_at: Option<Nanos>,
-    /// The time that the last other process needs to react.
+    /// How long to wait for the other process that was last seen with this broker's id to write its
+    /// token to the bucket again.
     wait: Duration,
 }
 
-/// Runs on shard 0. It also notices a location that has lost its identity, and logs that once.
+/// Periodically checks through the bucket whether another process runs as this broker. Runs on
+/// shard 0. It also notices if the store id has disappeared from the bucket, and logs that once.
 pub(super) async fn watch(shard: Rc<Shard>) {
     let interval = shard.node.config.remote.task_interval;
     let own = Process {
@@ -85,7 +90,7 @@ pub(super) async fn watch(shard: Rc<Shard>) {
 
 impl Watch {
     async fn round(&mut self, shard: &Shard) -> Result<(), Failure> {
-        // A process that has lost a head to a copy must still keep that copy from deleting.
+        // Even after a clone has taken over a manifest, this process must stop it from deleting.
         let archive = shard.remote.owned(shard.remote.recently()).await?;
         let (key, read_at) = (process_key(&archive.layout, shard.node.id()), clock::now());
         let (bytes, version) = archive.bucket.get(&key).await?.unzip();

@@ -22,8 +22,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::directory::notes;
 
-/// The note in the log directories that lists the deleted topics that the bucket does not know of
-/// yet.
+/// The name of the file in each log directory that lists the deleted topics that are not yet marked
+/// as deleted in the bucket.
 const NOTE: &str = "remote-deletions";
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -36,7 +36,8 @@ fn today() -> i64 {
     clock::unix_ms() / DAY.as_millis() as i64
 }
 
-/// Adds the noted topics of all directories to those in memory. A line is an entry, or only an id.
+/// Adds the deleted topics that each log directory's `remote-deletions` file lists to those in
+/// memory. A line of that file is a topic's description in JSON, or only its id.
 async fn load(shard: &Shard) {
     for dir in directories(shard) {
         let text = notes::noted(&[dir], NOTE).await.ok().flatten().unwrap_or_default();
@@ -49,8 +50,8 @@ async fn load(shard: &Shard) {
     }
 }
 
-/// Changes the list of deleted topics durably. A failure must not prevent a deletion on a full
-/// disk.
+/// Changes the list of deleted topics, and writes it to the log directories. A failed write is only
+/// logged, so that a full disk does not prevent the deletion of a topic.
 async fn change(shard: &Shard, change: impl FnOnce(&mut Deleted)) {
     let turn = shard.remote.noting_deletions.take(());
     turn.wait().await;
@@ -71,7 +72,8 @@ async fn change(shard: &Shard, change: impl FnOnce(&mut Deleted)) {
     }
 }
 
-/// Notes on shard 0 that topics are being deleted. The bucket learns it once the image lacks them.
+/// Records in the log directories, on shard 0, that topics are being deleted. They are marked as
+/// deleted in the bucket once the metadata image no longer has them.
 pub(crate) async fn note(shard: &Shard, mut topics: Vec<TopicId>) {
     if !shard.node.tiers() || topics.is_empty() {
         return;
@@ -96,12 +98,13 @@ pub(crate) async fn note(shard: &Shard, mut topics: Vec<TopicId>) {
     Box::pin(change(shard, |deleted| deleted.extend(topics.iter().map(entry)))).await;
 }
 
-/// Tells the bucket of deleted topics, and purges those whose time has passed.
+/// Periodically marks deleted topics in the bucket, and removes the objects of those whose
+/// retention after deletion has expired.
 pub(super) async fn purge_periodically(shard: Rc<Shard>) {
     load(&shard).await;
     let image = shard.image();
     if shard.remote.deleted_topics.borrow().keys().any(|id| image.by_id.contains_key(id)) {
-        // The broker stopped between the note and the deletion.
+        // The broker stopped after it recorded a topic's deletion and before it deleted the topic.
         change(&shard, |deleted| deleted.retain(|id, _| !image.by_id.contains_key(id))).await;
     }
     drop(image);
@@ -138,7 +141,8 @@ pub(super) async fn purge_periodically(shard: Rc<Shard>) {
     }
 }
 
-/// The keys of the data objects of each partition that has a head or any of them.
+/// The keys of a topic's data objects, for each partition that has a manifest or any data object in
+/// the bucket.
 async fn objects_of(
     archive: &Archive,
     topic: TopicId,
@@ -153,7 +157,8 @@ async fn objects_of(
     Ok(partitions)
 }
 
-/// Describes each noted topic that may have objects below `trash/`.
+/// Writes a description below `trash/` in the bucket for each locally recorded deleted topic that
+/// may have objects there.
 async fn mark_noted(shard: &Shard) -> Result<(), Failure> {
     let mut noted = shard.remote.deleted_topics.borrow().clone();
     noted.retain(|id, _| !shard.image().by_id.contains_key(id));
@@ -171,7 +176,7 @@ async fn mark_noted(shard: &Shard) -> Result<(), Failure> {
         let header = Header { stamp: Stamp::default(), sequence: 0, taken_ms: clock::unix_ms() };
         let (key, bytes) =
             (archive.layout.trash(*id), format::encode(header, &format::content_of(entry)));
-        // Every broker that has seen the deletion does the same.
+        // Another broker that has seen the deletion may have written this object first.
         if let Err(error) = archive.bucket.swap(&key, &bytes, None).await {
             archive.bucket.get(&key).await?.ok_or(error)?;
         }
@@ -180,7 +185,8 @@ async fn mark_noted(shard: &Shard) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Cancels the removal of the topics that this broker has, and purges the others once they are due.
+/// Goes through the topics that the bucket marks as deleted. Removes the mark if this broker still
+/// has the topic, and otherwise purges the topic's objects once their retention has expired.
 async fn review(shard: &Shard) -> Result<(), Failure> {
     let config = &shard.node.config.remote;
     let archive = shard.remote.owned(clock::now()).await?;
@@ -226,7 +232,8 @@ async fn purge_marked(shard: &Shard) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Closes the heads of a deleted topic, and deletes its objects. Returns whether it had any.
+/// Deletes the data objects of a deleted topic, after closing each partition's manifest to further
+/// writes. Returns whether the topic had any data objects.
 async fn purge(shard: &Shard, topic: TopicId, marks: bool) -> Result<bool, Failure> {
     shard.remote.exclusive().await?;
     let archive = shard.remote.writable(clock::now()).await?;
@@ -248,7 +255,8 @@ async fn purge(shard: &Shard, topic: TopicId, marks: bool) -> Result<bool, Failu
     Ok(count > 0)
 }
 
-/// Replaces a head with one that names nothing and admits no writer.
+/// Replaces a partition's head object (its manifest in the bucket) with one that lists no data
+/// objects and accepts no writer.
 async fn close(shard: &Shard, archive: &Archive, id: TopicPartition) -> Result<(), Failure> {
     let stored = archive.head(id).await?;
     if stored.head.is_closed {
@@ -257,7 +265,7 @@ async fn close(shard: &Shard, archive: &Archive, id: TopicPartition) -> Result<(
     let (generation, token) = (archive.generation, shard.node.remote.token());
     let writer = Writer { generation, epoch: LeaderEpoch(i32::MAX), token };
     match archive.swap(id, &stored, writer, Head { is_closed: true, ..Head::absent() }).await {
-        // Every broker that has seen the deletion does the same.
+        // Another broker that has seen the deletion may have closed the manifest first.
         Err(failure) if !archive.head(id).await?.head.is_closed => Err(failure),
         _ => Ok(()),
     }

@@ -1,7 +1,8 @@
-//! Cuts objects from the leader's log and uploads them.
+//! Builds objects from offset ranges of the leader's log, and uploads them.
 //!
-//! Objects are cut by offset, because replicas roll their segments at different offsets. They hold
-//! only records that are durable here and whose transactions are decided.
+//! Objects are delimited by offsets and not by segments, because replicas roll their segments at
+//! different offsets. They hold only records that are durable on this broker and whose transactions
+//! are decided.
 
 use crate::partitions::log_walk::walk_while;
 use crate::partitions::remote_log::Stall;
@@ -16,20 +17,23 @@ use remote_storage::{Chunk, Head};
 use runtime::{Slice, clock};
 
 const READ_BYTES: usize = 1024 * 1024;
-/// One swap commits at most this many objects, unless more must count together.
+/// One update of the partition's manifest in the bucket adds at most this many objects, unless more
+/// must become visible together.
 const OBJECTS_PER_SWAP: usize = 4;
 
 /// The offsets that the next objects may and must cover.
 struct Due {
-    /// Full objects may be cut below this offset.
+    /// Objects of the full size may be built from the records below this offset.
     limit: Offset,
     /// Records below this offset are uploaded even if they do not fill an object.
     forced: Offset,
-    /// No head may end below this offset.
+    /// The uploads must reach this offset before the partition's manifest in the bucket is updated,
+    /// so that the records below it become visible together.
     whole: Offset,
 }
 
-/// An object with the facts about it that the head records.
+/// A data object that is ready for upload, with the leader epochs and the last batch header's CRC
+/// that the partition's manifest records for it.
 struct Cut {
     object: NewObject,
     epochs: Vec<(LeaderEpoch, Offset)>,
@@ -42,7 +46,8 @@ fn next_base(leader: &Leadership<'_>) -> Offset {
     if head.entries.is_empty() { start } else { head.end.max(start) }
 }
 
-/// Finds what is due at the end of a log that is committed up to `end`.
+/// Determines which offsets from `from` on may be uploaded and which must be, in a log that is
+/// committed up to `end`.
 async fn due(
     leader: &Leadership<'_>,
     rules: &TieringRules,
@@ -59,22 +64,22 @@ async fn due(
     // A clock that was set back must not delay the upload.
     let is_late = age_ms.is_some_and(|ms| !(0..interval.as_millis() as i64).contains(&ms));
     let is_late = is_late || leader.hosted.tier.awaited_end.get() > from;
-    // A clone's upload would fence the original, so only an urgent one precedes that check.
+    // A clone's upload would fence the original, so only urgent ones precede the clone check.
     let limit = if is_late || leader.may_delete() { limit } else { from };
     let expired = log.retained(rules.local_retention, now_ms, log.log_end()).await?;
     let closed = expired.unwrap_or(from).max(log.active_segment_base());
     Ok(Due { limit, forced: if is_late { limit } else { closed.min(limit) }, whole: Offset::ZERO })
 }
 
-/// When a record was appended that this leader has not seen arrive. The producer chooses the
-/// timestamp, so one that cannot be true counts as long ago.
+/// Estimates the append time of the record at `offset`, whose arrival this leader did not observe,
+/// from its timestamp. The producer chooses the timestamp, so an impossible one counts as long ago.
 async fn appended_ms(leader: &Leadership<'_>, offset: Offset) -> i64 {
     let (log, first) = (&leader.hosted.log, std::cell::Cell::new(None));
     let visit = |batch: model::RecordBatch<'_>| {
         first.set(first.get().or(Some(batch.max_timestamp())));
         Ok(())
     };
-    // The upload reports a log that cannot be read.
+    // A read error is ignored here, because the upload itself reports it.
     let _ =
         walk_while(log, offset, leader.hosted.visible_end(false), || first.get().is_none(), visit)
             .await;
@@ -114,7 +119,8 @@ pub(super) async fn report_lag(hosted: &crate::partitions::hosted_partition::Hos
     });
 }
 
-/// Uploads the objects that are due, up to one swap. Returns whether it has uploaded any.
+/// Uploads the objects that are due, with at most one update that adds them to the partition's
+/// manifest in the bucket. Returns whether it has uploaded any.
 pub(super) async fn upload_due(
     leader: &mut Leadership<'_>,
     (rules, is_compacted): (&TieringRules, bool),
@@ -144,16 +150,16 @@ pub(super) async fn upload_due(
     if lost.is_some() {
         (plan.whole, plan.limit) = (from, plan.limit.max(from));
     } else if is_compacted && leader.head().entries.is_empty() {
-        // Each replica has compacted its own log so far. The next leader must not continue this
-        // one's old values with a log that has lost their tombstones.
+        // Each replica has compacted its own log so far, so upload the whole log at once. The next
+        // leader must not continue these old values with a log that has lost their tombstones.
         if hosted.is_catching_up() {
             return Ok(false);
         }
         plan.whole = plan.limit;
     }
     plan.forced = plan.forced.max(plan.whole);
-    // The high watermark includes records with acks=1, whose offsets a power failure would free
-    // again.
+    // Wait for an fsync: the high watermark includes records with acks=1, which a power failure
+    // would lose, so that their offsets would be reused.
     hosted.sync_soon(plan.limit);
     hosted.until_durable(plan.limit, hosted.failures()).await.map_err(|_| Failure::Ended)?;
     leader.claim().await?;
@@ -172,7 +178,7 @@ pub(super) async fn upload_due(
         head.start_at(start);
     }
     let is_uploaded = upload(leader, head, &plan).await?;
-    // What remains was not committed when this round began.
+    // The records that remain to be uploaded were not committed when this round began.
     if is_uploaded && leader.head().end >= decided {
         leader.state.pending_since_ms = Some(now_ms);
     }
@@ -210,7 +216,8 @@ async fn upload(leader: &mut Leadership<'_>, mut head: Head, plan: &Due) -> Resu
     Ok(true)
 }
 
-/// The producer state at the head's end. The live state is ahead of it.
+/// The producer state at the end offset of the partition's records in the bucket. The leader's live
+/// producer state is ahead of it.
 async fn producers_at_end(leader: &mut Leadership<'_>, head: &Head) -> Result<Producers, Failure> {
     if let Some((producers, _)) = leader.state.producers.take().filter(|(_, at)| *at == head.end) {
         return Ok(producers);
@@ -230,7 +237,8 @@ async fn producers_at_end(leader: &mut Leadership<'_>, head: &Head) -> Result<Pr
     }
 }
 
-/// Builds the object that follows the head, from batches that end at or before `below`.
+/// Builds the partition's next data object, from the batches that follow the end offset of `head`
+/// (its manifest) and end at or before `below`.
 async fn cut(
     leader: &mut Leadership<'_>,
     head: &Head,

@@ -115,8 +115,8 @@ fn replace_older(waiting: &mut Waiting, come: Vec<IsrProposal>) {
     waiting.extend(come.into_iter().map(|newer| (newer.id, newer)));
 }
 
-/// The proposals for one request, starting after the last one sent. The rotation keeps repeatedly
-/// rejected proposals from starving the others.
+/// Selects the ISR proposals for one AlterPartition request, starting after the last one sent. The
+/// rotation keeps repeatedly rejected proposals from starving the others.
 fn next_of(waiting: &Waiting, last_sent: Option<TopicPartition>) -> Vec<&IsrProposal> {
     let is_behind = |one: &&IsrProposal| Some(one.id) > last_sent;
     let before = waiting.values().filter(|one| !is_behind(one));

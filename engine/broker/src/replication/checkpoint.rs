@@ -68,7 +68,7 @@ pub(crate) async fn write(shard: &Rc<Shard>) -> Result<(), BrokerError> {
         for (id, (number, offset)) in
             shard.call(to, async |shard| collect_high_watermarks(&shard)).await
         {
-            // A zero is needed only to override an older entry.
+            // A high watermark of zero is written only to override an older checkpointed value.
             let is_noted =
                 || shard.membership.checkpointed.borrow().iter().any(|dir| dir.contains_key(&id));
             if offset > Offset::ZERO || is_noted() {

@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Keeps the fetchers' view up to date with the metadata and with handovers.
+/// Starts a replica fetcher for each leader that this shard follows, and updates the fetchers' list
+/// of partitions when the metadata changes or a partition moves between shards.
 pub(crate) async fn follow(shard: Rc<Shard>) {
     let member = shard.node.config.member.as_ref().expect("only members follow");
     let (view, mut watch) = (Rc::new(View::default()), PartitionWatch::default());

@@ -32,8 +32,8 @@ pub(crate) fn request_move(
     if hosted.log.is_offline() || shard.node.dirs[to].health.is_offline() {
         return Err(ErrorCode::KafkaStorageError);
     }
-    // The current directory is a valid target too. If a move is too advanced to cancel, this one
-    // moves the replica back.
+    // The replica's current log directory is a valid target too. If an earlier move is too advanced
+    // to cancel, this request moves the replica back.
     let wanted = MoveRequest { log: Rc::downgrade(&hosted.log), to, copied: Copied::default() };
     if !is_wanted(shard, id, &wanted) {
         shard.moves.wanted.borrow_mut().insert(id, wanted);

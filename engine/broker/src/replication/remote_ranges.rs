@@ -20,7 +20,8 @@ use wire::messages::{
 /// The timestamp with which ListOffsets returns the local log start offset.
 const EARLIEST_LOCAL: i64 = -4;
 
-/// Each read from remote storage has a high latency, so one partition may fill the response.
+/// The fetch limits for records in a Kafka leader's remote storage, which the follower fetches as a
+/// consumer. Each such read has a high latency, so one partition may fill the response.
 pub(crate) const CONSUMER_LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 500,
     min_bytes: 1,
@@ -29,17 +30,22 @@ pub(crate) const CONSUMER_LIMITS: FetchLimits = FetchLimits {
     read_committed: false,
 };
 
-/// The state that the two fetchers of one leader share.
+/// The state that the two fetchers of one leader share: the normal replica fetcher, and the one
+/// that reads the leader's remote storage as a consumer.
 #[derive(Default)]
 struct Ranges {
-    /// The partitions of the consumer lane, with the leader's local start once that is known.
+    /// The partitions that are fetched as a consumer from the leader's remote storage, each with
+    /// the leader's local log start offset once that is known.
     ends: RefCell<BTreeMap<TopicPartition, Option<Offset>>>,
-    /// The partitions that the replica lane must add to its fetch session again.
+    /// The partitions that are no longer fetched as a consumer, and that the normal replica fetcher
+    /// must add to its fetch session again.
     returned: RefCell<Vec<TopicPartition>>,
     has_consumer: Cell<bool>,
 }
 
-/// The role of one fetcher. Each partition is in exactly one lane, by default the replica lane.
+/// Says which of a leader's two fetchers this is: the normal replica fetcher, or the one that reads
+/// the leader's remote storage as a consumer. Each partition belongs to exactly one of them, by
+/// default to the replica fetcher.
 #[derive(Clone, Default)]
 pub(crate) struct Lane {
     ranges: Rc<Ranges>,
@@ -52,38 +58,43 @@ impl Lane {
         self.is_consumer
     }
 
-    /// Whether the other lane has the partition.
+    /// Whether the partition belongs to the other of the leader's two fetchers, which are the
+    /// normal replica fetcher and the one that reads the leader's remote storage as a consumer.
     pub(crate) fn excludes(&self, id: TopicPartition) -> bool {
         self.ranges.ends.borrow().contains_key(&id) != self.is_consumer
     }
 
-    /// Moves a partition to the consumer lane. Returns that lane if it needs a fetcher.
+    /// Assigns a partition to the fetcher that reads the leader's remote storage as a consumer. If
+    /// that fetcher is not running yet, returns the `Lane` with which to start it.
     pub(crate) fn on_moved(&self, id: TopicPartition) -> Option<Self> {
         self.ranges.ends.borrow_mut().insert(id, None);
         let is_running = self.ranges.has_consumer.replace(true);
         (!is_running).then(|| Self { ranges: Rc::clone(&self.ranges), is_consumer: true })
     }
 
-    /// The partitions that have returned to the replica lane since its last call.
+    /// Takes the partitions that have returned to the normal replica fetcher since the last call,
+    /// after being fetched as a consumer. The consumer-mode fetcher always gets an empty list.
     pub(crate) fn take_returned(&self) -> Vec<TopicPartition> {
         if self.is_consumer { Vec::new() } else { self.ranges.returned.take() }
     }
 
-    /// Returns a partition to the replica lane once the leader has the rest of it locally.
+    /// Returns a partition from the consumer-mode fetcher to the normal replica fetcher, once its
+    /// log end offset `end` has reached the leader's local log start offset or the high watermark.
     pub(crate) fn on_copied(&self, id: TopicPartition, end: Offset, high_watermark: Offset) {
         self.retain(|other, local_start| {
             other != id || end < local_start.unwrap_or(high_watermark).min(high_watermark)
         });
     }
 
-    /// Whether this is a consumer lane without partitions. It first drops those that the broker no
-    /// longer leads.
+    /// Whether this is the fetcher that reads the leader's remote storage as a consumer, and has no
+    /// partitions left. It first drops the partitions that the source broker no longer leads.
     pub(crate) fn is_finished(&self, is_led: impl Fn(TopicPartition) -> bool) -> bool {
         self.retain(|id, _| is_led(id));
         self.is_consumer && self.ranges.ends.borrow().is_empty()
     }
 
-    /// Records that the lane's fetcher has ended.
+    /// Records that this fetcher has ended. If it read the leader's remote storage as a consumer,
+    /// its partitions return to the normal replica fetcher.
     pub(crate) fn on_end(&self) {
         self.retain(|_, _| false);
         if self.is_consumer {
@@ -100,8 +111,9 @@ impl Lane {
         returned.extend(ends.extract_if(.., |id, end| !stays(*id, *end)).map(|(id, _)| id));
     }
 
-    /// Requests the leader's local log start offset of each partition that lacks it. A partition
-    /// for which the leader returns none stays in the consumer lane up to the high watermark.
+    /// Requests the leader's local log start offset for each partition that is fetched as a
+    /// consumer and does not have it yet. If the leader returns none, the partition is fetched as a
+    /// consumer up to the high watermark.
     ///
     /// # Errors
     /// The connection failed.
@@ -141,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_returns_to_the_replica_lane_at_the_leaders_local_start() {
+    fn partition_fetched_as_consumer_returns_to_replica_fetcher_at_leaders_local_log_start() {
         let (replica, [moved, other]) = (Lane::default(), [0, 1].map(partition));
         let consumer = replica.on_moved(moved).unwrap();
         assert!(replica.excludes(moved) && !consumer.excludes(moved));
@@ -156,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn one_consumer_serves_all_partitions_and_strands_none() {
+    fn one_consumer_fetcher_takes_all_remote_partitions_and_returns_each_to_replica_fetcher() {
         let (replica, all) = (Lane::default(), [0, 1, 2].map(partition));
         let consumer = replica.on_moved(all[0]).unwrap();
         assert!(replica.on_moved(all[1]).is_none() && replica.on_moved(all[2]).is_none());

@@ -26,8 +26,9 @@ use storage::Refilled;
 use wire::metadata_records::LOST;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The time for which a repair is retried at every check. After that the fallbacks apply, and the
-/// repair is tried once per this interval.
+/// The time for which the repair of a corrupt replica is retried at every check. After that the
+/// broker may replicate it from scratch or let it lead as it is, and tries the repair once per this
+/// interval.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(10);
 /// The backoff after a resync was cancelled because the replica is needed. Without it, two corrupt
 /// replicas would keep handing the leadership to each other.
@@ -69,8 +70,8 @@ pub(crate) async fn run(shard: Rc<Shard>) {
             let awaited_repair = hosted.awaits_repair();
             repair_or_fall_back(&shard, &hosted, is_late).await;
             if awaited_repair && !hosted.awaits_repair() {
-                // The timeout starts again. Once this replica leads, the followers learn the high
-                // watermark and can serve the committed batches.
+                // The repair timeout starts again. Once this replica leads, the followers learn the
+                // high watermark and can serve the committed batches for the repair.
                 known.remove(&id);
             }
         }
@@ -146,9 +147,9 @@ async fn is_served_by(shard: &Shard, hosted: &HostedPartition, other: BrokerId) 
     fetched.is_ok_and(|batches| !batches.is_empty()) && !hosted.is_closing()
 }
 
-/// Whether the replica may be reported as lost. The controller must be reachable and support
-/// directory assignments. The replica must be redundant, or be the leader, whose consumers benefit
-/// from a new one.
+/// Whether a corrupt replica may be reported to the controller as lost. The controller must be
+/// reachable and support directory assignments. The replica must be redundant, or be the leader,
+/// because its consumers then benefit from a new leader.
 fn may_report_lost(shard: &Shard, hosted: &HostedPartition) -> bool {
     let image = shard.image();
     let is_spare = directories::is_redundant(&image, hosted.id, shard.node.id());
@@ -165,7 +166,8 @@ fn set_needs_resync(shard: &Rc<Shard>, hosted: &HostedPartition, needs_resync: b
     retake_role(shard, hosted);
 }
 
-/// The replica may have been elected meanwhile, and its fetcher must add or remove it.
+/// Applies the replica's role as leader or follower again after its repair state has changed. The
+/// replica may have been elected meanwhile, and its fetcher must add or remove it.
 fn retake_role(shard: &Rc<Shard>, hosted: &HostedPartition) {
     shard.hosted_changes.note(hosted.id);
     shard.replica(hosted.id).iter().for_each(|hosted| shard.take_role(hosted));

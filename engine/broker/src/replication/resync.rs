@@ -115,11 +115,12 @@ fn independent_leader(
     (is_there && placed.leader != me && !placed.in_sync.contains(&me)).then_some(placed.leader)
 }
 
-/// The state that justified discarding a replica. `recreate` may wait, and checks it again
-/// afterwards.
+/// The leader epoch and log end offset with which it was safe to discard a replica. `recreate` may
+/// have to wait, and checks them again afterwards.
 #[derive(Clone, Copy)]
 pub(crate) struct Precondition {
-    /// The leader of a later epoch may count on the replica.
+    /// The leader epoch in which the replica may be discarded. The leader of a later epoch may rely
+    /// on the replica.
     pub(crate) epoch: Option<LeaderEpoch>,
     /// A replica that has grown beyond this log end offset may be about to join the ISR.
     pub(crate) log_end_max: Offset,
@@ -145,7 +146,7 @@ pub(crate) async fn recreate(
 ) -> Result<(), BrokerError> {
     let owner = shard.id();
     let body = move |first: Rc<Shard>| async move {
-        // The catalog's turn keeps other tasks from creating or removing partitions meanwhile.
+        // Lock the catalog, so that no other task creates or removes partitions meanwhile.
         let turn = first.catalogue().turns.take(());
         turn.wait().await;
         let dropped = first.call(owner, move |shard| async move {
@@ -158,8 +159,8 @@ pub(crate) async fn recreate(
         // The old high watermark must leave the checkpoint first, because it does not apply to the
         // new records.
         if let Err(why) = checkpoint::write(&first).await {
-            // The replica is now neither open nor listed as failed, so only this entry causes a
-            // retry.
+            // The replica is now neither open nor listed as failed, so it is retried only if it is
+            // added to `pending_recreation`.
             let keep = move |shard: Rc<Shard>| async move {
                 shard.membership.pending_recreation.borrow_mut().insert(id)
             };

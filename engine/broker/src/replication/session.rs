@@ -50,13 +50,14 @@ impl FetchTarget {
     }
 }
 
-/// A partition in the leader's session. Its reference is weak, so that the partition can be handed
-/// over to another shard while a fetch waits.
+/// A partition in the fetch session with the leader. Its reference to the replica is weak, so that
+/// the partition can move to another shard while a fetch waits.
 pub(crate) struct SessionPartition {
     pub(crate) topic: TopicName,
     hosted: Weak<HostedPartition>,
     pub(crate) from: Offset,
-    /// The log start offset, which tiered storage keeps below the local one in `at`.
+    /// The log start offset that is reported to the leader. With tiered storage it can be below the
+    /// local log start offset in `at`.
     pub(crate) log_start: Offset,
     /// The replica's position at the time of the request. A response applies only if the log still
     /// ends there.
@@ -88,17 +89,18 @@ pub(crate) struct Session {
     pub(crate) partitions: BTreeMap<TopicPartition, Rc<SessionPartition>>,
     /// The partitions whose state may differ from what the leader's session holds.
     pub(crate) touched: BTreeSet<TopicPartition>,
-    /// As of the last request: the leaders, the number of changes of the shard's partitions, and
-    /// the number of failed directories.
+    /// The partitions' leaders as of the last fetch request. The next two fields hold the shard's
+    /// count of partition changes and the number of failed log directories at that time.
     source: Rc<Source>,
     hosted_changes: u64,
     failed_dirs: usize,
 }
 
 impl Session {
-    /// The partitions whose leadership or replica has changed since the last request. Returns
-    /// `None` if the session starts again. A leader takes each request to repeat what it remembers,
-    /// so the next one must correct every replica that was truncated, dropped or lost.
+    /// Returns the partitions whose leader or local replica has changed since the last fetch
+    /// request, or `None` if the fetch session must start again. The leader assumes that a
+    /// partition that a request omits is unchanged, so the next request must update every replica
+    /// that was truncated, dropped or lost.
     pub(crate) fn advance(
         &mut self,
         shard: &Shard,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SourcePartition {
     pub(crate) topic: TopicName,
-    /// It is -1 while the partition has no leader.
+    /// The broker ID of the partition's leader, or -1 while it has none.
     pub(crate) leader: i32,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Source {
     pub(crate) cluster_id: String,
     /// The `HOST:PORT` of each broker, by ID.
     pub(crate) brokers: BTreeMap<i32, String>,
-    /// Only a shadow has them.
+    /// The source cluster's topics, by ID. The map is filled only on a shadow broker.
     pub(crate) topics: BTreeMap<TopicId, SourceTopic>,
     pub(crate) partitions: SharedMap<TopicPartition, SourcePartition>,
 }

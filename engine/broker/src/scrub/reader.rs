@@ -9,16 +9,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::{Corruption, Scrub, ScrubStep};
 
-/// A step counts as at least this many bytes, which limits the rate of small partitions.
+/// A step of the scrubber counts as at least this many bytes against its rate limit, which limits
+/// how fast it goes through small partitions.
 const STEP_BYTES_MIN: usize = 4096;
 /// While a shard gets requests, the pause after a step is at least this many times the step's time.
 /// A busy disk or core makes a step slower, and so slows the scrubber down further.
 const PAUSE_FACTOR: u64 = 4;
-/// A replica is absent while it is created or truncated, and a step can lack a file descriptor.
+/// The number of attempts at one step of the scrubber. Retries are needed because a replica is
+/// absent while it is created or truncated, and because file descriptors can run out.
 const ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The result of an attempt at a step.
+/// The result of one attempt to verify the next part of a replica's log.
 enum Attempt {
     Done(ScrubStep),
     Retry,
@@ -26,10 +28,11 @@ enum Attempt {
     Skip,
 }
 
-/// The state of the rate limit.
+/// Runs the scrubber's reads, and holds the state of their rate limit.
 pub(super) struct Reader {
     shard: Rc<Shard>,
-    /// The count of requests that each shard had begun at its last step.
+    /// For each shard, the number of requests that it had begun when the scrubber last read there.
+    /// A change shows that the shard is serving clients.
     requests: Vec<u64>,
 }
 
@@ -61,7 +64,9 @@ impl Reader {
         Self { shard: Rc::clone(shard), requests: vec![0; shard.mailbox.shards()] }
     }
 
-    /// Does one step and pauses. Returns `None` if the replica cannot be read, or the broker stops.
+    /// Verifies the next part of a replica's log, and then pauses for the rate limit. Returns the
+    /// updated `pass` and the corruption found, or `None` if the replica cannot be read or the
+    /// broker stops.
     pub(super) async fn step(
         &mut self,
         id: TopicPartition,

@@ -1,4 +1,5 @@
-//! Has a corrupt range repaired, from the bucket or from another replica.
+//! Repairs a corrupt range that the scrubber has found from the bucket, or marks it for a repair
+//! from another replica.
 
 use crate::error::BrokerError;
 use crate::partitions::hosted_partition::HostedPartition;
@@ -14,7 +15,8 @@ use storage::{Corruption, Refilled};
 /// The longest run of corrupt bytes that is repaired from the bucket.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Repairs from the bucket, or leaves the log marked for `replication::repair`. Only the next check
+/// Repairs a corrupt range from the bucket, or leaves the log marked as corrupt so that
+/// `replication::repair` fetches the range from another replica. Only the scrubber's next check
 /// shows the result. It runs on the shard that owns the partition.
 pub(super) async fn attempt(shard: &Rc<Shard>, id: TopicPartition, corruption: &Corruption) {
     let Some(hosted) = shard.replica(id) else { return };
@@ -59,7 +61,7 @@ async fn from_bucket(shard: &Rc<Shard>, hosted: &HostedPartition) -> Result<(), 
                     offset = from,
                     bytes = bytes
                 );
-                // This clears the mark once the batches verify.
+                // `corrupt_from` clears the log's corruption mark once the batches verify.
                 return log.corrupt_from().await.map(drop).map_err(BrokerError::from);
             }
             Refilled::NeedsMore(lacked) if lacked > next => next = lacked,

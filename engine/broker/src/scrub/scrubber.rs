@@ -1,4 +1,5 @@
-//! Schedules the passes of the scrubber, and follows each finding until it is repaired or deleted.
+//! Schedules the scrubber's passes over all replicas, and tracks each corrupt range that it finds
+//! until the range is repaired or deleted.
 
 use crate::cluster::registration::dirs;
 use crate::observe::partition_log::partition_name;
@@ -16,11 +17,14 @@ use std::time::Duration;
 use storage::directory::scrub_state::ScrubState;
 use storage::{Corruption, Scrub};
 
-/// A restart repeats at most this much of a pass.
+/// The interval at which the scrubber stores its position. A restart repeats at most this much of
+/// its pass over the replicas.
 const STORE_INTERVAL: Duration = Duration::from_secs(2);
-/// The delay before the findings are checked again doubles from the first value to the second.
+/// The delay before the scrubber checks known corrupt ranges again. It doubles from the first value
+/// up to the second.
 const RECHECK_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
-/// The schedule follows the wall clock, which can jump.
+/// The scrubber's longest sleep before it checks its schedule again. The schedule follows the wall
+/// clock, which can jump.
 const SLEEP_MAX: Duration = Duration::from_secs(600);
 
 struct Scrubber {
@@ -72,7 +76,8 @@ impl Scrubber {
         }
     }
 
-    /// The replicas of this broker. The metadata also lists those that are between two shards.
+    /// The replicas of this broker. They are taken from the metadata, which also lists those that
+    /// are moving between two shards.
     fn replicas(&self) -> Vec<TopicPartition> {
         let (image, me) = (self.shard.image(), self.shard.node.id());
         let mut ids = Vec::new();
@@ -87,7 +92,8 @@ impl Scrubber {
         ids
     }
 
-    /// Runs a pass, or the rest of one that a restart has interrupted.
+    /// Verifies all replicas of this broker once, or resumes the verification that a restart has
+    /// interrupted.
     async fn pass(&mut self) {
         let (resumed, bytes_before) =
             (self.state.position, self.shard.node.scrub.bytes.load(Relaxed));
@@ -130,7 +136,7 @@ impl Scrubber {
         }
     }
 
-    /// Records a finding if a second read confirms it, and starts its repair.
+    /// Records a corrupt range if a second read confirms it, and starts its repair.
     async fn on_found(&mut self, id: TopicPartition, offsets: Range<Offset>) {
         let Some(Some(confirmed)) = self.first_corruption(id, offsets.clone()).await else {
             return;
@@ -153,7 +159,8 @@ impl Scrubber {
         }
     }
 
-    /// Reads these offsets again. The outer `None` says that the replica cannot be read now.
+    /// Reads a range of offsets again, and returns its first corruption, if any. The outer `None`
+    /// means that the replica cannot be read now.
     async fn first_corruption(
         &mut self,
         id: TopicPartition,
@@ -170,14 +177,16 @@ impl Scrubber {
         Some(None)
     }
 
-    /// It takes no route, because the store may be slow. After a handover, the next check repeats
-    /// it.
+    /// Tries to repair a corrupt range on the shard that owns the partition. The call does not keep
+    /// the partition from moving to another shard, because the object store may be slow. After such
+    /// a move, the scrubber's next check repeats the repair.
     async fn repair(&self, id: TopicPartition, corruption: Corruption) {
         let attempt = move |owner| async move { repair::attempt(&owner, id, &corruption).await };
         self.shard.call(self.shard.owner_of(id), attempt).await;
     }
 
-    /// Forgets the findings that were repaired or deleted, and tries to repair the others again.
+    /// If a recheck is due, reads the known corrupt ranges again. Forgets those that were repaired
+    /// or deleted, and tries again to repair the others.
     async fn recheck_if_due(&mut self) {
         if self.state.corrupt.is_empty() || clock::now() < self.recheck_at {
             return;

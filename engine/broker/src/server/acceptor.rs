@@ -24,7 +24,7 @@ use transport::authenticator::Attempt;
 pub(crate) struct Acceptor {
     listeners: Vec<Listener>,
     peers: RefCell<BTreeMap<u64, Peer>>,
-    /// The number of the next connection.
+    /// The ID that the next connection on this shard gets.
     next: Cell<u64>,
     /// The number of connections over their address's quota that wait to be closed.
     delayed: Cell<usize>,
@@ -32,29 +32,33 @@ pub(crate) struct Acceptor {
 
 struct Peer {
     socket: Rc<Socket>,
-    /// The socket's count of completed receives at the last sweep.
+    /// The socket's count of completed receives at the last periodic check of all connections.
     receives: Cell<u64>,
-    /// The send in progress and its unacknowledged bytes at the last sweep, and the number of
-    /// sweeps without a change.
+    /// The send in progress and its unacknowledged bytes at the last periodic check of all
+    /// connections, and the number of consecutive checks in which neither has changed.
     unread: Cell<(Option<u64>, i32, u64)>,
-    /// The budget share of the connection's unsent responses, except those of fetches.
+    /// The memory that the connection's unsent responses, except fetch responses, hold in the
+    /// shard's response budget.
     unsent: Rc<HeldResponse>,
     access: Rc<Access>,
 }
 
-/// The interval of the sweep over all connections. A connection that is idle for one to two
-/// intervals releases its receive buffer.
+/// The interval at which a shard checks all its connections. A connection that is idle for one to
+/// two intervals releases its receive buffer.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Unused receive buffers return to the system after this many sweeps. Doing so every second
-/// doubled the page faults of a bulk load on a disk that stalls occasionally.
+/// Unused receive buffers return to the system after this many of the once-per-second connection
+/// checks. Returning them every second doubled the page faults of a bulk load on a disk that stalls
+/// occasionally.
 const TRIM_SWEEPS: u64 = 10;
-/// A client that reads nothing for this many sweeps is disconnected if response memory is short.
+/// A client that reads nothing for this many of the once-per-second connection checks is
+/// disconnected if response memory is short.
 const UNREAD_SWEEPS: u64 = 5;
 /// A shard delays the close of at most this many rejected connections, because each takes a file.
 const DELAYED_MAX: usize = 32;
 
 impl Peer {
-    /// Whether a send has made no progress for `UNREAD_SWEEPS`. It must be called once per sweep.
+    /// Whether the client has acknowledged no bytes of a pending send for `UNREAD_SWEEPS` periodic
+    /// connection checks. It must be called exactly once per check.
     fn does_not_read(&self) -> bool {
         let send = self.socket.pending_send();
         // A slow reader also takes long for one send, but acknowledges some bytes meanwhile.

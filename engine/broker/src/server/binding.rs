@@ -14,7 +14,8 @@ use storage::directory::data_dir::DataDir;
 
 /// A port that is in use is tried again for this time.
 const PORT_WAIT: Duration = Duration::from_secs(1);
-/// The kernel closes the sockets of a killed process's io_uring later, on a busy host much later.
+/// How long to wait for a port that is in use after a crash. The kernel closes the sockets of a
+/// killed process's io_uring with a delay, which is much longer on a busy host.
 const PORT_WAIT_AFTER_CRASH: Duration = Duration::from_secs(30);
 
 fn cannot_listen(address: SocketAddr, setting: &str, error: &std::io::Error) -> String {

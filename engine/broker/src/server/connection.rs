@@ -49,14 +49,15 @@ use wire::header::RequestHeader;
 const HANGUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A request waits this long for the earlier responses, so that its connection can change shards.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
-/// After that wait has timed out, no request waits for this long.
+/// After a connection's wait for its earlier responses, which it needs to move to another shard,
+/// has timed out, its requests do not wait for such a move for this long.
 const DRAIN_BACKOFF: Duration = Duration::from_secs(30);
-/// A larger request, other than a produce or a fetch, needs one of the shard's slots for large
-/// responses to start.
+/// A request above this size, other than a produce or a fetch, needs one of the shard's limited
+/// permits for large responses before it starts.
 const LARGE_CONTROL_BYTES: usize = 64 * 1024;
 
-/// Serves a connection until either side closes it or it moves. For a move, it returns the target
-/// shard and the connection's state. `start` creates the future of each request.
+/// Serves a connection until either side closes it or it moves to another shard. For a move, it
+/// returns the target shard and the connection's state. `start` creates the future of each request.
 pub(crate) async fn serve<F: Future<Output = Outcome>>(
     shard: &Rc<Shard>,
     stream: &Stream,
@@ -92,8 +93,8 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     let ended = {
         let mut read = pin!(reading.all(&mut buffer));
         let mut respond = pin!(respond(shard, stream, &pipeline));
-        // Neither half cancels the other. When one ends, the socket is shut down, which completes
-        // the other's pending I/O.
+        // The read and write halves never cancel each other. When one ends, the socket is shut
+        // down, which completes the other's pending I/O.
         poll_fn(|cx| {
             let (reads, responds) = (read.as_mut().poll(cx), respond.as_mut().poll(cx));
             let polled = if reads.is_ready() { reads } else { responds };
@@ -173,8 +174,8 @@ where
             match self.receive(buffer, wanted).await? {
                 Ok(0) => break,
                 Ok(bytes) => self.on_bytes(bytes, wanted)?,
-                // The acceptor's sweep has interrupted an idle receive, so that the buffer can be
-                // released.
+                // The acceptor's periodic check has interrupted an idle receive, so that the buffer
+                // can be released.
                 Err(error) if was_interrupted(&error) => {
                     if self.on_idle(buffer, wanted).await? {
                         // As in Kafka, an idle connection is closed, and the client reconnects when
@@ -190,7 +191,7 @@ where
     }
 
     /// Starts all complete requests in the buffer. Returns the size of the next frame, or 0 if that
-    /// is not known yet. Returns `None` if the connection ends or moves.
+    /// is not known yet. Returns `None` if the connection ends or moves to another shard.
     async fn start_buffered_requests(
         &mut self,
         buffer: &mut ReceiveBuffer,
@@ -222,7 +223,7 @@ where
                 return Ok(None);
             }
             drop(frame);
-            // The response that it has waited for may have started a throttle time.
+            // Check the throttle again: a response sent during this wait may have started one.
             let has_room = until_room(shard, socket, pipeline, key, self.large.is_some()).await?;
             if !has_room || !self.until_allowed().await {
                 return Ok(None);
@@ -253,8 +254,9 @@ where
         Ok(Some(0))
     }
 
-    /// Waits for the request's turn, and returns its slot if it needs one. Returns `None` if the
-    /// client disconnects meanwhile.
+    /// Waits until a request may start. A produce waits while its partitions move between shards. A
+    /// large request other than a produce or a fetch waits for a permit for large responses, which
+    /// is returned. Returns `None` if the client disconnects meanwhile.
     async fn until_turn(
         &self,
         key: ApiKey,
@@ -262,7 +264,7 @@ where
         bytes: usize,
     ) -> Option<Option<Held>> {
         match key {
-            // Requests that waited at the gate together could resume in any order.
+            // Wait here, because produces paused for a move between shards could resume reordered.
             ApiKey::Produce => {
                 self.shard.routes.until_open(Traffic::Produce, || Scope::of_produce(request)).await
             }
@@ -287,7 +289,7 @@ where
         to_wait: Option<HeldBytes>,
     ) {
         let charge = self.pipeline.throttling.begin(key, &request);
-        // The future has kilobytes, so it is created in its final place.
+        // The request's future takes kilobytes, so it is created directly in its heap allocation.
         let mut future = self.pipeline.take_future_box();
         future.as_mut().set(Some((self.start)(Rc::clone(self.shard), key, request)));
         let request = Some(held);
@@ -458,7 +460,8 @@ fn principal_of(shard: &Shard, listener: u16, login: &Login) -> Option<Arc<Reque
         .then(|| Arc::new(RequestPrincipal { identity: who, guard, counts }))
 }
 
-/// Waits until the pipeline admits a request. Returns false if the client disconnects meanwhile.
+/// Waits until the connection's limits on in-flight requests and unsent responses allow another
+/// request. Returns false if the client disconnects meanwhile.
 async fn until_room<F>(
     shard: &Shard,
     socket: &Socket,

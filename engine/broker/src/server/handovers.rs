@@ -23,17 +23,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// A shard releases at most this many partitions in one pause. Each needs an fsync in it.
+/// A shard hands at most this many partitions to other shards in one pause of their requests. Each
+/// partition needs an fsync during the pause.
 const PARTITIONS_PER_PAUSE: usize = 32;
-/// A partition that is ready waits for the others of its batch for this part of the timeout.
+/// A partition that is ready to move to another shard waits for the others of its batch for the
+/// timeout divided by this number.
 const ROUNDS_PER_TIMEOUT: u32 = 10;
-/// A busy CPU counts as progress of the requests for this many timeouts.
+/// While partitions wait to move between shards, a shard that is decompressing batches counts as
+/// progress of their requests, for at most this many timeouts.
 const BUSY_TIMEOUTS_MAX: u32 = 20;
 
 type Named = Vec<(TopicPartition, TopicName)>;
 
-/// Divides the pending handovers into batches. The most recently written partitions come first,
-/// because they cause the load. It also forgets the partitions that have left this broker.
+/// Divides the partitions that must move to another shard into batches. The most recently written
+/// partitions come first, because they cause the load. It also forgets the partitions that have
+/// left this broker.
 pub(crate) async fn batches(first: &Rc<Shard>) -> Vec<Vec<TopicPartition>> {
     let (image, placement) = (first.image(), Arc::clone(&first.routes.placement()));
     let is_here = |id: &TopicPartition| {
@@ -82,8 +86,9 @@ pub(crate) async fn set_active(first: &Rc<Shard>, active: usize) {
     install(first, placement, Vec::new()).await;
 }
 
-/// Hands over those partitions of a batch that become ready, and returns their number. It stops
-/// waiting for requests after `timeout` without progress, or once `is_cancelled`.
+/// Moves those partitions of a batch that become ready to their new shards, and returns their
+/// number. It stops waiting for their requests after `timeout` without progress, or once
+/// `is_cancelled`.
 pub(crate) async fn hand_over(
     first: &Rc<Shard>,
     batch: Vec<TopicPartition>,
@@ -95,7 +100,7 @@ pub(crate) async fn hand_over(
         async move |shard: Rc<Shard>| sync(&shard, ids, clock::now() + 4 * timeout).await
     };
     let synced = on_each(first, prepare).await.into_iter().flatten();
-    // A long metadata change ends before the pause begins.
+    // Let a long metadata change end before the partitions' requests are paused.
     drop(exclude_metadata_changes(first).await);
     let image = first.image();
     let named = |id: TopicPartition| Some((id, image.by_id.get(&id.topic_id)?.name.clone()));
@@ -152,7 +157,8 @@ async fn open(first: &Rc<Shard>, partitions: &[(TopicPartition, TopicName)]) {
     }
 }
 
-/// Moves partitions that have no produce in progress, and ends their pause. Returns how many moved.
+/// Moves partitions that have no produce in progress to their new shards, and resumes their paused
+/// requests. Returns how many partitions moved.
 async fn transfer(first: &Rc<Shard>, mut ready: Named, timeout: Duration) -> usize {
     let Some(_exclusive) =
         timer::before(Some(clock::now() + timeout), exclude_metadata_changes(first)).await
@@ -223,12 +229,13 @@ async fn sync(shard: &Shard, ids: Vec<TopicPartition>, deadline: Nanos) -> Vec<T
     results.take().into_iter().flatten().collect()
 }
 
-/// Releases the partitions among `ids` that are ready.
+/// Fsyncs the partitions among `ids` and removes them from this shard, so that other shards can
+/// take them over. A partition that is not ready within the timeout stays.
 async fn release(shard: &Rc<Shard>, ids: Vec<TopicPartition>, timeout: Duration) -> Vec<Handover> {
-    // A parked fetch would be read again with other owners than its first read had.
+    // Drop parked fetches, whose next read would find their partitions on other shards.
     shard.fetches.parked.forget_all();
     let synced = sync(shard, ids, clock::now() + timeout).await;
-    // The partitions' flush tasks learn of the fsyncs.
+    // Yield, so that the partitions' flush tasks see the completed fsyncs.
     timer::next_turn().await;
     let (released, deadline) = (RefCell::new(Vec::new()), Some(clock::now() + timeout));
     let void_entries = async |handover: Handover| match timer::before(
@@ -245,19 +252,20 @@ async fn release(shard: &Rc<Shard>, ids: Vec<TopicPartition>, timeout: Duration)
     released.into_inner()
 }
 
-/// Gives every shard the placement, and the partitions that it owns under it.
+/// Gives every shard the new assignment of partitions to shards, and those of the `released`
+/// partitions that it now owns.
 async fn install(first: &Rc<Shard>, placement: Placement, mut released: Vec<Handover>) {
     let moved: Vec<TopicPartition> = released.iter().map(|handover| handover.id).collect();
     let step_for = |to: usize| {
         let own: Vec<Handover> =
             released.extract_if(.., |one| placement.owner(one.id, false) == to).collect();
-        // Each shard counts the references to its own copy.
+        // Each shard gets its own copy of the assignment, so that it counts only its references.
         let (placement, moved) = (Arc::new(placement.clone()), moved.clone());
         async move |shard: Rc<Shard>| {
             shard.routes.replace(placement, &moved);
             shard.take_resources();
             own.into_iter().for_each(|handover| take_over(&shard, handover));
-            // The replica fetchers follow the partitions.
+            // Notify the replica fetchers, so that the new shard fetches each moved partition.
             moved.into_iter().for_each(|id| shard.hosted_changes.note(id));
             shard.membership.changed.notify();
         }

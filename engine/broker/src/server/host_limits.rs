@@ -19,7 +19,8 @@ use storage::directory::data_dir::DataDir;
 
 /// The default directory of the shared-memory tail cache.
 const MEMORY_DIR: &str = "/dev/shm";
-/// Below this limit, the broker spends some CPU time to return freed memory at once.
+/// If the host's memory is below this size, the broker spends some CPU time to return freed memory
+/// to the system at once.
 const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
 pub(crate) const CONTROLLER_THREAD: &str = "weir-controller";
 pub(crate) const METRICS_THREAD: &str = "weir-metrics";

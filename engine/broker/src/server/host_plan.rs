@@ -26,7 +26,7 @@ pub struct HostPlan {
     pub tail_cache_bytes: usize,
     /// The directory of the shared-memory tail cache, if the node uses one.
     pub memory_dir: Option<PathBuf>,
-    /// The journals of one log directory.
+    /// The total size of the journals in one log directory.
     pub journal_bytes: u64,
     /// The open file limit after the node has raised it.
     pub open_files: u64,
@@ -44,7 +44,7 @@ impl HostPlan {
         if !config.is_broker() {
             config.shards = 1;
         }
-        // The caller checks each directory itself.
+        // Errors are ignored here, because the caller checks each directory itself.
         let host = host_with(volumes_of(&config).unwrap_or_default());
         let Fitted { shards, pins_threads, warnings } = sizing::fit(&mut config, &host)?;
         Ok(Self {

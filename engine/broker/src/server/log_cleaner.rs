@@ -42,8 +42,8 @@ async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionR
         let image = shard.image();
         let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
         let Some(rules) = topic.compaction else { continue };
-        // The leader compacts these in the bucket. Locally, a tombstone could go before its key
-        // does.
+        // Skip tiered partitions, which the leader compacts in the bucket. Local compaction could
+        // remove a tombstone while the bucket still has its key.
         let is_tiered = shard.is_tiered(hosted.id) || hosted.log_start() < hosted.log.log_start();
         if is_tiered
             || hosted.is_closing()

@@ -1,4 +1,5 @@
-//! Counts and logs the start of a client connection, which the dispatcher never sees.
+//! Counts and logs the start of a client connection, including its TLS and SASL authentication,
+//! which the request dispatcher never sees.
 
 use crate::observe::audit::{self, address_of};
 use crate::shard::shard::Shard;
@@ -40,7 +41,7 @@ pub(super) fn record(
     let failure = match turn {
         Ok(Turn::Passes) => return,
         Ok(Turn::Answered(_)) => login.rejection().map(str::to_owned),
-        // The first step of the rejection has been reported.
+        // This failed authentication was already reported at its first rejected SASL step.
         _ if login.rejection().is_some() => None,
         Ok(Turn::Refused(_, reason)) => Some(reason.clone()),
         Err(error) => Some(error.to_string()),

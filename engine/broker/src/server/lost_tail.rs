@@ -1,5 +1,5 @@
-//! Reports which records may be lost when the shared-memory tail of a crashed broker no longer
-//! exists.
+//! Reports which records may be lost when the shared-memory tail cache of a crashed broker no
+//! longer exists.
 
 use crate::shard::shard::Shard;
 use config::logging::warning;
@@ -13,8 +13,8 @@ use storage::directory::catalog::Catalog;
 /// One log line lists at most this many partitions.
 const PARTITIONS_PER_LINE: usize = 500;
 
-/// Logs the end offset of each partition if the tail is lost, and records whether this run has a
-/// shared-memory tail.
+/// Logs the end offset of each partition if the crashed process's shared-memory tail cache is lost.
+/// If this process has no working shared-memory tail cache, it records that in the log directories.
 pub(crate) async fn report(shard: &Rc<Shard>, catalog: &Catalog, left: &LeftTails) {
     let node = &shard.node;
     if node.memory_dir.is_none() || node.has_logged_memory_failure.load(Ordering::Relaxed) {

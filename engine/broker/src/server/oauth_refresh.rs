@@ -1,4 +1,5 @@
-//! The thread that keeps the listeners' key sets and the node's own tokens fresh, off the shards.
+//! A dedicated thread that refreshes the listeners' OAuth key sets (JWKS) and the node's own OAuth
+//! tokens, so that the shards never do that work.
 
 use crate::server::host_limits::OAUTH_THREAD;
 use client::Security;
@@ -13,12 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use transport::token_validator::UNKNOWN_KEY_FETCH_INTERVAL;
 
-/// How often the thread looks for work. This is also the shortest time between two fetches.
+/// How often the OAuth thread checks whether a key set or token needs a refresh. This is also the
+/// shortest time between two fetches.
 const POLL: Duration = Duration::from_millis(100);
 /// A failure that persists is logged again after this time.
 const REMINDER: Duration = Duration::from_secs(60);
 
-/// The node's handle to the thread. A node that does not use OAuth has no thread.
+/// The node's handle to the thread that refreshes OAuth key sets and tokens. A node that does not
+/// use OAuth has no such thread.
 pub(super) struct OauthRefresh(Option<(Arc<AtomicBool>, RunningThread)>);
 
 impl OauthRefresh {
@@ -89,7 +92,7 @@ impl Schedule {
     }
 }
 
-/// Limits the warnings about one outage.
+/// Limits how often a persistent failure to fetch an OAuth key set or token is logged.
 #[derive(Default)]
 struct Outage {
     remind_at: Option<Nanos>,
@@ -179,7 +182,7 @@ async fn renew_token(used_by: &'static str, security: Arc<Security>) {
 mod tests {
     use super::*;
 
-    /// The times in milliseconds at which fetches start during one minute.
+    /// The times in milliseconds at which fetches of an OAuth key set start during one minute.
     fn fetches(is_wanted: bool, succeeds: bool) -> Vec<u64> {
         let (mut schedule, seconds) = (Schedule::default(), Duration::from_secs);
         let starts = |ms: &u64| {

@@ -55,10 +55,11 @@ pub(super) struct Pipeline<F> {
     /// The number of fetches whose responses are not yet sent. The limit is one, because a client
     /// might never read the records of many.
     fetches: Cell<usize>,
-    /// The same count for JoinGroup and SyncGroup, which wait for other members.
+    /// The number of JoinGroup and SyncGroup requests whose responses are not yet sent. They wait
+    /// for other group members.
     joins: Cell<usize>,
-    /// The same count for all other requests except Produce. The limit is one while the shard is
-    /// contended.
+    /// The number of requests whose responses are not yet sent, except produces, fetches, JoinGroup
+    /// and SyncGroup. The limit is one while the shard's budgets are contended.
     others: Cell<usize>,
     /// Set during a send, which lasts as long as the client does not read.
     pub(super) is_sending: Cell<bool>,
@@ -99,7 +100,7 @@ pub(super) async fn begin<F: Future<Output = Outcome>>(
 
 impl<F: Future<Output = Outcome>> Pipeline<F> {
     /// Polls every request, including those behind a response that the client does not read. Such a
-    /// request may hold, or be next in line for, memory or a slot that other connections need.
+    /// request may hold, or be next in line for, memory or a permit that other connections need.
     pub(super) fn poll_all(&self, cx: &mut std::task::Context<'_>) {
         for in_flight in &mut *self.waiting.borrow_mut() {
             in_flight.poll(self, cx);
@@ -245,7 +246,7 @@ impl<F: Future<Output = Outcome>> InFlight<F> {
     }
 }
 
-/// Returns false if the peer is gone.
+/// Sends the buffers and file ranges of completed responses. Returns false if the peer is gone.
 async fn send(
     stream: &Stream,
     pieces: &mut Vec<SharedBytes>,

@@ -63,7 +63,8 @@ impl TlsUsers {
         Self(listeners.chain(clients).collect())
     }
 
-    /// Logs each problem once, for as long as it stays the same.
+    /// Periodically reloads the TLS files that have changed, and checks for expired CRLs. Each
+    /// problem is logged once, for as long as it stays the same.
     async fn watch(&self) {
         let (mut failures, mut expiries) = (BTreeMap::new(), BTreeMap::new());
         if self.0.is_empty() {

@@ -14,21 +14,24 @@ use transport::authenticator::Login;
 /// The credentials on which a connection's access rests. The connection and its acceptor share it.
 #[derive(Default)]
 pub(super) struct Access {
-    /// `None` if nothing can revoke the access.
+    /// The SCRAM credential or certificate with which the client authenticated, or `None` if it
+    /// used nothing that can be revoked.
     proof: RefCell<Option<Box<Proof>>>,
     is_revoked: Cell<bool>,
 }
 
 struct Proof {
     who: Arc<Identity>,
-    /// The mechanism's hash, the user and the credential.
+    /// The SCRAM mechanism's hash function, the user name and the credential with which the client
+    /// authenticated.
     scram: Option<(Hash, String, Credential)>,
     certificate: Option<Arc<PeerCertificate>>,
 }
 
 impl Access {
-    /// Notes what a client has proved. It may have been revoked during the SASL exchange, or while
-    /// the connection moved between shards.
+    /// Records the SCRAM credential and the certificate with which a client has authenticated, and
+    /// checks them at once. They may have been revoked during the SASL exchange, or while the
+    /// connection moved between shards.
     pub(super) fn on_login(&self, shard: &Shard, login: &Login, socket: &Socket) {
         let scram = || {
             let credential =
@@ -51,7 +54,7 @@ impl Access {
         let Some(proof) = &mut *self.proof.borrow_mut() else { return };
         let Some((hash, user, proved)) = &mut proof.scram else { return };
         match shard.image().secured.credential(*hash, user) {
-            // A metadata snapshot starts new lineages, so the connection follows the current one.
+            // Keep the current credential, because a metadata snapshot resets its change history.
             Some(current) if current.continues(proved) => proved.clone_from(current),
             _ if self.is_revoked.replace(true) => {}
             _ => {

@@ -81,8 +81,8 @@ const JOURNAL_RETRY: Duration = Duration::from_secs(5);
 /// A callback that receives the listener and metrics addresses once clients can connect.
 pub type Ready<'a> = Box<dyn FnOnce(&[SocketAddr], Option<SocketAddr>) + 'a>;
 
-/// A one-time event. It is boxed so that the broker's entry points are not generic and are compiled
-/// only once, in this crate.
+/// A boxed future that stays on one thread, such as the stop signal. It is boxed so that the
+/// broker's entry points are not generic and are compiled only once, in this crate.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Runs the node until SIGINT or SIGTERM.
@@ -339,8 +339,8 @@ async fn run_first_shard(
     failure.map_or(Ok(ended), Err)
 }
 
-/// Retries the journals that have not begun, and then scales the shards, until the broker is to
-/// stop.
+/// Retries the start of the journals that could not be started, and then adapts the number of
+/// active shards to the load, until `over` completes because the broker is to stop.
 async fn run_until<T>(
     over: impl Future<Output = T>,
     shard: &Rc<Shard>,
@@ -670,7 +670,8 @@ async fn start(mut config: Config, resources: &mut HostResources) -> Result<Star
     Ok(Started { node, dirs, catalog, store, listeners, recovery, embedded, brings })
 }
 
-/// Opens the log directories, and returns them with their owner and the broker's own cluster id.
+/// Opens the log directories. Returns them with the cluster membership that they record, and the
+/// cluster id that the broker uses while it is standalone.
 async fn open_directories(config: &Config) -> Result<(Found, Owner, String), String> {
     cluster_id::check_unopened(config).await?;
     let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;

@@ -15,9 +15,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
-/// The delay of the next attempt doubles this often, from one sample on.
+/// After each failed attempt to move partitions to their new shards, the delay before the next
+/// attempt doubles. It starts from one sample interval, and doubles at most this many times.
 const RETRY_DOUBLINGS_MAX: u32 = 8;
-/// So does the time for which it waits for requests, so that slow followers or disks are outlasted.
+/// After each failed attempt to move partitions to their new shards, the time for which the next
+/// attempt waits for their requests doubles, at most this many times. A move thus outlasts slow
+/// followers or disks.
 const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
 /// The source of the shards' utilization.
@@ -25,7 +28,8 @@ const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 pub enum Utilization {
     /// The kernel's accounting of the shards' threads.
     Measured,
-    /// A simulation's utilization of every shard at a time, and the interval of its samples.
+    /// For simulations: a function that gives every shard's utilization at a given time, and the
+    /// interval between samples.
     Scripted(fn(Nanos) -> f64, Duration),
 }
 
@@ -83,15 +87,16 @@ impl Sampler {
 }
 
 impl Scaling {
-    /// Starts to follow the load, unless all shards are always active. The journals must have
-    /// begun.
+    /// Starts the task that adapts the number of active shards to the load, unless all shards are
+    /// always active. The journals must have been started.
     pub(crate) fn start(self: &Rc<Self>, shard: &Rc<Shard>, source: Utilization) {
         if shard.node.active_shards_min() < shard.mailbox.shards() {
             spawn(Rc::clone(self).run(Rc::clone(shard), source));
         }
     }
 
-    /// Returns once no handover is in progress. None starts afterwards.
+    /// Stops changing the number of active shards, and returns once no partition is moving between
+    /// shards. No move starts afterwards.
     pub(crate) async fn stop(&self) {
         self.is_stopping.set(true);
         self.changed.until(|| (!self.is_changing.get()).then_some(())).await;
@@ -125,12 +130,12 @@ impl Scaling {
             if !self.is_stopping.get() {
                 retries.after_attempt(&shard, interval);
             }
-            // The time of the handovers says nothing about the load.
+            // Discard the sample that covers the moves between shards, which does not show load.
             sampler.sample(shard.routes.active_shards());
         }
     }
 
-    /// Tries each pending handover once.
+    /// Tries once to move each partition that is still on its former shard to its new one.
     async fn hand_over_pending(&self, shard: &Rc<Shard>, timeout: Duration) {
         for batch in handovers::batches(shard).await {
             let began = clock::now();
@@ -138,19 +143,22 @@ impl Scaling {
                 break;
             }
             handovers::hand_over(shard, batch, timeout, &self.is_stopping).await;
-            // Requests get at least half of the time.
+            // Pause between batches of moves, so that requests get at least half of the time.
             timer::sleep(Duration::from_nanos(clock::now().since(began)).min(timeout)).await;
         }
     }
 }
 
-/// The state of the partitions that have not moved. It delays only their next attempt.
+/// The backoff for the partitions that could not move to their new shard. It delays only the next
+/// attempt to move them, and not a change of the number of active shards.
 #[derive(Default)]
 struct Retries {
-    /// The number of attempts since the number of active shards last changed.
+    /// The number of failed attempts to move partitions to their new shards, since the number of
+    /// active shards last changed.
     failures: u32,
     next_at: Nanos,
-    /// The number of partitions that the last warning has reported.
+    /// The number of partitions that could not move to another shard, as reported in the last
+    /// warning.
     reported: usize,
 }
 

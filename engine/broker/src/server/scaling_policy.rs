@@ -4,18 +4,22 @@
 const SATURATED: f64 = 0.85;
 /// Shards are merged only if each remaining one would stay below this utilization.
 const MERGED_MAX: f64 = 0.6;
-/// The number of samples, net of those below it, that must show a saturated shard.
+/// The number of active shards grows once the samples with a saturated shard outnumber those
+/// without one by this number.
 const SAMPLES_TO_GROW: u32 = 4;
-/// The number of consecutive samples that must allow a merge. If the load returns within the
-/// maximum after a merge, it grows to twice the length of that lull.
+/// The initial number of consecutive samples that must show a low enough load before the number of
+/// active shards shrinks. If the load returns within `SAMPLES_TO_SHRINK_MAX` samples afterwards,
+/// the required number grows to twice the length of that quiet period.
 const SAMPLES_TO_SHRINK: u32 = 40;
 const SAMPLES_TO_SHRINK_MAX: u32 = 2400;
 
-/// A thread that gets less than this share of a core is not helped by more threads.
+/// The lower bound for the share of a core that counts as available to a shard. If a thread gets
+/// less, more threads would not help.
 const AVAILABLE_MIN: f64 = 0.25;
 
-/// The share of the available time in which a shard has run, from the shares of a sample in which
-/// it has run and has waited for a CPU. Waiting is neither work nor idleness.
+/// Computes a shard's utilization: the time in which it ran, as a share of the time in which it did
+/// not wait for a CPU. `running` and `waiting` are shares of the sample interval. Waiting for a CPU
+/// counts as neither work nor idleness.
 pub(crate) fn utilization(running: f64, waiting: f64) -> f64 {
     running / (1.0 - waiting).max(AVAILABLE_MIN)
 }
@@ -36,7 +40,8 @@ impl ScalingPolicy {
         Self { min, max, saturated: 0, underused: 0, samples_to_shrink, samples_since_shrinking }
     }
 
-    /// Takes one sample of each active shard. Returns the new number of them, if it is to change.
+    /// Takes one utilization sample of each active shard. Returns the new number of active shards,
+    /// if it is to change.
     pub(crate) fn on_sample(&mut self, utilization: &[f64]) -> Option<usize> {
         let active = utilization.len();
         self.samples_since_shrinking = self.samples_since_shrinking.saturating_add(1);
@@ -80,8 +85,8 @@ fn merged_peak(utilization: &[f64], fewer: usize) -> f64 {
 mod tests {
     use super::*;
 
-    /// Each change of the active shards, with its sample, under a load in cores that spreads
-    /// evenly.
+    /// Runs the scaling policy under `load`, which is given in cores and spreads evenly over the
+    /// shards. Returns each change as the sample's number and the new number of active shards.
     fn changes(min: usize, max: usize, load: impl Iterator<Item = f64>) -> Vec<(usize, usize)> {
         let (mut policy, mut active) = (ScalingPolicy::new(min, max), min);
         let decide = |(sample, cores): (usize, f64)| {
@@ -96,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn the_active_shards_follow_the_load_and_not_the_cores() {
+    fn number_of_active_shards_follows_the_load_and_not_the_number_of_cores() {
         assert_eq!(changes(1, 128, steady(0.8, 1000)), []);
         assert_eq!(changes(1, 128, steady(3.0, 1000)), [(4, 2), (8, 4)]);
         let up_and_down = steady(99.0, 20).chain(steady(0.1, 1000));
@@ -107,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn short_bursts_move_nothing_and_periodic_ones_stop_doing_so() {
+    fn short_load_bursts_keep_the_active_shard_count_and_periodic_bursts_stop_changing_it() {
         let bursts = |hot, cold| steady(1.5, hot).chain(steady(0.1, cold)).cycle().take(10_000);
         assert_eq!(changes(1, 32, bursts(3, 4)), []);
         let periodic = changes(1, 32, bursts(8, 100));
@@ -123,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_cpu_is_not_work() {
+    fn time_that_a_shard_waits_for_a_cpu_does_not_count_as_work_in_its_utilization() {
         assert!(utilization(0.06, 0.94) < MERGED_MAX && utilization(0.3, 0.3) < MERGED_MAX);
         assert!(utilization(0.5, 0.5) > SATURATED && utilization(0.9, 0.0) > SATURATED);
     }

@@ -9,7 +9,7 @@ const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 /// Memory that a shard uses apart from its budgets: stacks, journal frames and small pools.
 const SHARD_BYTES: usize = 4 * MIB;
-/// The queue of messages to one shard.
+/// The memory that the queue of messages to one shard takes.
 const MAILBOX_BYTES: usize = 128 * QUEUE_CAPACITY;
 /// The least memory for the program itself and for budgets that let it make progress.
 const SPARE_BYTES_MIN: usize = 40 * MIB;
@@ -19,8 +19,8 @@ const MEMORY_PER_SHARD: usize = 64 * MIB;
 const JOURNAL_SHARE: u64 = 10;
 /// A journal is three files of whole blocks.
 const JOURNAL_UNIT_BYTES: u64 = 3 * 4096;
-/// With less per shard, a journal would change files so often that partitions are better off
-/// syncing alone.
+/// The smallest useful journal size per shard. A smaller journal would change files so often that
+/// it is better for each partition to fsync its own log.
 const JOURNAL_BYTES_USEFUL: u64 = 768 * 1024;
 
 /// The limits of the machine or container.
@@ -107,9 +107,10 @@ fn remote_bytes(Config { remote, .. }: &Config) -> usize {
     if remote.store.is_some() { bytes } else { 0 }
 }
 
-/// Divides the `spare` memory. The request budget is held up to 3.5 times and the response budget
-/// twice, so the shares add up to about three quarters when everything is full at once.
-/// Tiered storage adds an eighth.
+/// Divides the `spare` memory among the caches and budgets, and returns warnings about explicit
+/// settings that do not fit. The request budget is held up to 3.5 times and the response budget
+/// twice, so the shares add up to about three quarters when everything is full at once. Tiered
+/// storage adds an eighth.
 fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) -> Vec<String> {
     let share = |parts: usize| (spare / parts / MIB).max(1) * MIB;
     let mut warnings = Vec::new();
@@ -164,7 +165,9 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
     warnings
 }
 
-/// Recovery reads the journals into memory, so their size follows the memory limit, too.
+/// Reduces the default journal size to fit the volumes, or returns a warning if an explicit size is
+/// too large. Recovery reads the journals into memory, so their default size also follows the
+/// memory limit.
 fn fit_journals(config: &mut Config, host: &Host, spare: usize, shards: usize) -> Option<String> {
     let name = "weir.journal.bytes";
     let sized = host.volumes.iter().filter(|(bytes, _)| *bytes > 0);
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_images_limit_on_shards_gives_way_to_a_cpu_quota() {
+    fn cpu_quota_overrides_the_container_images_default_limit_on_shards() {
         for (cpu_quota, shards) in [(None, 4), (Some(16), 16)] {
             let mut config = Config { default_shards_max: 4, ..Config::from_pairs([]).unwrap() };
             let host = Host { cpu_quota, ..host(128, 64 * GIB) };
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_machine_keeps_every_default() {
+    fn sizing_for_a_large_machine_reduces_no_default_setting() {
         let (config, fitted) = fitted(&[], &host(16, 64 * GIB)).unwrap();
         assert_eq!((fitted.shards, fitted.pins_threads), (15, true));
         assert!(config.derived.is_empty() && fitted.warnings.is_empty(), "{:?}", config.derived);
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_budgets_fit_every_limit_on_every_machine() {
+    fn default_memory_budgets_fit_the_memory_limit_for_all_cpu_counts_and_memory_sizes() {
         for cpus in [1, 2, 4, 16, 64, 256] {
             for mib in [48, 64, 100, 128, 256, 512, 1024, 4096, 16_384] {
                 let (config, Fitted { shards, .. }) = fitted(&[], &host(cpus, mib * MIB)).unwrap();
@@ -282,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_caches_of_all_shards_take_half_of_a_limit_at_most() {
+    fn tail_caches_of_all_shards_take_at_most_half_of_the_memory_limit() {
         let set = [("weir.tail.cache.bytes", "67108864"), ("weir.shards", "4")];
         for (limit, cache, warnings) in [(512, 64, 0), (100, 12, 1), (60, 7, 1)] {
             let (config, fitted) = fitted(&set, &host(4, limit * MIB)).unwrap();
@@ -291,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_too_low_is_refused_with_the_amount_that_is_needed() {
+    fn too_low_memory_limit_is_refused_with_the_amount_that_is_needed() {
         let error = fitted(&[], &host(8, 32 * MIB)).unwrap_err();
         assert!(error.contains("32 MiB") && error.contains("at least 45 MiB"), "{error}");
         assert!(fitted(&[], &host(8, 45 * MIB)).is_ok());

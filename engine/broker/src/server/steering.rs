@@ -16,13 +16,17 @@ use wire::fetch::FetchRequest;
 
 /// The state of one connection's choice of a shard.
 pub(crate) struct Steering {
-    /// See `ClientConnection::number`.
+    /// The connection's sequence number among the broker's producer and consumer connections, once
+    /// it has one. Modulo the number of active shards, it selects the connection's shard.
     pub(crate) number: Option<usize>,
-    /// The number of active shards for which the connection is where it belongs.
+    /// The number of active shards at the time when the connection was found to be on the right
+    /// shard. It does not move again until that number changes.
     settled_for: Option<usize>,
-    /// Shards can briefly disagree on the placement, so the request that moved it does not again.
+    /// Set when the connection has just arrived from another shard. The request that moved it must
+    /// not move it again, because shards can briefly disagree on which of them owns a partition.
     has_just_moved: bool,
-    /// A share session ends with its connection's stay on a shard.
+    /// Whether the connection has used a share session. It then stays on its shard, because a move
+    /// to another shard would end the session.
     has_share_session: bool,
 }
 
@@ -31,7 +35,8 @@ impl Steering {
         Self { number, settled_for: None, has_just_moved, has_share_session: false }
     }
 
-    /// The shard that is to begin this request and all later ones, if that is another shard.
+    /// The shard to which the connection should move before this request and all later ones start,
+    /// if that is another shard.
     pub(crate) fn better_shard(
         &mut self,
         shard: &Shard,
@@ -65,8 +70,8 @@ impl Steering {
     }
 }
 
-/// The shard preference of a request that has not started. A malformed request needs no particular
-/// shard, because any shard rejects it.
+/// Determines which shard should serve a request that has not started. A malformed request needs no
+/// particular shard, because any shard rejects it.
 fn preference_of(shard: &Shard, key: ApiKey, request: &Request) -> ShardPreference {
     match key {
         ApiKey::Heartbeat
@@ -86,13 +91,15 @@ fn preference_of(shard: &Shard, key: ApiKey, request: &Request) -> ShardPreferen
     }
 }
 
-/// The shard of the group's coordinator. The group ID is the first field of each of these requests.
+/// The shard that runs the coordinator of the request's group. The group ID is the first field of
+/// every heartbeat request and of OffsetCommit.
 fn of_group(shard: &Shard, key: ApiKey, request: &Request) -> Option<usize> {
     let group = request.body().string(key.is_flexible(request.version)).ok()??;
     known_partition_for::<GroupCoordinator>(shard, group).map(|id| shard.owner_of(id))
 }
 
-/// The shard that owns all partitions of a follower's new session, if one does.
+/// For a follower's fetch that opens a session, the shard that owns all its partitions, if one
+/// does. A fetch that continues a session may stay on any active shard.
 fn of_follower(shard: &Shard, request: &Request) -> Option<ShardPreference> {
     let fetch = FetchRequest::read(request.body(), request.version).ok()?;
     if fetch.replica_id < 0 || !shard.node.is_inter_broker_listener(request.listener) {

@@ -56,10 +56,10 @@ pub(super) struct Charge {
 }
 
 impl Charge {
-    /// Runs one step of the request as the client's request time.
+    /// Runs one poll of a request, and counts its duration towards the client's request time quota.
     pub(super) fn run<T>(&self, step: impl FnOnce() -> T) -> T {
         if matches!(self.key, ApiKey::Produce | ApiKey::Fetch) {
-            // Their frames carry the client's quotas to other shards.
+            // Produce and Fetch requests carry the client's quotas to other shards themselves.
             let _stopwatch = Stopwatch::start(Some(&self.client));
             return step();
         }
@@ -68,7 +68,8 @@ impl Charge {
 }
 
 impl Throttling {
-    /// `muted_until` continues the throttle time of a connection that comes from another shard.
+    /// Creates the quota state of a connection. `muted_until` continues the throttle time of a
+    /// connection that comes from another shard.
     pub(super) fn new(shard: &Rc<Shard>, muted_until: Option<Nanos>) -> Self {
         let (shard, muted_until) = (Rc::clone(shard), Cell::new(muted_until));
         Self { shard, lookup: RefCell::default(), muted_until, may_leave_early: Cell::new(false) }

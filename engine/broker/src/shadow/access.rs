@@ -26,7 +26,8 @@ const ANY: i8 = 1;
 /// A warning lists at most this many users.
 const NAMES_MAX: usize = 20;
 
-/// The state of the copy between two rounds.
+/// The state that a shadow keeps between two rounds of copying ACLs and SCRAM users from its source
+/// cluster.
 #[derive(Default)]
 pub(super) struct AccessCopy {
     log: SourceLog,
@@ -36,7 +37,7 @@ pub(super) struct AccessCopy {
 }
 
 impl AccessCopy {
-    /// Runs one round.
+    /// Runs one round of copying ACLs and SCRAM users from the source cluster to the shadow.
     ///
     /// # Errors
     /// The source is unreachable, or the shadow would serve records that the source protects.
@@ -97,7 +98,9 @@ impl AccessCopy {
         Ok(())
     }
 
-    /// Brokers never return SCRAM credentials, so only the metadata log can provide them.
+    /// Copies the source cluster's SCRAM users from its metadata log, because brokers never return
+    /// SCRAM credentials. If no source controllers are configured, it only reports the users that
+    /// the shadow lacks, as an error.
     async fn sync_users(
         &mut self,
         shard: &Rc<Shard>,
@@ -132,8 +135,9 @@ impl AccessCopy {
     }
 }
 
-/// Quotas divide the capacity of particular brokers, so a shadow has its own. Without any, the
-/// source's clients would be unlimited after a failover.
+/// Warns if the source cluster has client quotas and the shadow has none, because the source's
+/// clients would then be unlimited after a failover. Quotas are not copied, because they divide the
+/// capacity of particular brokers.
 async fn check_quotas(shard: &Shard, cluster: &mut Cluster) -> Result<(), BrokerError> {
     let has_own = !shard.image().secured.quotas.is_empty();
     if has_own || !cluster.supports(ApiKey::DescribeClientQuotas).await? {

@@ -17,11 +17,12 @@ use wire::messages::{
 /// The controllers do not track a fetcher without a replica id.
 const NO_REPLICA: i32 = -1;
 const FETCH_BYTES_MAX: i32 = 8 * 1024 * 1024;
-/// One round sends at most this many fetches to a controller. The next round continues from there.
+/// One attempt to catch up with the source's metadata log sends at most this many fetches to a
+/// controller. The next attempt continues from the offset that was reached.
 const FETCHES_MAX: usize = 200;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The part of the log that has been read so far.
+/// The part of the source cluster's metadata log that the shadow has read so far.
 #[derive(Default)]
 pub(super) struct SourceLog {
     log: MetadataLog,

@@ -15,13 +15,14 @@ const CONCURRENT_DECOMPRESSIONS: usize = 2;
 /// `Budget` waits for at most half of its capacity.
 const CONCURRENT_LARGE_RESPONSES: usize = 2;
 
-/// The memory budgets and the slots of one shard.
+/// The memory budgets and the concurrency limits of one shard.
 pub(crate) struct Budgets {
     pub(crate) requests: RequestMemory,
-    /// Fetch responses use `Node::fetch_memory` instead, so that consumers cannot delay metadata.
+    /// The memory budget for responses other than those of fetches. Fetch responses use
+    /// `Node::fetch_memory` instead, so that consumers cannot delay metadata responses.
     pub(crate) responses: Rc<ResponseMemory>,
-    /// The slots for building large responses, and for starting large requests other than produces
-    /// and fetches.
+    /// The limited permits for building large responses, and for starting large requests other than
+    /// produces and fetches.
     pub(crate) large_responses: Rc<Budget>,
     /// The memory budget for decompression in time slices, which also limits its concurrency.
     pub(crate) decompression: Rc<Budget>,
@@ -37,9 +38,9 @@ impl Budgets {
         }
     }
 
-    /// Whether the shard's decompression budget or large response slots are in use, or response
-    /// memory is short. Each connection then runs one control request at a time, so that it cannot
-    /// take everything that is released.
+    /// Whether the shard's decompression budget or its permits for large responses are in use, or
+    /// response memory is short. Each connection then runs only one request at a time of the APIs
+    /// other than produce and fetch, so that it cannot take everything that is released.
     pub(crate) fn is_contended(&self) -> bool {
         self.decompression.is_used() || self.large_responses.is_used() || self.responses.is_short()
     }

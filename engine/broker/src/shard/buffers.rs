@@ -87,8 +87,9 @@ impl Buffers {
         self.spare_parts.borrow_mut().pop().unwrap_or_default()
     }
 
-    /// Takes a part for another shard to fill. Refreshed parts travel only towards this shard and
-    /// would accumulate here, so a surplus part is sent along.
+    /// Takes a reusable buffer that another shard fills with its part of a fetch response. When a
+    /// parked fetch is read again, such buffers travel only towards this shard and would accumulate
+    /// here, so a surplus one is sent along.
     pub(crate) fn take_part_to_send(&self) -> Box<ShardPart> {
         const KEPT: usize = 8;
         let mut share = self.take_part();
@@ -99,7 +100,8 @@ impl Buffers {
         share
     }
 
-    /// Keeps these parts, and those nested in them, for reuse.
+    /// Keeps these buffers for a shard's part of a fetch response, and the buffers nested in them,
+    /// for reuse.
     pub(crate) fn recycle_parts(&self, parts: impl IntoIterator<Item = Box<ShardPart>>) {
         for mut share in parts {
             self.recycle_parts(share.others.drain(..));

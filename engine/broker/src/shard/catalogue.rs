@@ -12,7 +12,7 @@ use std::sync::Arc;
 use storage::directory::topic_changes::CatalogStore;
 use wire::metadata_records::MetadataRecord;
 
-/// The catalog and its caches. Only the holder of a turn may change them.
+/// The catalog and its caches. Only the task that holds the lock `turns` may change them.
 pub(crate) struct Catalogue {
     pub(crate) store: CatalogStore,
     pub(crate) turns: Rc<Turns<()>>,
@@ -39,7 +39,9 @@ impl Catalogue {
         }
     }
 
-    /// Shares the ACLs and credentials of `image`, whose lineages open connections refer to.
+    /// Returns the catalog's metadata records in decoded form, and caches them. The result shares
+    /// the ACLs and SCRAM credentials of `image` if they are equal, because open connections
+    /// compare against those credential instances to detect a deletion.
     pub(crate) async fn decoded(&self, image: &MetadataImage) -> StoredRecords {
         if let Some(records) = &*self.records.borrow() {
             return records.clone();

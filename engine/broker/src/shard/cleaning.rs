@@ -5,11 +5,12 @@ use crate::shard::shard::Shard;
 use std::cell::Cell;
 use std::time::Duration;
 
-/// While there are requests, a shard rests for this time after each slice of compaction, so that
-/// neither they nor other processes on the core wait for it.
+/// While a shard receives requests, compaction pauses for this time after each time slice, so that
+/// neither the requests nor other processes on the core wait for it.
 const RESTS: Duration = Duration::from_micros(300);
 
-/// Returns a function that gives the rest after a slice.
+/// Returns a function that says how long compaction pauses after a time slice. The pause is zero if
+/// the shard has begun no request since the previous call.
 pub(crate) fn rests(shard: &Shard) -> impl Fn() -> Duration {
     let served = Cell::new(shard.requests_begun.get());
     move || {
@@ -19,9 +20,10 @@ pub(crate) fn rests(shard: &Shard) -> impl Fn() -> Duration {
     }
 }
 
-/// The time that tombstones and markers stay after their horizon. A replica that returns after
-/// their removal keeps the key, or the transaction open. The wait is limited because a shadow is
-/// never in the ISR.
+/// The extra time for which compaction keeps tombstones and transaction markers after their delete
+/// horizon: a week while a replica is outside the ISR, and otherwise none. A replica that returns
+/// after their removal would keep the key, or keep the transaction open. The wait is limited
+/// because a shadow is never in the ISR.
 pub(crate) fn grace_ms(shard: &Shard, hosted: &HostedPartition) -> i64 {
     const WEEK_MS: i64 = 7 * 24 * 3600 * 1000;
     let image = shard.image();

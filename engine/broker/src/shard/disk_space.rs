@@ -1,4 +1,5 @@
-//! Looks after the free space of the log directories: their reserves and their preallocated space.
+//! Manages the free space of the log directories: the space that is reserved for deletions on a
+//! full disk, and the space that logs have preallocated.
 
 use crate::shard::shard::Shard;
 use config::logging::warning;
@@ -9,7 +10,8 @@ use std::time::Duration;
 use storage::{Log, LogDir};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Logs that have become idle are looked for once in this number of checks.
+/// Once in this number of disk space checks, logs that have become idle release their preallocated
+/// space.
 const CHECKS_PER_AGING: u32 = 12;
 /// A flush waits this long for other shards to release space. They do not respond once they stop.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,7 +53,7 @@ async fn release_in(shard: &Shard, number: usize) {
 }
 
 async fn release(shard: &Shard, is_chosen: impl Fn(&Log) -> bool) {
-    // A strong reference would prevent the handover of a partition that is still to come.
+    // A strong reference would keep a log that is visited later from moving to another shard.
     let logs: Vec<_> = shard.all_logs().iter().map(Rc::downgrade).collect();
     let mut slice = Slice::begin();
     for log in logs {
@@ -62,7 +64,8 @@ async fn release(shard: &Shard, is_chosen: impl Fn(&Log) -> bool) {
     }
 }
 
-/// Takes the reserves and sizes the preallocation budgets. It runs on shard 0.
+/// Reserves space in each log directory for deletions on a full disk, and fits its limit on
+/// preallocated space to the free space. It runs on shard 0.
 pub(crate) async fn check_directories(shard: &Shard) {
     for home in shard.log_dirs().iter().filter(|home| !home.health().is_offline()) {
         if let Err(error) = home.reserve().take().await {
@@ -73,13 +76,14 @@ pub(crate) async fn check_directories(shard: &Shard) {
             home.reserve().preallocation().fit_to(bytes(total), bytes(free));
         }
         if !shard.node.is_in_cluster() {
-            // In a cluster, `directories` does this and reports it to the controller.
+            // In a cluster, `directories` checks a full disk for space, and informs the controller.
             home.reserve().look_for_space();
         }
     }
 }
 
-/// Runs the periodic checks until the shard stops.
+/// Periodically checks the free space of the log directories, and releases excess or idle
+/// preallocated space, until the shard stops.
 pub(crate) async fn look_after(shard: Rc<Shard>) {
     for check in (1..=CHECKS_PER_AGING).cycle() {
         timer::sleep(CHECK_INTERVAL).await;

@@ -1,4 +1,5 @@
-//! A shard's two steps in the handover of a partition: releasing it, and taking it over.
+//! The two steps of moving a partition between shards: the old shard releases it, and the new shard
+//! takes it over.
 
 use crate::partitions::handover::PartitionHandover;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
@@ -8,7 +9,8 @@ use model::TopicPartition;
 use std::rc::Rc;
 use storage::LogHandover;
 
-/// Everything that a shard knew of a partition.
+/// All state of a partition that one shard passes to another: its log, its replication and producer
+/// state, and its share groups.
 pub(crate) struct Handover {
     pub(crate) id: TopicPartition,
     pub(crate) log: LogHandover,
@@ -26,7 +28,8 @@ impl Shard {
         assigned.chain(hosted).chain(offline).filter(|id| !self.is_internal(*id)).collect()
     }
 
-    /// The partition, unless something keeps it on this shard for longer than a request takes.
+    /// Returns the partition if it can move to another shard. Returns `None` if something keeps it
+    /// on this shard for longer than a request takes, such as a move between log directories.
     pub(crate) fn movable(&self, id: TopicPartition) -> Option<Rc<HostedPartition>> {
         let is_wanted_elsewhere = self.moves.wanted.borrow().contains_key(&id);
         self.replica(id).filter(|hosted| !is_wanted_elsewhere && !hosted.is_tied_to_shard())
@@ -35,7 +38,7 @@ impl Shard {
     /// Stops serving a partition, if it is idle and fsynced. Its waiting fetches are woken.
     pub(crate) fn release(&self, id: TopicPartition) -> Option<Handover> {
         let hosted = self.movable(id)?;
-        // The references are this one and the shard's.
+        // The two expected references to the partition are `hosted` and the shard's own.
         if !hosted.can_be_handed_over(2) {
             return None;
         }

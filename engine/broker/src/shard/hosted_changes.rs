@@ -4,10 +4,12 @@ use model::TopicPartition;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-/// A reader that is further behind looks at all partitions.
+/// The number of recent partition changes that a shard remembers. A task that has missed more must
+/// look at all partitions.
 const RECENT_MAX: usize = 4096;
 
-/// The most recent changes. Each reader remembers the count up to which it has seen them.
+/// The partitions that were most recently added to a shard, were removed from it, or changed their
+/// role. Each task that reads them remembers how many changes it has seen.
 #[derive(Default)]
 pub(crate) struct HostedChanges {
     count: Cell<u64>,
@@ -15,7 +17,8 @@ pub(crate) struct HostedChanges {
 }
 
 impl HostedChanges {
-    /// The number of changes so far.
+    /// The number of times so far that a partition of the shard was added, was removed or changed
+    /// its role.
     pub(crate) fn count(&self) -> u64 {
         self.count.get()
     }

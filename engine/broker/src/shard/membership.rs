@@ -21,16 +21,18 @@ pub(crate) type VersionRanges = BTreeMap<i16, (i16, i16)>;
 pub(crate) struct Membership {
     /// The `HOST:PORT` of the last known active controller. It is cleared after an error.
     pub(crate) controller: RefCell<Option<String>>,
-    /// The API versions that this controller supports.
+    /// The API versions that the last known active controller supports.
     pub(crate) controller_versions: RefCell<Arc<VersionRanges>>,
     /// The `HOST:PORT` of all controllers at the last discovery, which may differ from the
     /// configured ones.
     pub(crate) controllers: RefCell<Arc<Vec<String>>>,
     /// Idle connections to other brokers, each with the address that it was opened to.
     pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<(String, Connection)>>>,
-    /// The last image whose roles all partitions have taken.
+    /// The last metadata image according to which all partitions of this shard have become leaders
+    /// or followers.
     pub(crate) applied: RefCell<Arc<MetadataImage>>,
-    /// The elected replicas that cannot lead yet. Each image tries them again.
+    /// The replicas that the controller has elected as leader but that cannot lead yet. They are
+    /// tried again with each new metadata image.
     pub(crate) not_leading: RefCell<BTreeSet<TopicPartition>>,
     /// The ISR proposals that wait to be sent to the controller.
     pub(crate) proposed: RefCell<Vec<IsrProposal>>,

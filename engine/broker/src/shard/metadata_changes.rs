@@ -14,7 +14,8 @@ use storage::StorageError;
 use storage::directory::topic_changes::{PartitionChanges, TopicStep};
 
 impl Shard {
-    /// Makes the replicas leaders or followers, as the controller has decided. No handover may run.
+    /// Makes the replicas leaders or followers, as the controller has decided. No partition may
+    /// move between shards meanwhile.
     pub(crate) async fn apply_roles(self: &Rc<Self>, image: Arc<MetadataImage>) {
         self.set_image(&image);
         let before = Arc::clone(&self.membership.applied.borrow());
@@ -71,10 +72,11 @@ impl Shard {
         }
     }
 
-    /// Performs this shard's part of a change of the catalog.
+    /// Performs this shard's part of one step of a catalog change that creates or deletes
+    /// partitions.
     ///
     /// # Errors
-    /// The disk's. After a failed `Prepare`, nothing was created.
+    /// A disk operation fails. After a failed `Prepare`, nothing was created.
     pub(crate) async fn change_topics(
         self: &Rc<Self>,
         step: TopicStep,
@@ -102,8 +104,9 @@ impl Shard {
         }
     }
 
-    /// Serves the new partitions, takes the image, and removes the partitions that are gone. It
-    /// returns the first failure, and does everything else all the same.
+    /// Creates and serves the new partitions, installs the new metadata image, and removes the
+    /// partitions that are gone. If steps fail, the others still run, and the last failure is
+    /// returned.
     async fn adopt(
         self: &Rc<Self>,
         image: Arc<MetadataImage>,

@@ -41,8 +41,8 @@ use storage::directory::log_manager::SharedDir;
 use storage::{CacheBudget, TailCache};
 use transport::Protocol;
 
-/// One shard's cache grows to at most this many times `weir.tail.cache.bytes`, which bounds the
-/// index of its shared memory.
+/// One shard's tail cache grows to at most this many times `weir.tail.cache.bytes`, which bounds
+/// the index of its shared memory.
 const CACHE_PARTS_MAX: usize = 4;
 
 /// A bound listener with its advertised endpoints.
@@ -105,7 +105,8 @@ pub(crate) struct Node {
     pub(crate) fetch_session_slots: Arc<Slots>,
     pub(crate) share_session_slots: Arc<Slots>,
     pub(crate) open_files: OpenFiles,
-    /// The directory of the shared-memory tail cache, and the identifier of this run.
+    /// The directory of the shared-memory tail cache, and the identifier of this run of the broker
+    /// process.
     pub(crate) memory_dir: Option<(PathBuf, Run)>,
     /// Whether a failed allocation of shared memory was already logged.
     pub(crate) has_logged_memory_failure: AtomicBool,
@@ -154,8 +155,9 @@ impl Node {
         self.config.node_id
     }
 
-    /// The number of shards that are active at any load. Clients choose among shards that are
-    /// advertised as brokers, and a shadow's lag is counted by shard, so these use all.
+    /// The number of shards that stay active at any load. It is all of them if shards are
+    /// advertised as brokers, because clients then choose the shard, and on a shadow, whose lag is
+    /// counted by shard.
     pub(crate) fn active_shards_min(&self) -> usize {
         let shards = self.stages.len();
         match self.config.shards_as_brokers || self.is_shadow() {
@@ -216,7 +218,8 @@ impl Node {
         self.config.shadow.is_some()
     }
 
-    /// Whether it has an object store to write to. A shadow keeps all records locally.
+    /// Whether this broker has an object store to write to for tiered storage. A shadow keeps all
+    /// records locally.
     pub(crate) fn tiers(&self) -> bool {
         self.remote.store.is_some() && !self.is_shadow()
     }
@@ -236,7 +239,8 @@ impl Node {
         self.epoch.max(LeaderEpoch(self.raised_epoch.load(Ordering::Relaxed)))
     }
 
-    /// Raises that leader epoch. It must be called before clients connect.
+    /// Raises the leader epoch of a standalone broker's partitions. It must be called before
+    /// clients connect.
     pub(crate) fn raise_leader_epoch(&self, to: LeaderEpoch) {
         self.raised_epoch.store(to.0, Ordering::Relaxed);
     }

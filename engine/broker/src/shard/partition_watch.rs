@@ -1,11 +1,13 @@
-//! Tells a task that follows a shard's partitions which of them it must look at again.
+//! Lets a background task find out which of a shard's partitions have changed since it last looked
+//! at them.
 
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
 use model::TopicPartition;
 use std::sync::Arc;
 
-/// The image and the number of the shard's own changes that the task has last seen.
+/// The metadata image, and the shard's count of partition changes, that a background task has last
+/// seen.
 #[derive(Default)]
 pub(crate) struct PartitionWatch(Option<(Arc<MetadataImage>, u64)>);
 

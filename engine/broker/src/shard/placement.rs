@@ -12,14 +12,15 @@ pub(crate) fn shard_of(partition: TopicPartition, shards: usize) -> usize {
     (start + partition.partition.0 as usize) % shards
 }
 
-/// The owners of all partitions. The first `active` shards own the partitions of users' topics.
-/// The partitions of internal topics are spread over all shards and never move, because a
-/// coordinator's state cannot.
+/// The assignment of all partitions to shards. The first `active` shards own the partitions of
+/// users' topics. The partitions of internal topics are spread over all shards and never move,
+/// because a coordinator's state cannot.
 #[derive(Clone, Debug)]
 pub(crate) struct Placement {
     pub(crate) shards: usize,
     pub(crate) active: usize,
-    /// The current owners of the partitions that are still to be handed over.
+    /// The partitions that still have to move to another shard, each with the shard that owns it
+    /// until then.
     pub(crate) pending: SharedMap<TopicPartition, usize>,
 }
 
@@ -48,9 +49,9 @@ impl Placement {
     }
 }
 
-/// The metadata and the owners as one request sees them. It travels with the request, so that all
-/// shards agree on which of them answers for each partition, even for one that is not on this
-/// broker.
+/// The metadata image and the assignment of partitions to shards, as one request sees them. It
+/// travels with the request, so that all shards agree on which of them responds for each partition,
+/// even for one that is not on this broker.
 #[derive(Clone)]
 pub(crate) struct RoutedImage {
     image: Arc<MetadataImage>,
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_add_up_to_the_total_and_follow_the_active_shards() {
+    fn shards_shares_of_a_resource_add_up_to_the_total_and_active_shards_get_most_of_it() {
         let total = 192 << 20;
         for (shards, active) in [(1, 1), (2, 1), (2, 2), (7, 4), (32, 1), (32, 32), (256, 8)] {
             let placement = Placement::new(shards, active);

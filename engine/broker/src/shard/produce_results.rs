@@ -7,10 +7,12 @@ use runtime::notify::Notify;
 use std::cell::RefCell;
 use wire::produce::ProduceResult;
 
-/// Results, each with its request and the index of its partition in that request.
+/// Produce results of single partitions, each with the token of its request and the index of the
+/// partition in that request.
 pub(crate) type Results = Vec<(Token, u32, ProduceResult)>;
 
-/// The results that are not sent yet, by receiving shard.
+/// The produce results that have not yet been sent to the shards that received the requests,
+/// grouped by those shards.
 #[derive(Default)]
 pub(crate) struct ProduceResults {
     unsent: RefCell<Vec<(usize, Results)>>,
@@ -28,7 +30,9 @@ impl ProduceResults {
         self.added.notify();
     }
 
-    /// The caller resumes after the tasks that were ready at the first result have added theirs.
+    /// Waits for unsent produce results, and returns those for one shard together with that shard's
+    /// index. The caller resumes only after the tasks that were ready at the first result have
+    /// added theirs.
     pub(crate) async fn next(&self) -> (usize, Results) {
         self.added.until(|| self.unsent.borrow_mut().pop()).await
     }

@@ -26,7 +26,8 @@ pub(crate) struct ProducerIdAuthority {
 }
 
 impl ProducerIdAuthority {
-    /// Creates the authority for the start with this epoch.
+    /// Creates the allocator of producer ID blocks for the standalone broker's start that has this
+    /// leader epoch.
     pub(crate) fn new(epoch: LeaderEpoch) -> Self {
         let first = first_of(epoch);
         Self { next: AtomicI64::new(first), end: first + (1 << PRODUCER_ID_BITS) }
@@ -53,10 +54,10 @@ pub(crate) struct ProducerIds {
 }
 
 impl ProducerIds {
-    /// Takes an unused ID on a standalone broker.
+    /// Takes an unused producer ID on a standalone broker.
     ///
     /// # Errors
-    /// The authority has no more blocks.
+    /// The range of producer IDs for this start of the broker is exhausted.
     pub(crate) fn take(&self, authority: &ProducerIdAuthority) -> Result<ProducerId, ErrorCode> {
         let mut block = self.block.borrow_mut();
         if block.is_empty() {
@@ -119,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn exhausted_authority_returns_coordinator_not_available() {
+    fn exhausted_producer_id_range_returns_coordinator_not_available() {
         let authority = ProducerIdAuthority { next: AtomicI64::new(0), end: BLOCK_IDS + 1 };
         let ids = ProducerIds::default();
         assert!((0..=BLOCK_IDS).all(|id| ids.take(&authority) == Ok(ProducerId(id))));

@@ -28,30 +28,38 @@ use storage::directory::notes;
 
 /// The subdirectory of a log directory that takes all writes of a rehearsed restore.
 pub(crate) const REHEARSAL: &str = "rehearsal";
-/// A writer looks this often whether the broker has found out the identity of its store.
+/// The interval at which a task that wants to write to the object store checks whether the broker
+/// has determined the store's id, or has found that no clone of it runs.
 const IDENTITY_POLL: Duration = Duration::from_millis(10);
 /// The prefix of the objects with which a broker tests conditional writes.
 const PROBE_PREFIX: &str = "probe/";
-/// The broker starts without the result of the probe after this time.
+/// After this time, the broker starts without the result of its test of the object store's
+/// conditional writes.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A writer reads the `owner` again after this time. Heads are fenced by their own swaps.
+/// After this time, a writer reads the bucket's `owner` object again, to check that no restore has
+/// fenced this cluster. The partitions' manifests are fenced by their own compare-and-swap writes.
 const OWNER_LIFETIME: Duration = Duration::from_secs(60);
-/// After a failure to open the archive, callers get the same error for this time.
+/// After a failure to open the cluster's directory in the bucket, callers get the same error for
+/// this time.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The part that all shards share.
+/// The state of tiered storage that all shards of a broker share.
 pub(crate) struct RemoteNode {
     pub(crate) store: Option<Arc<Store>>,
-    /// In a rehearsal: the configured store, which is only read.
+    /// On a broker that rehearses a restore: the configured object store, which is only read.
+    /// `store` is then a local directory.
     source: Option<Arc<Store>>,
     pub(crate) identity: StoreIdentity,
-    /// Another process has written to the bucket as this broker, which then writes nothing more.
+    /// Set when another process has written to the bucket as this broker. This process then stops
+    /// its uploads and deletions.
     pub(crate) is_clone: AtomicBool,
     /// No other process runs as this broker, so this one may delete objects and replace snapshots.
     pub(crate) is_sole: AtomicBool,
-    /// The led partitions whose heads another writer has, or whose logs contradict them.
+    /// The partitions that this broker leads and whose manifest in the bucket has another writer,
+    /// or contradicts the local log.
     disputed: Mutex<BTreeSet<TopicPartition>>,
-    /// The stored cut when it was last read, or `i64::MIN`.
+    /// The restore point (the time as of which a restore keeps transactions) as it was last read
+    /// from the bucket, in ms since the Unix epoch, or `i64::MIN` if it is unknown.
     pub(crate) cut_ms: AtomicI64,
     /// Since when this broker has failed to upload a snapshot, in milliseconds since the Unix
     /// epoch, or zero. The first is for the metadata, and the second for the offsets.
@@ -67,13 +75,14 @@ pub(crate) struct RemoteNode {
     token: OnceLock<u64>,
 }
 
-/// The part of one shard.
+/// The state of tiered storage that belongs to one shard.
 pub(crate) struct Remote {
     node: Arc<RemoteNode>,
     bucket: OnceCell<Rc<Bucket>>,
     cluster_id: OnceCell<String>,
     source: OnceCell<Rc<Bucket>>,
-    /// The archive, and when it was last found fit for writing.
+    /// The cluster's opened directory in the bucket, and when its owner and store id were last
+    /// checked for writing.
     opened: RefCell<Option<(Rc<Archive>, Option<Nanos>)>>,
     failed: RefCell<Option<(Failure, Nanos)>>,
     opening: Rc<Turns<()>>,
@@ -82,15 +91,17 @@ pub(crate) struct Remote {
     /// The offsets that fetches wait for. After a failure, the value is the time of the next
     /// attempt.
     pub(crate) requested: RefCell<BTreeMap<(TopicPartition, Offset), Option<Nanos>>>,
-    /// Readers of one head (no name) or one footer wait for the first one's download.
+    /// Locks that make concurrent readers of one partition manifest (no object name) or of one
+    /// object's footer wait for the first reader's download.
     pub(crate) reading: Rc<Turns<(TopicPartition, Option<ObjectName>)>>,
     /// The leader epoch in which a follower last started from the bucket.
     pub(crate) bootstrapped: RefCell<BTreeMap<TopicPartition, LeaderEpoch>>,
-    /// On shard 0: the deleted topics that the bucket does not know of yet, as they last were.
+    /// On shard 0: the deleted topics that are not yet marked as deleted in the bucket, each with
+    /// its last description if that is known.
     pub(crate) deleted_topics: RefCell<BTreeMap<TopicId, Option<TopicEntry>>>,
-    /// On shard 0: for the led partitions of `__consumer_offsets`, the log offset below which the
-    /// bucket has the history of all transactions, and the number of its versions, which is zero
-    /// while it has no object.
+    /// On shard 0, for each partition of `__consumer_offsets` that this broker leads: the log
+    /// offset below which the bucket has the history of all transactional offset commits, and the
+    /// number of versions of that history object. The number is zero while there is no such object.
     pub(crate) stored_commits: RefCell<BTreeMap<TopicPartition, (Offset, i64)>>,
     pub(crate) noting_deletions: Rc<Turns<()>>,
     /// The queue of the partitions that are due for compaction in the bucket.
@@ -98,8 +109,9 @@ pub(crate) struct Remote {
 }
 
 impl RemoteNode {
-    /// Probes the store, if there is one. An unreachable store does not prevent the start, because
-    /// producers do not depend on it.
+    /// Creates the broker's tiered storage state, and tests the conditional writes of the object
+    /// store, if there is one. An unreachable store does not prevent the start, because producers
+    /// do not depend on it.
     ///
     /// # Errors
     /// The store has no atomic conditional writes.
@@ -136,7 +148,7 @@ impl RemoteNode {
         let Some(store) = &node.store else { return Ok(Arc::new(node)) };
         let (bucket, location) = (Bucket::new(Arc::clone(store)), store.location());
         for dir in &config.data_dirs {
-            // The probe writes, so it waits until the location has shown the recorded identity.
+            // Testing conditional writes must wait until the store has shown the recorded id.
             if notes::noted(&[dir], store_identity::NOTE).await.is_ok_and(|note| note.is_some()) {
                 info!("Tiered storage is enabled.", store = location);
                 return Ok(Arc::new(node));
@@ -184,7 +196,7 @@ impl RemoteNode {
         self.store.as_ref().map(|store| Arc::clone(&store.buffers)).unwrap_or_default()
     }
 
-    /// The random number that identifies this process as a writer.
+    /// The random number that identifies this process as a writer of objects in the bucket.
     pub(crate) fn token(&self) -> u64 {
         *self.token.get_or_init(random::seed)
     }
@@ -217,12 +229,13 @@ impl Remote {
         }
     }
 
-    /// Allows access, once the broker knows its cluster.
+    /// Allows this shard to access the object store, once the broker knows its cluster id.
     pub(crate) fn enable(&self, cluster_id: &str) {
         self.cluster_id.get_or_init(|| cluster_id.to_owned());
     }
 
-    /// The archive for reading, which a fenced cluster may do too.
+    /// Opens the cluster's directory in the bucket for reading, which is also allowed to a cluster
+    /// that a restore has fenced.
     pub(crate) async fn readable(&self) -> Result<Rc<Archive>, Failure> {
         let known = self.opened.borrow().clone();
         match known {
@@ -231,17 +244,20 @@ impl Remote {
         }
     }
 
-    /// The archive for writing.
+    /// Opens the cluster's directory in the bucket for writing, after a recent check that this
+    /// cluster still owns it.
     pub(crate) async fn archive(&self) -> Result<Rc<Archive>, Failure> {
         self.writable(self.recently()).await
     }
 
-    /// A check of the owner from this time on is recent enough for most writes.
+    /// The earliest time at which a check that this cluster owns its bucket directory is still
+    /// recent enough for most writes.
     pub(crate) fn recently(&self) -> Nanos {
         Nanos(clock::now().0.saturating_sub(OWNER_LIFETIME.as_nanos() as u64))
     }
 
-    /// The archive for writing, once no other process runs as this broker.
+    /// Opens the cluster's directory in the bucket for writing, and waits until it is certain that
+    /// no other process runs as this broker.
     pub(crate) async fn exclusive(&self) -> Result<Rc<Archive>, Failure> {
         let started = clock::now();
         loop {
@@ -256,7 +272,8 @@ impl Remote {
         }
     }
 
-    /// The archive for writing, after a check that this cluster has owned it since the given time.
+    /// Opens the cluster's directory in the bucket for writing, after a check at or after `since`
+    /// that this cluster owns it. Fails if this process is a clone of another broker.
     pub(crate) async fn writable(&self, since: Nanos) -> Result<Rc<Archive>, Failure> {
         if self.node.is_clone.load(Relaxed) {
             return Err(Failure::Fenced(Fenced::Cloned));
@@ -264,7 +281,9 @@ impl Remote {
         self.owned(since).await
     }
 
-    /// The same, also for a clone.
+    /// Opens the cluster's directory in the bucket for writing, after a check at or after `since`
+    /// that this cluster owns it. Unlike `writable`, it also succeeds if this process is a clone of
+    /// another broker.
     pub(crate) async fn owned(&self, since: Nanos) -> Result<Rc<Archive>, Failure> {
         let started = clock::now();
         while self.node.identity.outcome().is_none() {
@@ -284,7 +303,8 @@ impl Remote {
         Ok(self.bucket.get_or_init(|| Bucket::new(Arc::clone(store))))
     }
 
-    /// Makes the next writer check the owner and the identity again.
+    /// Makes the next write to the bucket first check again that this cluster owns the directory,
+    /// and that the store id matches.
     pub(crate) fn doubt(&self) {
         if let Some((_, writable_at)) = &mut *self.opened.borrow_mut() {
             *writable_at = None;
@@ -321,7 +341,8 @@ impl Remote {
         opened
     }
 
-    /// Opens the archive, and compares its identity with the confirmed one if there is one.
+    /// Opens the cluster's directory in the bucket, and compares the store id in it with the id
+    /// that this broker has confirmed, if there is one.
     async fn open_checked(&self) -> Result<Archive, Failure> {
         let cluster_id = self.cluster_id.get().ok_or(Failure::NoStore)?;
         let (identity, location) = (&self.node.identity, self.node.location());

@@ -14,15 +14,16 @@ impl Shard {
             && self.image().by_id.get(&id.topic_id).is_some_and(|topic| topic.tiering.is_enabled)
     }
 
-    /// Whether this broker does the work that one broker does for all: it is the lowest unfenced
-    /// one.
+    /// Whether this is the unfenced broker with the lowest id, or a standalone broker. That broker
+    /// does the tiered storage work that is needed only once per cluster.
     pub(crate) fn is_first_broker(&self) -> bool {
         let image = self.image();
         let first = image.brokers.iter().find(|(_, broker)| !broker.is_fenced).map(|(id, _)| *id);
         !self.node.is_in_cluster() || first == Some(self.node.id())
     }
 
-    /// Whether another broker leads in this epoch, and no election counts on this replica.
+    /// Whether another broker leads the partition in this leader epoch, and this replica is in
+    /// neither the ISR nor the ELR, so that no election relies on it.
     pub(crate) fn is_spare_replica(&self, id: TopicPartition, epoch: LeaderEpoch) -> bool {
         let (image, me) = (self.image(), self.node.id());
         let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
@@ -38,8 +39,10 @@ impl Shard {
         hosted.log_start() < hosted.log.log_start() && !self.is_tiered(hosted.id)
     }
 
-    /// Whether a follower must not fetch yet. An empty one looks at the bucket before it fetches
-    /// the whole history, and one that lacks local records may have to start again.
+    /// Whether a follower must not fetch yet, because it has not compared its log with the bucket
+    /// in this leader epoch. An empty follower may start from the bucket instead of fetching the
+    /// whole log. One that lacks local records after tiering was disabled may have to replicate
+    /// from scratch.
     pub(crate) fn awaits_bootstrap(&self, hosted: &HostedPartition, epoch: LeaderEpoch) -> bool {
         hosted.tier.has_store
             && hosted.tier.compared_in.get() != Some(epoch)

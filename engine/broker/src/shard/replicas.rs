@@ -196,7 +196,7 @@ impl Shard {
         let is_here = self.image().by_id.get(&id.topic_id).is_some_and(|topic| self.has(topic, id));
         let leads = self.replica(id).is_some_and(|hosted| hosted.role() == Role::Leader);
         let was_removed = self.membership.pending_recreation.borrow_mut().remove(&id);
-        // Otherwise another task has its open log, and is about to serve it again.
+        // A replica in none of these states has its log open in another task, which will serve it.
         let is_at_rest =
             was_removed || self.replica(id).is_some() || self.logs.refusal(id).is_some();
         if !is_here || leads || !is_at_rest {

@@ -8,7 +8,8 @@ use storage::TailCache;
 use storage::journal::known::{FILE_BYTES_MIN, JOURNAL_FILES};
 
 impl Shard {
-    /// Applies the parts that follow from the current placement.
+    /// Resizes this shard's share of the journal space, the open files and the tail cache for the
+    /// current number of active shards.
     pub(crate) fn take_resources(&self) {
         let (placement, config) = (self.routes.placement(), &self.node.config);
         let part = |total, min| placement.part_of(total, min, self.id());

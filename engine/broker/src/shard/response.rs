@@ -12,7 +12,8 @@ use std::rc::Rc;
 use wire::messages::Message;
 use wire::{WireError, header};
 
-/// A response above this size needs one of the shard's slots for large responses.
+/// A response above this size needs one of the shard's limited permits for building large
+/// responses.
 const LARGE_RESPONSE_BYTES: usize = 64 * 1024;
 
 /// The result of handling a request, which tells the connection what to do next.
@@ -46,7 +47,7 @@ impl Outcome {
 }
 
 /// The memory accounting of a response under construction. Only a few large responses are built at
-/// a time, in slices, and none while unread responses exhaust the budget.
+/// a time, in time slices, and none while responses that clients have not read exhaust the budget.
 pub(crate) struct ResponseSize {
     held: HeldResponse,
     lane: Rc<Budget>,

@@ -1,9 +1,9 @@
-//! A shard's copy of the placement, and the gate that lets a partition change its owner while no
-//! request depends on that.
+//! A shard's copy of the assignment of partitions to shards, and the mechanism that pauses requests
+//! so that a partition can move to another shard.
 //!
-//! Work that goes to a partition's owner holds a [`Route`] until the owner has responded. To hand
-//! partitions over, shard 0 pauses them on every shard, and waits until no route names them.
-//! Requests are parsed for that only while a handover runs.
+//! Work that goes to a partition's owning shard holds a [`Route`] guard until that shard has
+//! responded. To move partitions, shard 0 pauses new work for them on every shard, and waits until
+//! no guard covers them. Requests are parsed for their partitions only while such a move runs.
 
 use crate::network::request::Request;
 use crate::shard::placement::Placement;
@@ -20,8 +20,9 @@ use wire::fetch::{self, FetchRequest};
 use wire::primitives::Reader;
 use wire::produce::ProduceRequest;
 
-/// The kinds of routed work, in the order in which the gate closes for them. Work of one kind may
-/// need that of a later kind to finish: a produce waits for transaction markers and for followers.
+/// The kinds of work that go to a partition's owning shard, in the order in which they are paused
+/// before the partition moves to another shard. Work of one kind may need that of a later kind to
+/// finish: a produce waits for transaction markers and for followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Traffic {
     Produce,
@@ -29,7 +30,8 @@ pub(crate) enum Traffic {
     Fetch,
 }
 
-/// The partitions that routed work depends on. A message is given by its body and its version.
+/// The partitions that must not move to another shard while a piece of work runs. For a Kafka
+/// request or response, they are given by its encoded body and its API version.
 pub(crate) enum Scope {
     Partition(TopicPartition),
     Partitions(Vec<TopicPartition>),
@@ -49,16 +51,18 @@ impl Scope {
     }
 }
 
-/// The partitions that are about to move.
+/// The partitions whose requests are paused, because they are about to move to another shard.
 #[derive(Default)]
 struct Paused {
-    /// The kind of traffic that waits for each, together with every earlier kind.
+    /// For each paused partition, the last kind of work that must wait. Every earlier kind in the
+    /// order of `Traffic` waits too.
     partitions: FxHashMap<TopicPartition, Traffic>,
     topics: BTreeMap<TopicName, TopicId>,
 }
 
 impl Paused {
-    /// Visits the partitions of a scope that are paused for this traffic.
+    /// Calls `visit` for each partition in `scope` that is paused for this kind of work, because it
+    /// is about to move to another shard.
     fn visit(&self, traffic: Traffic, scope: &Scope, mut visit: impl FnMut(TopicPartition)) {
         let mut one = |id: TopicPartition| {
             if self.partitions.get(&id).is_some_and(|paused| *paused >= traffic) {
@@ -109,36 +113,40 @@ impl Paused {
 }
 
 struct InProgress {
-    /// The number of routes that had begun before it.
+    /// The sequence number of this piece of work: how many had begun on the shard before it.
     number: u64,
     traffic: Traffic,
     scope: Scope,
 }
 
-/// What a wait for the routes of the paused partitions has left on one shard.
+/// The work that is still in progress on one shard, after a wait for the requests of partitions
+/// that are about to move to another shard.
 pub(crate) struct Drained {
-    /// The paused partitions that routes still name.
+    /// The paused partitions that work in progress still uses, so that they cannot move to another
+    /// shard yet.
     pub(crate) busy: BTreeSet<TopicPartition>,
-    /// The number of routes that began before the pause and have not ended. Those of the busy
-    /// partitions may be queued behind them.
+    /// The number of requests and calls that began before the partitions were paused and have not
+    /// ended. The work for the busy partitions may be queued behind them.
     pub(crate) older: usize,
 }
 
 pub(crate) struct Routes {
     placement: RefCell<Arc<Placement>>,
-    /// Increases with each new placement.
+    /// Increases with each new assignment of partitions to shards.
     version: Cell<u64>,
     paused: RefCell<Paused>,
     opened: Notify,
     slots: RefCell<Vec<Option<InProgress>>>,
     free_slots: RefCell<Vec<usize>>,
     begun: Cell<u64>,
-    /// The value of `begun` when the produces were paused.
+    /// The number of requests and calls that had begun (`begun`) when produces were paused for a
+    /// move between shards.
     paused_after: Cell<u64>,
     ended: Notify,
 }
 
-/// While it exists, no partition of its scope changes its owner.
+/// A guard for work in progress. While it exists, no partition that the work uses moves to another
+/// shard.
 pub(crate) struct Route<'a> {
     routes: &'a Routes,
     slot: usize,
@@ -179,14 +187,16 @@ impl Routes {
         self.opened.until(|| (!self.paused.borrow().blocks(traffic, scope)).then_some(())).await;
     }
 
-    /// Waits until `enter` would not wait.
+    /// Waits until no partition in `scope` is paused for this kind of work by a move between
+    /// shards. Unlike `enter`, it returns no guard.
     pub(crate) async fn until_open(&self, traffic: Traffic, scope: impl FnOnce() -> Scope) {
         if self.has_paused() {
             self.until_unblocked(traffic, &scope()).await;
         }
     }
 
-    /// Waits while a partition of the scope is being handed over.
+    /// Waits while a partition in `scope` is paused for a move between shards. Returns a guard that
+    /// keeps these partitions on their shards.
     pub(crate) async fn enter(&self, traffic: Traffic, scope: Scope) -> Route<'_> {
         if self.has_paused() {
             self.until_unblocked(traffic, &scope).await;
@@ -201,7 +211,8 @@ impl Routes {
         Route { routes: self, slot }
     }
 
-    /// Makes new traffic of this kind, and of the earlier kinds, wait for these partitions.
+    /// Makes new work of this kind, and of the earlier kinds in `Traffic`, wait if it uses one of
+    /// these partitions, which are about to move to another shard.
     pub(crate) fn pause(&self, traffic: Traffic, partitions: &[(TopicPartition, TopicName)]) {
         let mut paused = self.paused.borrow_mut();
         if paused.partitions.is_empty() {
@@ -213,8 +224,8 @@ impl Routes {
         }
     }
 
-    /// Waits until no route of this kind names a partition that is paused for it, or until the
-    /// deadline.
+    /// Waits until no work in progress of this kind uses a partition that is paused for a move
+    /// between shards, or until the deadline.
     pub(crate) async fn drain(&self, traffic: Traffic, deadline: Nanos) -> Drained {
         let mut awaited = Vec::new();
         for (slot, route) in self.slots.borrow().iter().enumerate() {
@@ -237,8 +248,8 @@ impl Routes {
         Drained { busy: awaited.into_iter().map(|(.., id)| id).collect(), older: older.count() }
     }
 
-    /// Takes a new placement, in which only the `moved` partitions of this broker have other
-    /// owners.
+    /// Installs a new assignment of partitions to shards. Among this broker's partitions, only the
+    /// `moved` ones may have another shard than before.
     pub(crate) fn replace(&self, placement: Arc<Placement>, moved: &[TopicPartition]) {
         let paused = self.paused.borrow();
         for InProgress { scope, .. } in self.slots.borrow().iter().flatten() {
@@ -250,7 +261,8 @@ impl Routes {
         self.version.update(|version| version + 1);
     }
 
-    /// Ends the pause of these partitions.
+    /// Lets the work that waits for these partitions continue, after their move between shards has
+    /// finished or was postponed.
     pub(crate) fn open(&self, partitions: &[TopicPartition]) {
         let mut paused = self.paused.borrow_mut();
         partitions.iter().for_each(|id| _ = paused.partitions.remove(id));
@@ -278,7 +290,7 @@ mod tests {
     use runtime::{Io, Runtime, clock};
 
     #[test]
-    fn only_work_that_names_a_paused_partition_waits_or_is_waited_for() {
+    fn move_between_shards_pauses_and_awaits_only_requests_for_the_moving_partitions() {
         let id =
             |index| TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(index) };
         let produce = |topic, index| {

@@ -4,7 +4,8 @@ use metadata::security::SecurityMetadata;
 use runtime::notify::Notify;
 use std::cell::Cell;
 
-/// The facts that connections check for each request, without a look at the metadata image.
+/// A change counter for the security metadata, and whether any quota is set. Connections check
+/// these for each request, without a look at the metadata image.
 #[derive(Default)]
 pub(crate) struct SecurityWatch {
     version: Cell<u64>,
@@ -20,7 +21,7 @@ impl SecurityWatch {
         self.changed.notify();
     }
 
-    /// A number that increases with each change.
+    /// A number that increases with each change of the users, ACLs or quotas.
     pub(crate) fn version(&self) -> u64 {
         self.version.get()
     }

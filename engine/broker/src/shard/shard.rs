@@ -58,30 +58,34 @@ pub(crate) enum Message {
         verifications: Verifications,
         sent: Nanos,
     },
-    /// The results of partitions of the receiving shard's requests.
+    /// The produce results of single partitions, for Produce requests that the receiving shard is
+    /// serving.
     Produced(Results),
-    /// A Fetch request, of which the receiver reads the partitions that it owns into the part.
+    /// A Fetch request. The receiving shard reads the partitions that it owns into `share`, its
+    /// part of the response.
     Fetch { frame: Request, image: RoutedImage, token: Token, share: Box<ShardPart>, sent: Nanos },
-    /// The filled part, in response to `Fetch`.
+    /// The sending shard's part of a fetch response, in response to `Message::Fetch`.
     Fetched { token: Token, share: Box<ShardPart> },
-    /// The part of a parked fetch, read again because a partition advanced at `at`.
+    /// The sending shard's part of the response to a waiting fetch, read again because a partition
+    /// advanced at the time `at`.
     Refreshed { token: Token, share: Box<ShardPart>, at: Nanos },
-    /// A partition of a waiting fetch advanced at `at`, and the receiver must request the part
-    /// again.
+    /// A partition of a waiting fetch advanced at the time `at`. The receiving shard must request
+    /// the sender's part of the response again.
     Moved { token: Token, at: Nanos },
     /// A partition that is idle in a follower's fetch session has changed.
     SessionUpdate { to: IdleFollower, id: TopicPartition },
     /// A closure that runs on the receiver, for work outside the hot path.
     Call(Box<dyn FnOnce(&Rc<Shard>) + Send>),
-    /// A call from the metrics thread, which does not count as a hop.
+    /// A closure from the metrics thread that runs on the receiver. It is not counted as a message
+    /// between shards.
     Inspect(Box<dyn FnOnce(&Rc<Shard>) + Send>),
-    /// The result of that call. Only the metrics thread receives it.
+    /// The result of a `Message::Inspect` call. Only the metrics thread receives it.
     Inspected(AnswerId, Box<dyn Any + Send>),
 }
 
 /// The topics that were created, were deleted or have grown.
 pub(crate) struct ChangedTopics<'a> {
-    /// Their names, sorted.
+    /// The names of the created, deleted and grown topics, sorted.
     pub(crate) names: Vec<&'a str>,
     pub(crate) has_deleted: bool,
 }
@@ -260,17 +264,20 @@ impl Shard {
         }
     }
 
-    /// The owner stays the same while the caller has a `Route`, and always for internal topics.
+    /// The shard that owns a partition. It stays the same while the caller holds a `Route` guard
+    /// for the partition, and always for internal topics.
     pub(crate) fn owner_of(&self, id: TopicPartition) -> usize {
         self.routes.placement().owner(id, self.is_internal(id))
     }
 
-    /// The image with the current owners, for a request that several shards work on.
+    /// Combines a metadata image with the current assignment of partitions to shards, for a request
+    /// that several shards work on.
     pub(crate) fn routed(&self, image: Arc<MetadataImage>) -> RoutedImage {
         RoutedImage::new(image, Arc::clone(&self.routes.placement()))
     }
 
-    /// As `owner_of`, for a caller that has looked the topic up.
+    /// The shard that owns a partition, as `owner_of` returns it, for a caller that has already
+    /// looked up the topic.
     pub(crate) fn owner_in(&self, topic: &TopicImage, id: TopicPartition) -> usize {
         self.routes.placement().owner(id, topic.is_internal())
     }
@@ -321,8 +328,8 @@ impl Shard {
         self.hosted.borrow().values().cloned().collect()
     }
 
-    /// The ids of all partitions of this shard. Unlike the partitions, they can be held across a
-    /// yield without preventing a handover.
+    /// The ids of all partitions of this shard. Unlike references to the partitions, they can be
+    /// held across a yield without preventing a move to another shard.
     pub(crate) fn hosted_ids(&self) -> Vec<TopicPartition> {
         self.hosted.borrow().keys().copied().collect()
     }

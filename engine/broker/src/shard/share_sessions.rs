@@ -91,7 +91,8 @@ impl ShareSessions {
         Ok(partitions)
     }
 
-    /// Lets the next partition come first, because the member has acquired records.
+    /// Rotates the order of a share session's partitions after the member has acquired records, so
+    /// that its next fetch reads another partition first.
     pub(crate) fn on_delivery(&self, member: &Member) {
         if let Some(session) = self.sessions.borrow_mut().get_mut(member) {
             session.rotation += 1;
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_holds_for_all_shards_together_and_a_closed_connection_frees_its_slot() {
+    fn share_session_limit_spans_all_shards_and_a_closed_connection_frees_its_session() {
         let slots = Slots::new(2);
         let [first, second] = [0, 1].map(|_| ShareSessions::new(Arc::clone(&slots)));
         let peer = |port| SocketAddr::from(([127, 0, 0, 1], port));
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_comes_first_in_turn_when_every_other_response_is_empty() {
+    fn share_session_reads_each_partition_first_in_turn_when_every_second_response_is_empty() {
         let sessions = ShareSessions::new(Slots::new(1));
         let (member, added) = (Member { group: "g".into(), id: "m".into() }, [0, 1].map(partition));
         let mut served = Vec::new();

@@ -35,8 +35,8 @@ pub(crate) struct SharedPartition {
     pub(crate) state_epoch: Cell<i32>,
     /// The start offset that the share coordinator has persisted, or -1 before the first load.
     pub(crate) persisted_start: Cell<i64>,
-    /// The number of state changes, the number of those that are persisted or discarded, and the
-    /// number of times that the state was discarded.
+    /// The number of changes of the share partition's state. The next two fields count the changes
+    /// that are persisted or discarded, and the times that the state was discarded.
     changes: Cell<u64>,
     persisted: Cell<u64>,
     failures: Cell<u64>,
@@ -117,8 +117,9 @@ impl SharedPartition {
         self.changed.until(over).await
     }
 
-    /// Wakes the fetch with `token` once, when records may have become available. Each request slot
-    /// has at most one entry.
+    /// Registers the share fetch with `token` to be woken once, when records may have become
+    /// available. Of the tokens for one index in a shard's table of requests, only the newest is
+    /// kept.
     pub(crate) fn wait(&self, token: Token) {
         token.wait_among(&mut self.waiters.borrow_mut());
     }
@@ -129,7 +130,8 @@ impl SharedPartition {
     }
 }
 
-/// The delivery state of a share partition between two shards, including its acquisition locks.
+/// The delivery state of a share partition, including its acquisition locks, while its partition
+/// moves to another shard.
 pub(crate) struct ShareHandover {
     group: String,
     window: SharePartition,
@@ -186,8 +188,9 @@ impl SharedPartitions {
         self.all.borrow().get(&id).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// Takes the state of all groups on a partition, and the fetches that wait for it. Returns
-    /// `None`, and changes nothing, while any state is being loaded or is not persisted.
+    /// Removes the state of all share groups on a partition that moves to another shard, and
+    /// returns it with the fetches that wait for it. Returns `None`, and changes nothing, while any
+    /// state is being loaded or is not persisted.
     pub(crate) fn hand_over(&self, id: TopicPartition) -> Option<(Vec<ShareHandover>, Vec<Token>)> {
         let all = self.of_partition(id);
         if all.iter().any(|one| {

@@ -1,7 +1,8 @@
-//! What a broker knows of the identity of its cluster's object store.
+//! What a broker knows of the store id, the random id that marks an object store as its cluster's.
 //!
-//! A file in each log directory records the id. Until the broker has one, and wherever the store
-//! shows another, it writes, evicts and deletes nothing.
+//! A file in each log directory records the id. Until the broker has one, and whenever the store
+//! shows another id, the broker writes nothing to the store, evicts no local segments and deletes
+//! no objects.
 // Only maintenance tasks take the lock, briefly and never across an await.
 #![allow(clippy::disallowed_types)]
 
@@ -14,12 +15,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The name of the file. It holds a `Claim`, and on a second line the cluster id.
+/// The name of the file in each log directory that records the object store's id. It holds a
+/// `Claim`, and on a second line the cluster id.
 pub(crate) const NOTE: &str = "remote-store";
-/// The message about a foreign store is repeated after this time.
+/// The warning that the object store is not this cluster's is repeated after this time.
 const REMINDER: Duration = Duration::from_secs(600);
 
-/// A broker's record, as it is stored and as other brokers learn it. Later states are greater.
+/// What a broker has recorded of its object store's id: none, a proposed id or a confirmed one. It
+/// is stored in the log directories and reported to other brokers. Later states compare as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Claim {
     #[default]
@@ -41,7 +44,8 @@ impl fmt::Display for Claim {
 }
 
 impl Claim {
-    /// Reads the first line of a text. Anything else than a claim counts as none.
+    /// Parses a proposed or confirmed store id from the first line of a text. Any other text gives
+    /// `Claim::None`.
     pub(crate) fn parse(text: &str) -> Self {
         let words = text.lines().next().and_then(|line| line.split_once(' '));
         match words.and_then(|(state, id)| Some((state, TopicId::parse(id)?))) {
@@ -51,7 +55,8 @@ impl Claim {
         }
     }
 
-    /// The content of the file.
+    /// The content of the `remote-store` file: the proposed or confirmed store id, and on a second
+    /// line the cluster id.
     pub(crate) fn note(self, cluster_id: &str) -> String {
         format!("{self}\n{cluster_id}")
     }
@@ -59,15 +64,16 @@ impl Claim {
 
 #[derive(Default)]
 struct State {
-    /// It is `None` until the files have been read.
+    /// The store id that this broker has recorded. It is `None` until the `remote-store` files of
+    /// the log directories have been read.
     claim: Option<Claim>,
-    /// Why the last attempt to confirm an id has failed.
+    /// Why the last attempt to confirm the object store's id has failed.
     failure: Option<Failure>,
-    /// The last message about a foreign store, and when it was logged.
+    /// The last warning that the object store is not this cluster's, and when it was logged.
     logged: Option<(String, Nanos)>,
 }
 
-/// The knowledge that all shards share.
+/// What the broker knows of its object store's id. All shards share it.
 #[derive(Default)]
 pub(crate) struct StoreIdentity {
     state: Mutex<State>,
@@ -87,7 +93,8 @@ impl StoreIdentity {
         self.state().claim = Some(claim);
     }
 
-    /// The confirmed id, or why there is none. `None` means that the broker is still finding out.
+    /// The confirmed id of the object store, or why there is none. `None` means that the broker is
+    /// still determining it.
     pub(crate) fn outcome(&self) -> Option<Result<TopicId, Failure>> {
         match &*self.state() {
             State { claim: Some(Claim::Confirmed(id)), .. } => Some(Ok(*id)),
@@ -100,7 +107,8 @@ impl StoreIdentity {
         self.state().failure = Some(failure);
     }
 
-    /// Logs a foreign store once for the whole broker. Other failures are left to their callers.
+    /// Logs, once for the whole broker, that the object store is not this cluster's. Other failures
+    /// are left to the callers.
     pub(crate) fn report(&self, failure: &Failure) {
         let (Failure::Foreign(why), now) = (failure, clock::now()) else { return };
         let logged = &mut self.state().logged;
@@ -110,7 +118,8 @@ impl StoreIdentity {
         }
     }
 
-    /// Notes that the store has shown the confirmed id.
+    /// Records that the object store has the id that this broker has confirmed. After an earlier
+    /// mismatch, it logs that tiered storage resumes.
     pub(crate) fn on_match(&self) {
         if self.state().logged.take().is_some() {
             info!("The object store has this cluster's identity, so tiered storage resumes.");
@@ -127,7 +136,8 @@ impl StoreIdentity {
     }
 }
 
-/// The failure for a location without the identity that the cluster has, or that it would get.
+/// Builds the error for an object store location that lacks the store id that this cluster has
+/// recorded, or has proposed.
 pub(crate) fn missing(location: &str, cluster_id: &str, id: TopicId) -> Failure {
     Failure::Foreign(format!(
         "{location} is missing, was emptied, or is not the store that this cluster has used; correct \
@@ -136,7 +146,8 @@ pub(crate) fn missing(location: &str, cluster_id: &str, id: TopicId) -> Failure 
     ))
 }
 
-/// The failure for a location that has another identity under this cluster's id.
+/// Builds the error for an object store location that another cluster with the same cluster id
+/// uses, as its different store id shows.
 pub(crate) fn taken(location: &str, cluster_id: &str) -> Failure {
     Failure::Foreign(format!(
         "{location} belongs to another cluster with the id {cluster_id}; give this cluster its own \

@@ -396,7 +396,7 @@ impl<'a> Work<'a> {
                 start_lock_timer(self.owner, hosted, shared);
             }
             if is_passed {
-                // No member acknowledges a trailing marker, so its lag would otherwise remain.
+                // Persist the new start offset: no member acknowledges a trailing marker.
                 on_state_change(self.owner, &self.hosted, &self.shared);
             }
             if !acquired.is_empty() || is_stuck {

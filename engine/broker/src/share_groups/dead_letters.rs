@@ -90,8 +90,8 @@ pub(crate) async fn write(
     letters.send().await
 }
 
-/// The group's dead letter topic, and whether the letters include the original records. Returns
-/// `None` if this partition's records go to no queue.
+/// The group's dead letter topic, and whether its records include the original content. Returns
+/// `None` if this partition's records go to no dead letter queue.
 async fn queue_of(
     owner: &Rc<Shard>,
     group: &str,
@@ -134,8 +134,8 @@ async fn queue_of(
     let topic = image
         .topic(&name)
         .ok_or_else(|| BrokerError::Unavailable(format!("topic {name} could not be created")))?;
-    // A group that consumes its own queue would otherwise receive each rejected letter again,
-    // endlessly.
+    // Skip records of the dead letter topic itself. A group that consumes its own queue would
+    // otherwise receive each rejected record again, endlessly.
     if topic.id == source.topic_id {
         return Ok(None);
     }
@@ -160,8 +160,8 @@ struct Letters<'a> {
 }
 
 impl Letters<'_> {
-    /// Adds letters that have only the origin headers, up to `end`. Returns false when the batch is
-    /// full.
+    /// Adds dead letter records for the offsets from `next` up to `end`, with only the headers that
+    /// name their origin. Returns false when the batch is full.
     async fn put_without_content(
         &mut self,
         next: &mut Offset,
@@ -177,8 +177,9 @@ impl Letters<'_> {
         true
     }
 
-    /// Adds letters with the original content. Records that are deleted or unreadable get only the
-    /// origin headers. Returns false when the batch is full.
+    /// Adds dead letter records that have the original key, value and headers. Records that are
+    /// deleted or unreadable get only the headers that name their origin. Returns false when the
+    /// batch is full.
     async fn copy(
         &mut self,
         hosted: &HostedPartition,
@@ -242,7 +243,8 @@ impl Letters<'_> {
         true
     }
 
-    /// Adds a letter. Returns false if the batch has no room for it.
+    /// Adds one record to the batch for the dead letter topic. Returns false if the batch has no
+    /// room for it.
     async fn put(
         &mut self,
         offset: Offset,
@@ -285,7 +287,7 @@ impl Letters<'_> {
         let count = self.builder.record_count();
         let batch = self.builder.finish(Compression::None).to_vec();
         self.builder.begin(clock::unix_ms());
-        // As in Kafka, the letters of one source partition go to the same queue partition.
+        // As in Kafka, one source partition's dead letters all go to the same target partition.
         let to = self.queue.partition(self.partition % self.queue.count()).expect("in range");
         let (mut tries, mut backoff) = (1, INITIAL_BACKOFF);
         loop {

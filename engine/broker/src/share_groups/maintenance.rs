@@ -164,7 +164,7 @@ pub(crate) fn start_lock_timer(
     if shared.lock_timer_runs.replace(true) {
         return;
     }
-    // A strong reference would prevent a handover for as long as any record is acquired.
+    // A strong reference would keep the partition from changing shards while records are acquired.
     let (owner, hosted, shared) = (Rc::clone(owner), Rc::downgrade(hosted), Rc::clone(shared));
     spawn(async move {
         while shared.loading.get() == LoadState::Loaded {

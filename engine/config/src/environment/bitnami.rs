@@ -23,7 +23,8 @@ const TLS_TYPE: &str = "KAFKA_TLS_TYPE";
 const TRUSTSTORE: &str = "KAFKA_TLS_TRUSTSTORE_FILE";
 const CLIENT_AUTH: &str = "KAFKA_TLS_CLIENT_AUTH";
 
-/// The variables of a user name and its password, and the default name.
+/// The names of the environment variables that hold a SASL user name and its password, and the user
+/// name that applies if only the password is set.
 type Account = (&'static str, &'static str, &'static str);
 const CLIENTS: Account = ("KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS", "user");
 const EARLIER_CLIENT: Account = ("KAFKA_BROKER_USER", "KAFKA_BROKER_PASSWORD", "user");
@@ -78,7 +79,8 @@ pub(super) fn add(
     Ok(())
 }
 
-/// Obeys `ALLOW_PLAINTEXT_LISTENER=no`.
+/// Fails if `ALLOW_PLAINTEXT_LISTENER` is set to something other than yes and a listener, other
+/// than a controller listener, uses PLAINTEXT.
 pub(super) fn check_plaintext(
     environment: &Environment,
     listeners: &ListenerView,
@@ -106,7 +108,7 @@ fn add_client_auth(
     if let Some(value) = environment.own.get(CLIENT_AUTH) {
         translate(sources, "ssl.client.auth", value, CLIENT_AUTH);
     } else if listeners.used(|protocol| protocol == Protocol::Ssl).next().is_some() {
-        // The setting does not apply to SASL_SSL, where the default would only cause a warning.
+        // Require certificates only for SSL; on SASL_SSL this default would only cause a warning.
         sources.fill("ssl.client.auth", "required", ORIGIN);
     }
     for (variable, value) in &environment.own {
@@ -166,7 +168,8 @@ fn add_keystores(environment: &Environment, sources: &mut Sources) -> Result<(),
     Ok(())
 }
 
-/// The users of an account. The list is empty if the account has no variables.
+/// The user names and passwords in one pair of Bitnami's variables, such as `KAFKA_CLIENT_USERS`
+/// and `KAFKA_CLIENT_PASSWORDS`. The list is empty if neither variable is set.
 fn users(environment: &Environment, account: Account) -> Result<Vec<User>, String> {
     let (users, passwords, default) = account;
     let list = |variable: &str| -> Vec<String> {
@@ -222,7 +225,7 @@ fn add_sasl(
                 account.0, account.1
             ));
         }
-        // As in the image, a JAAS file replaces these entries.
+        // As in Bitnami's image, generate `sasl.jaas.config` entries only without a JAAS file.
         for mechanism in mechanisms.iter().filter(|_| !has_file) {
             if let Some(entry) = jaas_entry(mechanism, own, others) {
                 let name = format!("{scope}{}.sasl.jaas.config", mechanism.to_ascii_lowercase());
@@ -234,7 +237,8 @@ fn add_sasl(
     add_scram_users(of_clients.chain(broker.iter().map(|user| (&*to_brokers, user))), sources)
 }
 
-/// The entry with this node's own credentials and, for PLAIN, all users of the listener.
+/// Builds a listener's `sasl.jaas.config` value with this node's own credentials and, for PLAIN,
+/// all users of the listener.
 fn jaas_entry(mechanism: &str, own: Option<&User>, others: &[User]) -> Option<String> {
     let is_plain = mechanism == "PLAIN";
     let class = if is_plain { "plain.PlainLoginModule" } else { "scram.ScramLoginModule" };

@@ -7,11 +7,13 @@ use std::path::Path;
 
 pub(super) const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 const ORIGIN: &str = "the image's default";
-/// Without a CPU limit, a container usually shares its host with many others.
+/// The container image's limit on the default number of shards if there is no CPU quota. Such a
+/// container usually shares its host with many others.
 const SHARDS_MAX: usize = 4;
 const OWN_DIR: &str = "/var/lib/kafka/data";
-/// The default log directories of other images, each with the highest mount point that stands for
-/// it: Bitnami's, Kafka's default, those of Kafka's sample files, and Debezium's.
+/// The default log directories of other Kafka container images: Bitnami's, Kafka's default, those
+/// of Kafka's sample files, and Debezium's. Each is paired with its highest ancestor at which a
+/// mounted volume still counts as meant for that directory.
 const REPLACED_DIRS: [(&str, &str); 6] = [
     ("/bitnami/kafka/data", "/bitnami"),
     ("/tmp/kafka-logs", "/tmp/kafka-logs"),
@@ -45,10 +47,12 @@ pub(super) fn on_all_addresses(listeners: &str) -> String {
     listeners.split(',').map(str::trim).map(replace).collect::<Vec<_>>().join(",")
 }
 
-/// The log directory and a warning, given the content of `/proc/self/mountinfo`.
+/// Chooses the container's default log directory, given the content of `/proc/self/mountinfo`. Also
+/// returns a warning if a mounted data volume stays unused.
 ///
-/// A volume at the default directory of a replaced image is used, because the container's own
-/// volume is removed with the container. A directory that has Weir's data keeps its place.
+/// A volume that is mounted at the default directory of another Kafka image is used, because the
+/// container's own volume is removed with the container. A directory that already has Weir's data
+/// stays in use.
 pub(super) fn log_directory(
     mounts: &str,
     has_data: impl Fn(&str) -> bool,
@@ -74,7 +78,8 @@ pub(super) fn log_directory(
     (chosen, warning)
 }
 
-/// Bitnami's image runs these scripts at the first start. They may create users or ACLs.
+/// Fails if `dir` contains shell scripts. Bitnami's image runs those at the first start, and they
+/// may create users or ACLs, but Weir's image does not run them.
 pub(super) fn check_init_scripts(dir: &Path) -> Result<(), String> {
     let mut files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     match files.any(|file| file.path().extension().is_some_and(|extension| extension == "sh")) {

@@ -47,14 +47,16 @@ impl ListenerView {
         self.protocols.keys().map(String::as_str)
     }
 
-    /// Whether settings for such a protocol have a purpose. A controller-only node often shares its
-    /// variables with the brokers, so their listeners count for it.
+    /// Whether any listener's security protocol satisfies `has` (uses TLS, or uses SASL), so that
+    /// variables for it have an effect. A controller-only node often shares its variables with the
+    /// brokers, so their listeners count for it.
     pub(super) fn needs(&self, has: fn(Protocol) -> bool) -> bool {
         self.used(has).next().is_some()
             || (self.is_controller_only && self.protocols.values().copied().any(has))
     }
 
-    /// The listeners with such a protocol that this node binds or connects to.
+    /// The listeners that this node binds or connects to, and whose security protocol satisfies
+    /// `has`.
     pub(super) fn used(&self, has: fn(Protocol) -> bool) -> impl Iterator<Item = &str> {
         self.used.iter().filter(move |name| has(self.protocols[*name])).map(String::as_str)
     }

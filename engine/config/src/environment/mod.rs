@@ -29,10 +29,11 @@ use variables::{ALLOW_PLAINTEXT, LOG_LEVEL, translate};
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
 
 impl Environment {
-    /// Classifies the variables.
+    /// Sorts the environment variables into those that name a broker setting, those that Kafka's
+    /// container images translate into settings, and those to ignore.
     ///
     /// # Errors
-    /// A variable cannot be obeyed.
+    /// A variable is malformed or unsupported.
     pub fn read(variables: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, String> {
         let (settings, own) = (BTreeMap::new(), BTreeMap::new());
         let mut found = Self { settings, own, is_bitnami: false, root: "/".into() };
@@ -41,7 +42,7 @@ impl Environment {
             if !names::is_relevant(&name) {
                 continue;
             }
-            // In `NAME: VALUE=`, a secret is part of the name.
+            // Hide the rest of the name: after a typo such as `NAME: VALUE=`, it holds a secret.
             let is_invalid = |one: char| !one.is_ascii_alphanumeric() && !"_.-".contains(one);
             if let Some((start, _)) = name.split_once(is_invalid) {
                 return Err(format!("{start}... is not a valid variable name; write NAME=VALUE"));
@@ -75,7 +76,8 @@ impl Environment {
         }
     }
 
-    /// Adds the settings, which override those that `sources` already has.
+    /// Adds the broker settings that environment variables name. They override the settings that
+    /// `sources` already has.
     ///
     /// # Errors
     /// Two variables contradict each other, or a security setting is for an unknown listener.
@@ -128,7 +130,8 @@ impl Environment {
         bitnami::check_plaintext(self, &listeners)
     }
 
-    /// Brokers that share a ZooKeeper would each become a cluster of their own.
+    /// Fails if `zookeeper.connect` is set and the settings suggest more than one broker. Weir does
+    /// not use ZooKeeper, so brokers that share one would each become a separate cluster.
     fn check_zookeeper(&self, sources: &Sources) -> Result<(), String> {
         let is_true = |name| sources.given(name).is_some_and(|is| is.eq_ignore_ascii_case("true"));
         if sources.given("zookeeper.connect").is_none()
@@ -137,7 +140,7 @@ impl Environment {
         {
             return Ok(());
         }
-        // Bitnami's image has a factor of 1 by default, so only the broker id hints at others.
+        // Bitnami's default replication factor is 1, so only the broker ID hints at other brokers.
         let id = sources.given("node.id").and_then(|id| id.parse::<i32>().ok());
         let is_alone = match sources.given(OFFSETS_FACTOR) {
             Some(factor) => factor == "1",

@@ -11,13 +11,15 @@ const CLUSTER_ID: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CL
 const NOT_SETTINGS: &str = "VERSION HOME OPTS HEAP_OPTS DEBUG PORT LOG JMX_ JVM_ GC_ TOOLS_ REST_ \
     LOG4J_ CONFLUENT_ ZOOKEEPER_ ENABLE_KRAFT KRAFT_MODE KRAFT_VERSION SKIP_KRAFT_STORAGE_INIT \
     INITIAL_CONTROLLERS CLIENT_LISTENER CLIENT_LISTENER_NAME CLIENT_SASL_MECHANISM";
-/// Bitnami's earlier names.
+/// Variable names of earlier Bitnami images, without their `KAFKA_` prefix, each with the broker
+/// setting that it stands for.
 const RENAMED: [(&str, &str); 3] = [
     ("LOGS_DIRS", "log.dirs"),
     ("SEGMENT_BYTES", "log.segment.bytes"),
     ("MAX_MESSAGE_BYTES", "message.max.bytes"),
 ];
-/// An unknown name with one of these words may have been meant to restrict access.
+/// The words that mark an unknown environment variable as security-related. The broker refuses to
+/// start with such a variable, because it may have been meant to restrict access.
 const SECURITY_WORDS: &str = "acl acls auth authentication authorizer credentials jaas keystore \
     password passwords sasl secret security ssl super tls truststore user username users";
 /// Settings of clients that compose files often give to a broker, where Kafka ignores them, too.
@@ -26,15 +28,18 @@ const OF_CLIENTS: [&str; 2] = ["security.protocol", "sasl.mechanism"];
 /// What a variable is for.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Meaning<'v> {
-    /// It does not configure the broker.
+    /// The environment variable does not configure the broker, and is ignored.
     Nothing,
-    /// It has the value of this setting.
+    /// The environment variable holds the value of the broker setting with this name.
     Setting(String),
-    /// It is translated into one or more settings.
+    /// The environment variable is specific to a Kafka container image, and is translated into one
+    /// or more broker settings.
     Own,
-    /// It names a file with the value of this variable.
+    /// The environment variable ends in `_FILE`, and names a file that holds the value of the
+    /// variable with this name.
     FileOf(&'v str),
-    /// It cannot be obeyed. The text continues a sentence that starts with its name.
+    /// The environment variable is unsupported, so the broker does not start. The text is the error
+    /// message that follows the variable's name.
     Refused(&'static str),
 }
 
@@ -110,7 +115,8 @@ fn is_no_setting(variable: &str) -> bool {
     NOT_SETTINGS.split(' ').any(matches)
 }
 
-/// Kubernetes adds variables for each service, also for one named `kafka` or `kafka-ui`.
+/// Whether this is one of the variables that Kubernetes adds for each Service, such as
+/// `KAFKA_SERVICE_HOST`. For a Service named `kafka` or `kafka-ui`, they look like broker settings.
 fn is_service_link(variable: &str, value: &str) -> bool {
     let has_port_number = variable
         .split_once("_PORT_")

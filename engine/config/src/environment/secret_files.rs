@@ -8,7 +8,9 @@ use std::path::Path;
 use transport::Protocol;
 
 const DIRECTORY: &str = "/etc/kafka/secrets";
-/// Each variable names a file. A `_CREDENTIALS` file holds the value of its setting.
+/// The environment variables that name a file in `/etc/kafka/secrets`, each with the setting that
+/// it supplies. For a `_FILENAME` variable the setting gets the file's path, and for a
+/// `_CREDENTIALS` variable the file's content.
 const VARIABLES: [(&str, &str); 5] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
     ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),

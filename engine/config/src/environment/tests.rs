@@ -1,4 +1,5 @@
-//! Tests of environments in the forms of the three images.
+//! Tests of configuration through environment variables as Apache's, Confluent's and Bitnami's
+//! Kafka images define them.
 
 use super::{Environment, image};
 use crate::{Config, Sources};
@@ -7,7 +8,8 @@ use std::path::Path;
 
 const SECRET: &str = "hunter2";
 
-/// `variables` are `NAME=VALUE`, separated by spaces.
+/// Collects the settings that these environment variables produce, with the images' fixed paths
+/// relocated below `root`. `variables` are `NAME=VALUE` pairs, separated by spaces.
 fn sources_below(root: &Path, variables: &str) -> Result<Sources, String> {
     let pairs = variables.split_terminator(' ').map(|one| one.split_once('=').unwrap());
     let mut environment = Environment::read(pairs.map(|(n, v)| (n.into(), v.into())))?;
@@ -41,7 +43,7 @@ fn without_variables_the_image_serves_localhost() {
 }
 
 #[test]
-fn names_follow_the_rules_of_each_image() {
+fn variable_names_of_apache_confluent_and_bitnami_images_map_to_broker_settings() {
     let config = config(
         "KAFKA_NUM_PARTITIONS=6 KAFKA_CFG_NODE_ID=7 KAFKA_WEIR_SHARDS=3 KAFKA_LOG_DIR=/d \
          CLUSTER_ID=abc KAFKA_LOG4J_ROOT_LOGLEVEL=WARN KAFKA_MAX_MESSAGE_BYTES=5000 \
@@ -63,7 +65,7 @@ fn names_follow_the_rules_of_each_image() {
 }
 
 #[test]
-fn a_listener_and_a_mechanism_keep_their_punctuation() {
+fn per_listener_variables_keep_underscores_and_hyphens_of_listener_and_mechanism_names() {
     let all = sources(
         "KAFKA_LISTENERS=SASL_SSL://:1,SASL://:2 \
          KAFKA_LISTENER_NAME_SASL_SSL_SCRAM_SHA_256_SASL_JAAS_CONFIG=a \
@@ -88,7 +90,7 @@ fn variables_of_the_jvm_and_of_kubernetes_are_no_settings() {
 }
 
 #[test]
-fn a_variable_that_cannot_be_obeyed_is_refused_by_name() {
+fn invalid_or_unsupported_environment_variable_fails_with_an_error_that_names_it() {
     for variable in [
         "KAFKA_NUM_PARTITIONS=many",
         "KAFKA_SSL_CLIENTAUTH=required",
@@ -130,7 +132,7 @@ fn zookeeper_is_accepted_only_for_a_single_broker() {
 }
 
 #[test]
-fn bitnamis_users_reach_only_their_listeners() {
+fn bitnami_sasl_user_variables_add_each_user_only_to_the_listeners_meant_for_it() {
     let config = config(
         "KAFKA_CFG_PROCESS_ROLES=broker,controller KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=1@localhost:3 \
          KAFKA_CFG_LISTENERS=CLIENT://:1,INTERNAL://:2,CONTROLLER://:3 \
@@ -193,7 +195,7 @@ fn mounted_files_supply_keystores_and_passwords() {
 }
 
 #[test]
-fn data_goes_to_a_volume_at_the_default_directory_of_a_replaced_image() {
+fn log_directory_defaults_to_a_volume_mounted_at_the_data_path_of_another_kafka_image() {
     let of = |point: &str, with_data: &str| {
         let mounts = ["/", "/var/lib/kafka/data", point].map(|at| format!("1 0 0:1 / {at} rw"));
         let (dir, warning) = image::log_directory(
@@ -220,7 +222,7 @@ fn data_goes_to_a_volume_at_the_default_directory_of_a_replaced_image() {
 }
 
 #[test]
-fn a_translated_variable_ranks_between_the_file_and_the_flags() {
+fn image_specific_environment_variable_overrides_the_config_file_but_not_a_flag() {
     let variables = [
         ("KAFKA_TLS_CLIENT_AUTH", "required\r"),
         ("KAFKA_SSL_KEYSTORE_FILENAME", "k.jks"),

@@ -1,4 +1,5 @@
-//! The classified variables, and their rank among the other sources of settings.
+//! The environment variables that configure a node, and their precedence relative to the config
+//! file and the flags.
 
 use crate::sources::Sources;
 use std::collections::BTreeMap;
@@ -11,7 +12,8 @@ pub(super) const ALLOW_PLAINTEXT: &str = "ALLOW_PLAINTEXT_LISTENER";
 pub struct Environment {
     /// The value of each variable that names a setting, and the setting's name.
     pub(super) settings: BTreeMap<String, (String, String)>,
-    /// The variables that an image's scripts would translate.
+    /// The values of the variables that name no setting directly, and that the startup scripts of a
+    /// Kafka container image would translate into settings.
     pub(super) own: BTreeMap<String, String>,
     /// The variables are in the form of Bitnami's image, whose defaults then apply.
     pub(super) is_bitnami: bool,
@@ -20,14 +22,15 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// The place of one of the images' absolute paths.
+    /// Resolves one of the container images' fixed absolute paths against `root`, which only tests
+    /// change.
     pub(super) fn path(&self, absolute: &str) -> PathBuf {
         self.root.join(absolute.trim_start_matches('/'))
     }
 }
 
-/// Adds the translation of a variable. It overrides the file, but neither a variable that names the
-/// setting nor a flag.
+/// Adds a setting that was derived from a container image's environment variable. It overrides the
+/// config file, but neither a variable that names the setting directly nor a flag.
 pub(super) fn translate(sources: &mut Sources, name: &str, value: &str, variable: &str) {
     sources.replace_before(sources.of_environment.start, name, value, variable);
 }

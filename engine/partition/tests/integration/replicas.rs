@@ -1,5 +1,6 @@
-//! Transcript tests of the leader's ISR tracking and the follower's handling of fetch responses.
-//! The transcripts are in `tests/transcripts`.
+//! Tests of the leader's ISR tracking and the follower's handling of fetch responses. Each runs the
+//! commands of a file in `tests/transcripts` and compares the results with the expected output in
+//! that file.
 
 use model::record_batch::stored_prefix;
 use model::{
@@ -156,12 +157,12 @@ impl FollowerFixture {
 }
 
 #[test]
-fn replica_follower_matches_transcripts() {
+fn replica_handling_of_fetch_responses_matches_the_expected_output_files() {
     check(&directory("replica"), || FollowerFixture::new(FetchMode::Replica), FollowerFixture::run);
 }
 
 #[test]
-fn shadow_follower_matches_transcripts() {
+fn shadow_handling_of_fetch_responses_matches_the_expected_output_files() {
     check(&directory("copy"), || FollowerFixture::new(FetchMode::Client), FollowerFixture::run);
 }
 
@@ -227,6 +228,6 @@ impl LeaderFixture {
 }
 
 #[test]
-fn isr_tracking_matches_transcripts() {
+fn isr_tracking_matches_the_expected_output_files() {
     check(&directory("in_sync"), LeaderFixture::new, LeaderFixture::run);
 }

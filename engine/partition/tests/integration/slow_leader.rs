@@ -3,8 +3,9 @@
 use model::{BrokerId, LeaderEpoch, Offset};
 use partition::{CHECKS_UNTIL_SLOW, InSyncReplicas, Leader, Level, Placement};
 
-/// Returns the check at which the leader resigns, if one record arrives per check and the followers
-/// lag by `lacking` records.
+/// Returns the number of `check_local_disk` calls after which a leader whose disk completes no
+/// fsync resigns, if it does. One record arrives per call, and the followers lag by `lacking`
+/// records.
 fn resigns_at(lacking: i64) -> Option<i64> {
     let all = [1, 2, 3].map(BrokerId);
     let placement = Placement {

@@ -1,5 +1,6 @@
-//! Transcript tests of a partition's offsets and producer state. The transcripts are in
-//! `tests/transcripts`, and `WEIR_TRANSCRIPTS=write` regenerates them.
+//! Tests of a partition's offsets and producer state. Each runs the commands of a file in
+//! `tests/transcripts` and compares the results with the expected output in that file.
+//! `WEIR_TRANSCRIPTS=write` regenerates the expected output.
 
 use model::{
     BatchBuilder, Compression, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch,
@@ -46,7 +47,7 @@ fn lead(leader: &mut Leader, command: &Command) -> String {
 }
 
 #[test]
-fn leader_offsets_match_transcripts() {
+fn leader_offsets_and_high_watermark_match_the_expected_output_files() {
     let begin = || Leader::new(LeaderEpoch(3), Offset(10), Offset(20));
     check(&directory("leader"), begin, lead);
 }
@@ -130,7 +131,7 @@ impl ProducerFixture {
 }
 
 #[test]
-fn producer_state_matches_transcripts() {
+fn producer_state_matches_the_expected_output_files() {
     let begin = || ProducerFixture { producers: Producers::default(), end: 0, ms: 0 };
     check(&directory("producers"), begin, ProducerFixture::run);
 }

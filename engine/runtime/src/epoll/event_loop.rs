@@ -19,18 +19,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::task::Waker;
 
-/// Operations start at the end of the turn that submitted them, and complete in a later turn.
+/// The epoll I/O back end of one thread. An I/O operation starts at the end of the event loop
+/// iteration that submitted it, and completes in a later iteration.
 pub(crate) struct Epoll {
     poller: Poller,
     sockets: Sockets,
     workers: Workers,
-    /// Slots whose operations have not started.
+    /// The slot indexes of the I/O operations that were submitted and have not started.
     queued: Vec<u32>,
     /// Other event loops to wake at the end of this turn.
     to_wake: Vec<Arc<WakeEvent>>,
     changed: Vec<Readiness>,
     finished: Vec<(u32, i32)>,
-    /// Whether the last turn polled. See `turn`.
+    /// Whether the last event loop iteration called `epoll_wait`. `turn` may skip that call, but
+    /// never twice in a row.
     has_polled: bool,
     pub(crate) counters: Arc<IoCounters>,
 }
@@ -56,12 +58,14 @@ impl Epoll {
         Arc::clone(&self.poller.event)
     }
 
-    /// Wakes another event loop at the end of this turn, when all messages for it are queued.
+    /// Arranges to wake another thread's event loop at the end of this loop's current iteration,
+    /// when all messages for that thread are queued.
     pub(crate) fn wake(&mut self, event: &Arc<WakeEvent>) {
         self.to_wake.push(Arc::clone(event));
     }
 
-    /// Queues a slot's operation, which keeps `descriptor` open until it has completed.
+    /// Queues the I/O operation that `slot` holds. The slot keeps `descriptor` open until the
+    /// operation has completed.
     pub(crate) fn push(
         &mut self,
         index: u32,
@@ -73,7 +77,8 @@ impl Epoll {
         self.queued.push(index);
     }
 
-    /// Takes back a socket operation. Returns false for file operations and finished ones.
+    /// Removes a queued or blocked socket operation from the event loop. Returns false for file
+    /// operations and for operations that have finished.
     fn withdraw(&mut self, index: u32, slot: &Slot) -> bool {
         slot.op.is_on_socket()
             && (self.sockets.unblock(index, slot) || {
@@ -116,8 +121,8 @@ impl Epoll {
     ) -> io::Result<()> {
         self.to_wake.drain(..).for_each(|event| event.signal());
         self.start_queued(slots);
-        // A send usually completes at once, and the next turn polls microseconds later. Skipping
-        // every second poll in that case saves a system call per response and starves no socket.
+        // A send usually completes at once, and the next iteration polls microseconds later. Then
+        // every second poll is skipped, which saves a syscall per response and starves no socket.
         let is_idle = wait && until.is_none_or(|until| until.left_ns > 0);
         self.has_polled = !(is_idle && self.has_polled && !self.finished.is_empty());
         if self.has_polled {

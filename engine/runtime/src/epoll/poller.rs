@@ -13,8 +13,9 @@ const TIMER: u64 = u64::MAX - 1;
 /// Events that one wait returns at most.
 const EVENTS_MAX: usize = 256;
 const READABLE: i32 = libc::EPOLLIN;
-/// After any of these, a short receive does not prove that the next one would block: the end of
-/// the stream, an error or an urgent-data mark follows the bytes, and no further edge announces it.
+/// The epoll events after which a short receive does not prove that the next receive would block:
+/// the end of the stream, an error or an urgent-data mark follows the bytes, and edge-triggered
+/// epoll does not report it again.
 const INTERRUPTED: i32 = libc::EPOLLRDHUP | libc::EPOLLHUP | libc::EPOLLERR | libc::EPOLLPRI;
 
 /// A change in a socket's readiness.
@@ -25,12 +26,14 @@ pub(super) struct Readiness {
     pub(super) is_interrupted: bool,
 }
 
-/// All registrations are edge-triggered, so a socket costs one `epoll_ctl` in its lifetime.
+/// An epoll instance with its wake-up eventfd and its timerfd. All registrations are
+/// edge-triggered, so a socket costs one `epoll_ctl` in its lifetime.
 pub(super) struct Poller {
     epoll: OwnedFd,
     pub(super) event: Arc<WakeEvent>,
-    /// The timeout of `epoll_wait` counts milliseconds, which is too coarse for lingering and for
-    /// loadgen's schedule, and `epoll_pwait2` needs Linux 5.11.
+    /// A timerfd that ends a wait at a precise deadline. The timeout of `epoll_wait` counts
+    /// milliseconds, which is too coarse for lingering and for the load generator's schedule, and
+    /// `epoll_pwait2` needs Linux 5.11.
     timer: OwnedFd,
     /// When the timer expires. It is reprogrammed only for an earlier deadline.
     timer_at: Option<Nanos>,

@@ -5,7 +5,7 @@ use crate::op::{Op, Slot, retrying};
 use crate::sockaddr::write_sockaddr;
 use std::os::fd::RawFd;
 
-/// The outcome of an attempt.
+/// The outcome of one non-blocking attempt at a socket operation.
 pub(super) enum Attempt {
     /// The operation has this result: a count, a descriptor, or a negated errno.
     Done(i32),
@@ -15,7 +15,8 @@ pub(super) enum Attempt {
     Blocked,
 }
 
-/// Attempts the operation of a slot, which holds a reference to the descriptor.
+/// Tries the socket operation that `slot` holds, without blocking. The slot keeps the socket's
+/// descriptor open.
 pub(super) fn attempt(slot: &mut Slot) -> Attempt {
     let result = match &mut slot.op {
         Op::Receive { fd, into, len_max } => {
@@ -66,8 +67,9 @@ fn poll(fd: RawFd, events: libc::c_short) -> i32 {
     }
 }
 
-/// Continues a send. As with `MSG_WAITALL` on io_uring, it stays in flight until the kernel has
-/// taken every byte; the broker detects clients that do not read by that.
+/// Continues a send. As with `MSG_WAITALL` on io_uring, the send stays in flight until the kernel
+/// has taken every byte. The broker uses a send that stays in flight to detect a client that does
+/// not read.
 fn send(slot: &mut Slot) -> i32 {
     let Op::Send { fd, pieces } = &slot.op else { unreachable!("called for sends") };
     loop {
@@ -97,7 +99,8 @@ fn send(slot: &mut Slot) -> i32 {
     }
 }
 
-/// Receives and sends pass `MSG_DONTWAIT`; accept and connect have no such flag.
+/// Puts a socket into non-blocking mode. Accept and connect need this, because they have no flag
+/// like the `MSG_DONTWAIT` that receives and sends pass.
 fn set_non_blocking(fd: RawFd) {
     let on: libc::c_int = 1;
     // SAFETY: the request reads one int. It cannot fail on an open socket.

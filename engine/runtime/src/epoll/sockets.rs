@@ -10,19 +10,22 @@ use std::sync::{Arc, Weak};
 /// What the event loop knows about one descriptor number.
 #[derive(Default)]
 struct Watched {
-    /// The socket that had the number when it was registered. Numbers are reused.
+    /// The socket that had this descriptor number when it was registered with epoll. The kernel
+    /// reuses descriptor numbers.
     descriptor: Weak<Descriptor>,
-    /// A receive would block, and an edge will report the next bytes.
+    /// Whether a receive on the socket would block. Edge-triggered epoll will report the next
+    /// bytes.
     is_empty: bool,
     /// The stream has ended or is broken, so `is_empty` cannot be inferred from a short receive.
     is_interrupted: bool,
-    /// The slots of blocked operations.
+    /// The slot indexes of the I/O operations that wait for this socket to become ready.
     blocked: Vec<u32>,
 }
 
 /// The sockets that an event loop has registered, indexed by descriptor number.
 pub(super) struct Sockets {
-    /// The value of `Descriptor::poller` in the sockets that this event loop serves.
+    /// The unique ID of this event loop's epoll instance. A socket that is registered here has the
+    /// ID in `Descriptor::poller`.
     id: u64,
     watched: Vec<Watched>,
     retried: Vec<u32>,
@@ -38,7 +41,8 @@ impl Sockets {
         Self { id: NEXT.fetch_add(1, Relaxed), watched: Vec::new(), retried: Vec::new() }
     }
 
-    /// Returns the result of a slot's operation, or `None` after noting that it is blocked.
+    /// Tries the socket operation that `slot` holds, and returns its result. If the operation would
+    /// block, it is recorded for a retry when epoll reports the socket, and `None` is returned.
     pub(super) fn advance(&mut self, poller: &Poller, index: u32, slot: &mut Slot) -> Option<i32> {
         let descriptor = descriptor_of(slot);
         let fd = descriptor.raw();
@@ -83,7 +87,7 @@ impl Sockets {
         let Some(watched) = self.watched.get_mut(readiness.fd as usize) else { return };
         watched.is_interrupted |= readiness.is_interrupted;
         watched.is_empty &= !readiness.is_readable && !watched.is_interrupted;
-        // A connection that moved to another shard would wake this one with every packet.
+        // Unregister a socket that moved to another shard, or each packet would wake this thread.
         if watched.blocked.is_empty()
             && let Some(descriptor) = watched.descriptor.upgrade()
             && descriptor.poller.load(Relaxed) != self.id
@@ -97,7 +101,8 @@ impl Sockets {
         }
     }
 
-    /// Stops waiting for a slot's socket. Returns whether the operation was blocked.
+    /// Removes the operation with this slot index from those that wait for its socket to become
+    /// ready. Returns whether the operation was waiting.
     pub(super) fn unblock(&mut self, index: u32, slot: &Slot) -> bool {
         let watched = self.watched.get_mut(descriptor_of(slot).raw() as usize);
         watched.is_some_and(|watched| {
@@ -106,7 +111,8 @@ impl Sockets {
         })
     }
 
-    /// Stops waiting for all sockets, and returns the slots that were blocked.
+    /// Removes all operations that wait for a socket to become ready, and returns their slot
+    /// indexes.
     pub(super) fn unblock_all(&mut self) -> impl Iterator<Item = u32> {
         self.watched.iter_mut().flat_map(|watched| watched.blocked.drain(..))
     }

@@ -6,8 +6,9 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 
-/// Every thread that may signal the event holds a reference. A bare number could belong to a data
-/// file by the time it is written to, because the event loop may end first.
+/// An eventfd that wakes an event loop. Every thread that may signal it holds a reference, because
+/// the event loop may end first, and a bare descriptor number could then belong to a data file by
+/// the time it is written to.
 pub(crate) struct WakeEvent(OwnedFd);
 
 impl WakeEvent {
@@ -21,8 +22,8 @@ impl WakeEvent {
         self.0.as_raw_fd()
     }
 
-    /// The event is registered edge-triggered, so each write is reported and nothing has to read
-    /// the 64-bit counter.
+    /// Wakes the event loop by writing to its eventfd. The eventfd is registered edge-triggered, so
+    /// each write is reported and nothing has to read the 64-bit counter.
     pub(crate) fn signal(&self) {
         // SAFETY: `self` owns the descriptor, so it is open.
         unsafe { libc::eventfd_write(self.raw(), 1) };

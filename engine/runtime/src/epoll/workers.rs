@@ -12,7 +12,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Operations of one queue that run at the same time.
+/// The maximum number of file operations that run at the same time for one device and one class
+/// (reads, writes, or syncs and metadata changes).
 const RUNNING_MAX: usize = 16;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
@@ -25,7 +26,8 @@ enum Class {
 
 struct Queue {
     key: (u64, Class),
-    /// Each call with the index of its slot.
+    /// The file operations that wait for a worker thread, each with the slot index that identifies
+    /// it in the event loop.
     waiting: VecDeque<(u32, FileCall)>,
     running: usize,
 }
@@ -33,12 +35,13 @@ struct Queue {
 #[derive(Default)]
 struct State {
     queues: Vec<Queue>,
-    /// Slot indexes and results that the event loop has not collected.
+    /// The finished file operations that the event loop has not collected, each as its slot index
+    /// and its result.
     finished: Vec<(u32, i32)>,
     threads: usize,
     /// Workers that wait and have not been signalled.
     idle: usize,
-    /// Signals that no worker has consumed yet.
+    /// The wake-ups that were sent to idle worker threads and that no worker has consumed yet.
     signals: usize,
     is_closed: bool,
 }
@@ -49,7 +52,7 @@ struct Shared {
     event: Arc<WakeEvent>,
 }
 
-/// The pool of one event loop.
+/// The pool of worker threads that perform the file operations of one event loop.
 pub(crate) struct Workers(Arc<Shared>);
 
 impl Workers {
@@ -58,7 +61,8 @@ impl Workers {
         Self(Arc::new(Shared { state: Mutex::default(), work: Condvar::new(), event }))
     }
 
-    /// Queues the call of slot `index` for a file on `device`.
+    /// Queues a blocking system call on a file of `device` for a worker thread. `index` identifies
+    /// the slot that owns the operation's buffers.
     ///
     /// # Safety
     /// The slot and its descriptor stay valid until `collect` has returned the result.
@@ -84,7 +88,9 @@ impl Workers {
         }
     }
 
-    /// A limit on threads is no disk failure: the other workers, or else this thread, do the work.
+    /// Handles the failure to start a worker thread. A limit on threads is no disk failure, so the
+    /// other workers perform the queued file operations, or the calling thread does if there are
+    /// none.
     fn continue_without_thread(&self) {
         thread::report_shortage();
         let mut state = self.0.lock();
@@ -124,7 +130,8 @@ impl State {
         &mut self.queues[at]
     }
 
-    /// The next call of the least busy queue, and that queue's position.
+    /// Removes the next file operation from the queue with the fewest running operations. Returns
+    /// the queue's position, the operation's slot index and its system call.
     fn take(&mut self) -> Option<(usize, u32, FileCall)> {
         let queues = self.queues.iter_mut().enumerate();
         let ready = queues.filter(|(_, q)| q.running < RUNNING_MAX && !q.waiting.is_empty());
@@ -140,7 +147,8 @@ impl Shared {
         self.state.lock().expect("no thread panics while it holds the lock")
     }
 
-    /// Performs calls until none can start. The lock is released during each call.
+    /// Performs queued file operations until none can start. The lock is released during each
+    /// system call.
     fn run_waiting<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         while let Some((at, index, call)) = state.take() {
             drop(state);
@@ -213,7 +221,7 @@ mod tests {
         unsafe { workers.submit(99, 2, FileCall::Unlink { path: c"/nonexistent/file".as_ptr() }) };
         assert_eq!(wait_for(&workers, 1), [(99, -libc::ENOENT)]);
         assert_eq!(workers.0.lock().threads, RUNNING_MAX + 1);
-        // SAFETY: as for the readers.
+        // SAFETY: the FIFO's path outlives the call, whose result is awaited below.
         unsafe { workers.submit(100, 2, open(libc::O_RDWR)) };
         let results = wait_for(&workers, 41);
         assert!(results.len() == 41 && results.iter().all(|(_, fd)| *fd >= 0), "{results:?}");

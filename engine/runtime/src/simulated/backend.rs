@@ -75,20 +75,24 @@ pub(crate) struct SimulatedBackend {
     steps: u64,
     /// Set when the machine is killed or loses power. Later operations have no effect.
     halted: bool,
-    /// The world's clock.
+    /// The current time on the global clock of the simulation, without this machine's drift.
     now: Rc<Cell<Nanos>>,
     clock: Rc<MachineClock>,
-    /// The thread's location, if it is part of a `World`. Only such threads have a network.
+    /// The simulated `World`, machine and ID of this thread, if it is part of a `World`. Only
+    /// threads in a `World` have a network.
     place: Option<Place>,
-    /// The pending completions: time, sequence number to break ties, slot and result.
+    /// The pending I/O completions, earliest first. Each has its time, a sequence number to break
+    /// ties, the operation's slot index and its result.
     events: BinaryHeap<Reverse<(Nanos, u64, u32, i32)>>,
     sequence: u64,
-    /// For each slot with an fsync in flight: the inode, the writes and the length that become
-    /// durable.
+    /// For each fsync in flight, keyed by the operation's slot index: the inode, and the sequence
+    /// numbers of the writes and the file length that become durable when it completes.
     syncs: BTreeMap<u32, (usize, BTreeSet<u64>, u64)>,
-    /// For each slot with a write in flight: the inode and the write's number.
+    /// For each write in flight, keyed by the operation's slot index: the inode and the write's
+    /// sequence number.
     writes: BTreeMap<u32, (usize, u64)>,
-    /// For each slot with a pending receive completion: the received bytes.
+    /// For each receive whose completion is pending, keyed by the operation's slot index: the
+    /// received bytes.
     received: BTreeMap<u32, Vec<u8>>,
 }
 
@@ -313,7 +317,7 @@ impl SimulatedBackend {
                 if state.buffered.contains(&fd) {
                     state.nodes[node].load(*position..*position + bytes.len() as u64);
                 }
-                // Only the memory is filled here. The completion advances the writer.
+                // Only copy the bytes here. The completion marks them as filled in the buffer.
                 let (start, _) = into.spare(len);
                 copy_to(&bytes, start);
                 bytes.len() as i32
@@ -422,12 +426,12 @@ impl SimulatedBackend {
         Ok(())
     }
 
-    /// The time of the next completion, on the world's clock.
+    /// The time of this thread's next I/O completion, on the global clock of the simulation.
     pub(crate) fn next_event(&self) -> Option<Nanos> {
         self.events.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// Converts a time on this machine's monotonic clock to the world's clock.
+    /// Converts a time on this machine's monotonic clock to the global clock of the simulation.
     pub(crate) fn world_time(&self, local: Nanos) -> Nanos {
         self.clock.world(local)
     }
@@ -587,7 +591,7 @@ impl SimulatedBackend {
         let stopped = self.stopped();
         let mut state = self.disk.state.borrow_mut();
         if state.names.get(path) != Some(&Entry::Directory) {
-            // A directory that the program created after the stop does not exist.
+            // A directory created after the simulated machine stopped does not exist; list nothing.
             return if stopped { Ok(Vec::new()) } else { Err(not_found()) };
         }
         if let Some(fault) = state.fault(Verb::List, path) {

@@ -101,9 +101,9 @@ pub struct Fault {
     pub path: String,
     /// The number of matching operations that succeed first.
     pub after: u64,
-    /// The number of matching operations that then fail.
+    /// The number of matching operations that fail, after the first `after` have succeeded.
     pub times: u64,
-    /// The error that they return.
+    /// The errno that the failing operations return.
     pub errno: i32,
 }
 
@@ -188,7 +188,7 @@ impl DiskState {
         None
     }
 
-    /// Folds an operation into the trace (FNV-1a).
+    /// Mixes a disk operation into `trace`, the FNV-1a hash of all operations so far.
     pub(super) fn record(&mut self, what: &str, numbers: &[u64], bytes: &[u8]) {
         let numbers = numbers.iter().flat_map(|number| number.to_be_bytes());
         for byte in what.bytes().chain(numbers).chain(bytes.iter().copied()) {
@@ -289,7 +289,7 @@ impl Inode {
             }
         }
         if self.pending.values().all(Vec::is_empty) {
-            // This is much cheaper than removing each entry.
+            // Clearing the whole map is much cheaper than removing each sector from it.
             self.pending.clear();
         }
         self.pending.retain(|_, versions| !versions.is_empty());
@@ -604,7 +604,8 @@ impl Disk {
         self.state.borrow().spliced_bytes
     }
 
-    /// A hash of the operations so far, which is equal for equal histories.
+    /// A hash of the disk operations so far. Two simulation runs with the same sequence of
+    /// operations have the same hash.
     #[must_use]
     pub fn trace(&self) -> u64 {
         self.state.borrow().trace

@@ -60,7 +60,8 @@ struct Direction {
     free_at: Nanos,
 }
 
-/// The thread and the slot of a pending operation.
+/// Identifies a pending socket operation: the ID of its simulated thread, and its index in that
+/// thread's table of I/O operations.
 type Waiter = (CoreId, u32);
 
 /// A completed socket operation.
@@ -151,8 +152,8 @@ enum Event {
     Room { to: Fd, from: Fd },
     /// A sender probes a full receive window, because the window update may have been lost.
     Probe { from: Fd },
-    /// A reset from the peer's machine. If `answers` is set, it responds to a segment that would be
-    /// retransmitted, so a lost reset is repeated.
+    /// A TCP reset from the peer's machine. If `answers` is set, the reset responds to a TCP
+    /// segment that would be retransmitted, so a lost reset is repeated.
     Reset { to: Fd, from: MachineId, answers: bool },
 }
 
@@ -759,7 +760,7 @@ impl Network {
         }
     }
 
-    /// Advances the network's clock to the world's.
+    /// Advances the simulated network's clock to `now`, the time on the simulation's global clock.
     pub(crate) fn set_now(&mut self, now: Nanos) {
         self.now = self.now.max(now);
     }

@@ -76,20 +76,22 @@ pub(crate) struct MachineClock {
     pub(crate) offset_ms: Cell<i64>,
     /// The drift in parts per million. A positive value makes the clocks run fast.
     drift_ppm: Cell<i64>,
-    /// The world time and the local monotonic time at which the drift last changed.
+    /// The time at which the clock's drift last changed, on the simulation's global clock and on
+    /// this machine's monotonic clock.
     since: Cell<(Nanos, Nanos)>,
 }
 
 const MILLION: i128 = 1_000_000;
 
 impl MachineClock {
-    /// Sets the drift, starting at the world time `now`.
+    /// Sets the drift of the machine's clocks in parts per million, starting at the time `now` on
+    /// the simulation's global clock.
     pub(crate) fn set_drift(&self, now: Nanos, drift_ppm: i64) {
         self.since.set((now, self.local(now)));
         self.drift_ppm.set(drift_ppm);
     }
 
-    /// Converts a world time to this machine's monotonic time.
+    /// Converts a time on the simulation's global clock to this machine's monotonic time.
     pub(crate) fn local(&self, world: Nanos) -> Nanos {
         let (since, local) = self.since.get();
         let passed = i128::from(world.since(since));
@@ -97,7 +99,8 @@ impl MachineClock {
         Nanos((i128::from(local.0) + passed + drift) as u64)
     }
 
-    /// The earliest world time at which this machine's monotonic clock reaches `local`.
+    /// The earliest time on the simulation's global clock at which this machine's monotonic clock
+    /// reaches `local`.
     pub(crate) fn world(&self, local: Nanos) -> Nanos {
         let (since, from) = self.since.get();
         let rate = MILLION + i128::from(self.drift_ppm.get());

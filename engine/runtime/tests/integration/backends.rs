@@ -185,7 +185,7 @@ async fn send_late(range: &FileRange, meanwhile: impl FnOnce()) -> (std::io::Res
 }
 
 #[test]
-fn a_verified_range_is_sent_without_a_copy_and_an_outdated_one_is_verified_again() {
+fn verified_file_range_is_sent_zero_copy_and_is_reread_once_its_verification_is_invalid() {
     on_both(async || {
         let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
         let (file, expected, range) = verified_file(&dir).await;
@@ -210,7 +210,7 @@ fn a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes() {
             drop(peer);
         };
         assert!(both(socket.send_file(&range), close).await.0.is_err());
-        // The pipe of the failed send must not give its bytes to the next one.
+        // A send after the failed one must not transmit bytes that were left in the splice pipe.
         let writable = std::fs::File::options().write(true).open(dir.path().join("file")).unwrap();
         let (result, received) = send_late(&range, || writable.set_len(20_000_000).unwrap()).await;
         assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::InvalidData);

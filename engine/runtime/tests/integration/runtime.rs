@@ -151,7 +151,7 @@ fn messages_wake_a_sleeping_shard_and_none_is_lost() {
 }
 
 #[test]
-fn a_shard_that_waits_for_room_sleeps_until_the_receiver_makes_some() {
+fn shard_that_sends_to_a_full_mailbox_sleeps_until_the_receiver_frees_space() {
     const MESSAGES: u64 = 5_000;
     let mut seats = mailbox::mesh::<u64>(2);
     let (second, first) = (seats.pop().unwrap(), seats.pop().unwrap());
@@ -190,8 +190,8 @@ fn a_shard_that_waits_for_room_sleeps_until_the_receiver_makes_some() {
 }
 
 #[test]
-fn message_sent_while_shard_parks_wakes_it() {
-    // Only one message is in flight, so both shards park before each message.
+fn message_sent_while_a_shard_is_going_to_sleep_wakes_the_shard() {
+    // Only one message is in flight, so both shards go to sleep before each message.
     const ROUNDS: u64 = 30_000;
     let seats = mailbox::mesh::<u64>(2);
     let shards = seats.into_iter().enumerate().map(|(own, seat)| {
@@ -207,7 +207,7 @@ fn message_sent_while_shard_parks_wakes_it() {
                         mailbox.send(0, round);
                     }
                 }
-                // The last message is still in flight.
+                // Keep this shard's event loop running until its last message has been delivered.
                 timer::sleep(Duration::from_millis(5)).await;
             };
             ring().block_on(rounds).unwrap();
@@ -270,8 +270,8 @@ fn timer_fires_on_time_regardless_of_previously_armed_timeout() {
             timer::before(Some(clock::now() + Duration::from_micros(60 + round * 3)), pause).await;
             timer::sleep(Duration::from_micros(400)).await;
         }
-        // The alarm is armed for an hour ahead when a mailbox message or a client adds an earlier
-        // deadline.
+        // The kernel timeout is armed for an hour ahead when a mailbox message or a client adds an
+        // earlier deadline.
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), true).unwrap();
         let address = listener.local_address().unwrap();
         #[allow(clippy::disallowed_methods)]
@@ -359,7 +359,7 @@ fn a_power_cut_keeps_what_was_synced_and_may_lose_the_rest() {
 }
 
 #[test]
-fn simulated_machine_stops_at_configured_step() {
+fn simulated_machine_stops_after_the_configured_number_of_io_operations() {
     let simulation = Simulation::new(Disk::default(), 1).stopping_at(3);
     let simulated = Runtime::new(Io::Simulated(simulation)).unwrap();
     let result = simulated.block_on(async {

@@ -257,7 +257,7 @@ fn threads_of_a_machine_wake_each_other() {
 }
 
 #[test]
-fn a_pause_stops_a_machine_and_clocks_run_as_they_are_set() {
+fn paused_simulated_machine_runs_nothing_and_its_clocks_follow_the_set_offset_and_drift() {
     let (mut world, server, client) = two_machines(4);
     let times: Rc<RefCell<Vec<(u64, i64)>>> = Rc::default();
     let recorder = Rc::clone(&times);

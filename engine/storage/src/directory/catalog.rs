@@ -26,7 +26,7 @@ const VERSION_WITHOUT_GROUPS: u32 = 3;
 /// The oldest readable version. Version 3 added deleted topics, 4 group settings, 5 the list of
 /// local partitions, and 6 metadata records such as ACLs.
 const VERSION_MIN: u32 = 2;
-/// The number of copies in each log directory.
+/// The number of catalog files (`catalog.0`, `catalog.1`) in each log directory.
 const COPIES: usize = 2;
 
 /// The metadata that a broker stores in its log directories.
@@ -43,8 +43,8 @@ pub struct Catalog {
     pub deleted: Vec<TopicId>,
     /// The configuration of each group, by group id.
     pub groups: BTreeMap<String, BTreeMap<String, String>>,
-    /// The local partitions of each topic in a cluster. All partitions of a topic without an entry
-    /// are local.
+    /// In a cluster, the partitions of each topic that have a replica on this broker. If a topic is
+    /// not in this map, this broker has all its partitions.
     pub local_partitions: BTreeMap<TopicId, BTreeSet<i32>>,
     /// ACLs, SCRAM users and dynamic broker configuration, as metadata records to replay in order.
     pub secured: Arc<Vec<Vec<u8>>>,
@@ -55,17 +55,17 @@ pub struct Catalog {
 pub struct LoadedCatalog {
     /// The topics of all directories, except those that any directory lists as deleted.
     pub catalog: Catalog,
-    /// The copies that are corrupt.
+    /// The paths of the catalog files that are corrupt.
     pub corrupt: Vec<PathBuf>,
     /// The old and the new name of each topic that was renamed because another topic has its name.
     pub renamed: Vec<(TopicName, TopicName)>,
-    /// Whether any copy differs from the others, is missing or corrupt, or has appended changes, so
-    /// that the catalog must be rewritten.
+    /// Whether any catalog file differs from the others, is missing or corrupt, or has appended
+    /// changes, so that the catalog must be rewritten.
     pub needs_rewrite: bool,
 }
 
 impl Catalog {
-    /// The local partitions.
+    /// The partitions that have a replica on this broker.
     pub fn ids(&self) -> impl Iterator<Item = TopicPartition> {
         let is_here = |id: &TopicPartition| {
             self.local_partitions
@@ -75,19 +75,20 @@ impl Catalog {
         self.topics.iter().flat_map(Topic::ids).filter(is_here)
     }
 
-    /// Loads and merges the catalogs of these directories. The result is empty if none has a
+    /// Loads and merges the catalogs of these log directories. The result is empty if none has a
     /// catalog.
     ///
     /// # Errors
-    /// As `load_all`.
+    /// A catalog file is unreadable, or catalog files exist and all are corrupt.
     pub async fn load(directories: &[&Path]) -> Result<Self, StorageError> {
         Ok(Self::load_all(directories).await?.catalog)
     }
 
-    /// As `load`, and also reports corrupt copies and renamed topics.
+    /// Loads and merges the catalogs of these log directories, and also reports corrupt catalog
+    /// files and renamed topics.
     ///
     /// # Errors
-    /// A copy is unreadable, or copies exist and all are corrupt.
+    /// A catalog file is unreadable, or catalog files exist and all are corrupt.
     pub async fn load_all(directories: &[&Path]) -> Result<LoadedCatalog, StorageError> {
         let (mut found, mut damaged) = (Vec::new(), Vec::new());
         let (mut missing, mut needs_rewrite) = (0, false);
@@ -105,7 +106,7 @@ impl Catalog {
             }
             needs_rewrite |= copies.iter().any(|(_, tail, _)| *tail != Tail::Absent);
             match &copies[..] {
-                // A crash tears only one copy, so an acknowledged change is corrupt.
+                // A crash tears at most one file, so two invalid last changes are corruption.
                 [(_, Tail::Torn, _), (_, Tail::Torn, _)] => {
                     damaged.extend(copies.drain(..).map(|(.., path)| path))
                 }
@@ -211,9 +212,9 @@ impl Catalog {
         directories.iter().flat_map(copies).collect()
     }
 
-    /// Durably replaces the copies in these directories. Nothing changes if there is no space for
-    /// any one copy, or if the encoded catalog would not decode to this one. Returns the
-    /// directories that failed for another reason, with their errors.
+    /// Durably replaces the catalog files in these log directories with this catalog. Nothing
+    /// changes if there is no space for any one file, or if the encoded catalog would not decode to
+    /// this one. Returns the directories that failed for another reason, with their errors.
     ///
     /// # Errors
     /// `Full`, or `Unusable` if a name or a value is too long.
@@ -244,8 +245,10 @@ impl Catalog {
         Ok(by_directory)
     }
 
-    /// As `store`, for a disk without any free block. Returns `None`, and has no effect, unless all
-    /// copies are intact and have space. It writes one at a time, so a crash tears at most one.
+    /// Overwrites the catalog files in place, for a disk without any free block, and returns the
+    /// directories that failed. Returns `None`, and has no effect, unless every file is intact and
+    /// the new catalog fits into its blocks. It writes one file at a time, so a crash tears at most
+    /// one.
     pub(super) async fn overwrite(
         &self,
         directories: &[&Path],
@@ -272,7 +275,7 @@ impl Catalog {
                 if is_refused && fs::read(path).await.is_ok_and(|now| !now.starts_with(&bytes)) {
                     return None;
                 }
-                // Another copy may be new, so the change stands and this directory goes offline.
+                // Another file may have the new catalog, so keep it and fail only this directory.
                 failed.push((directory.to_path_buf(), StorageError::of(path, "sync", &error)));
                 break;
             }
@@ -281,7 +284,8 @@ impl Catalog {
         Some(failed)
     }
 
-    /// Returns `None` if a string is too long.
+    /// Encodes the catalog in the oldest format version that can express it. Returns `None` if a
+    /// string is too long.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let mut out = MAGIC.to_vec();
         let version = match (
@@ -331,7 +335,8 @@ impl Catalog {
         Some(out)
     }
 
-    /// Decodes one copy. Accepts arbitrary bytes.
+    /// Decodes the bytes of one catalog file. Returns `None` if they are corrupt or end in a torn
+    /// change. Arbitrary input is safe.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         Self::decode_with_tail(bytes)
@@ -339,8 +344,9 @@ impl Catalog {
             .map(|(catalog, _)| catalog)
     }
 
-    /// Reads a copy with its appended changes. A torn change is left out, unless a whole one
-    /// follows.
+    /// Decodes a catalog file and applies the changes that are appended to it. A torn last change
+    /// is left out. If a valid change follows an invalid one, the file is corrupt and the result is
+    /// `None`.
     fn decode_with_tail(bytes: &[u8]) -> Option<(Self, Tail)> {
         let mut rest = bytes;
         let mut catalog = Self::decode_base(&mut rest)?;
@@ -389,7 +395,8 @@ impl Catalog {
         Some(catalog)
     }
 
-    /// Applies changes in their order. Each is one generation.
+    /// Applies `changes` to the catalog in order. Each change increments the catalog's `generation`
+    /// counter.
     pub(super) fn apply(&mut self, changes: Vec<CatalogChange>) {
         if changes.is_empty() {
             return;
@@ -434,8 +441,8 @@ impl Catalog {
         assert_eq!(self.topics.len(), positions.len(), "each topic that remains is listed once");
     }
 
-    /// The change that leads to `next`, if it differs only in its topics and their local
-    /// partitions.
+    /// Returns the change that turns this catalog into `next`, or `None` if they differ in more
+    /// than their topics and this broker's partitions of those topics.
     pub(super) fn change_to(&self, next: &Self) -> Option<CatalogChange> {
         assert_eq!(next.generation, self.generation + 1, "a change is one generation");
         assert!(next.deleted.is_sorted(), "the deleted topics can be searched");
@@ -461,7 +468,8 @@ impl Catalog {
     }
 }
 
-/// What follows the checksum of a copy.
+/// The state of the changes appended to a catalog file after the checksum of the full catalog:
+/// there are none, all are valid, or the last one is torn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Tail {
     Absent,

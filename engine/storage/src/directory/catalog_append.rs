@@ -9,16 +9,18 @@ use runtime::file::{File, OpenOptions};
 use runtime::fs;
 use std::path::Path;
 
-/// An append that failed. The caller must store the whole catalog instead.
+/// The result of a failed append of a change to the catalog files. The caller must store the whole
+/// catalog instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NotAppended {
-    /// No copy has the change.
+    /// No catalog file contains the change.
     Unchanged,
-    /// A copy may have the change.
+    /// Some catalog files may contain the change, because truncating it away failed.
     Partial,
 }
 
-/// Appends an encoded change to every copy in these directories, which have `length` bytes.
+/// Appends an encoded change to every catalog file in these log directories. Each file must be
+/// `length` bytes long before the append.
 pub(super) async fn append(dirs: &[&Path], length: u64, change: &[u8]) -> Result<(), NotAppended> {
     let paths = Catalog::paths(dirs);
     assert!(paths.len() >= 2, "another copy outlasts a torn write");
@@ -29,7 +31,7 @@ pub(super) async fn append(dirs: &[&Path], length: u64, change: &[u8]) -> Result
             Ok(false) => &paths[..number],
             Err(_) => &paths[..=number],
         };
-        // The torn copy is restored first, so that no two copies are torn at once.
+        // Truncate the file whose write failed first, so that no two files are torn at once.
         for path in written.iter().rev() {
             truncate(path, length).await.map_err(|_| NotAppended::Partial)?;
         }
@@ -95,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_at_any_step_keeps_what_was_acknowledged_or_loaded() {
+    fn catalog_change_that_was_acknowledged_or_loaded_survives_a_crash_at_any_append_step() {
         for seed in 0..12 {
             for step in 1.. {
                 let disk = stored();
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_or_a_truncated_copy_leaves_the_catalog_unchanged() {
+    fn append_to_a_full_disk_or_a_truncated_catalog_file_leaves_the_catalog_unchanged() {
         for case in 0..3 {
             let disk = stored();
             match case {
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn corruption_of_an_acknowledged_change_is_not_taken_for_a_torn_one() {
+    fn corrupt_acknowledged_catalog_change_is_not_mistaken_for_a_torn_write() {
         let bytes = [catalog(30).encode().unwrap(), change(31), change(32)].concat();
         let (first, last) = (bytes.len() - change(32).len() - 9, bytes.len() - 9);
         for (flips, expected) in [

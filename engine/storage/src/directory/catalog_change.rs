@@ -9,20 +9,23 @@ use std::collections::BTreeMap;
 
 const MAGIC: &[u8; 8] = b"WEIRCHNG";
 
-/// The difference between two generations of the catalog.
+/// The difference between one version of the catalog and the next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogChange {
-    /// No directory holds anything of the topics that were deleted earlier. The store sets it.
+    /// Whether this change first empties the catalog's list of deleted topics, because no log
+    /// directory holds anything of them any more. `CatalogStore` sets it.
     pub forgets_deleted: bool,
     /// The deleted topics.
     pub deleted: Vec<TopicId>,
     /// The new and the changed topics.
     pub topics: Vec<Topic>,
-    /// In a cluster: the changes of the local partitions. Each new topic has an entry.
+    /// In a cluster, the partition replicas that this broker gains and loses, by topic. Every new
+    /// topic is listed.
     pub placed: Vec<Placed>,
     /// The new settings of groups.
     pub groups: Vec<(String, BTreeMap<String, String>)>,
-    /// The metadata records to add to `Catalog::secured`.
+    /// The metadata records (ACLs, SCRAM users, dynamic broker configuration) to append to
+    /// `Catalog::secured`.
     pub records: Vec<Vec<u8>>,
 }
 
@@ -31,9 +34,9 @@ pub struct CatalogChange {
 pub struct Placed {
     /// The topic of these partitions.
     pub topic_id: TopicId,
-    /// The indexes of the new replicas.
+    /// The indexes of the partitions of which this broker gains a replica.
     pub added: Vec<i32>,
-    /// The indexes of the removed replicas.
+    /// The indexes of the partitions whose replica this broker loses.
     pub removed: Vec<i32>,
 }
 
@@ -52,7 +55,8 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) -> Option<()> {
 }
 
 impl CatalogChange {
-    /// The bytes of the change that leads to this generation. Returns `None` if a text is too long.
+    /// Encodes this change, with the `generation` counter that the catalog has after it. Returns
+    /// `None` if a string is too long.
     pub(super) fn encode(&self, generation: u64) -> Option<Vec<u8>> {
         assert!(generation > 0, "a change follows a stored catalog");
         let mut body = generation.to_be_bytes().to_vec();
@@ -76,8 +80,8 @@ impl CatalogChange {
         Some(out)
     }
 
-    /// Reads the change at the start of any bytes. Also returns its generation, and the bytes after
-    /// it.
+    /// Decodes the catalog change at the start of `bytes`, which may be arbitrary. Also returns the
+    /// catalog's `generation` counter after the change, and the remaining bytes.
     pub(super) fn decode(bytes: &[u8]) -> Option<(Self, u64, &[u8])> {
         let mut behind = bytes.strip_prefix(MAGIC)?;
         let length = number(&mut behind)? as usize;

@@ -36,13 +36,13 @@ impl DataDir {
         opened.pop().ok_or_else(|| failed.pop().expect("the directory was opened or has failed").1)
     }
 
-    /// Opens or creates the directories of a node and locks them. Durably marks each as in use,
-    /// with an incarnation above that of all of them. Directories with disk errors are returned
-    /// separately.
+    /// Opens or creates the log directories of a node and locks them. Durably marks each as in use,
+    /// with an incarnation (the count of broker starts) higher than any of them had. Directories
+    /// with disk errors are returned separately.
     ///
     /// # Errors
     /// A directory is in use by another process, belongs to another node or cluster, or has an
-    /// unsupported format version. The text has the remedy.
+    /// unsupported format version. The error message has the remedy.
     pub async fn open_all(
         paths: &[PathBuf],
         node_id: BrokerId,
@@ -126,8 +126,8 @@ impl DataDir {
         Ok((lock, superblock))
     }
 
-    /// Records that these are the only journals after a repair. The caller has locked the directory
-    /// with `hold`.
+    /// Records in the superblock that `journals` are the directory's only journals after `weir
+    /// repair`. The caller has locked the directory with `hold`.
     ///
     /// # Errors
     /// An I/O error.
@@ -149,8 +149,8 @@ impl DataDir {
     async fn begin(&mut self, both_copies: bool) -> Result<(), StorageError> {
         self.write_superblock().await?;
         if both_copies {
-            // Write both copies, so that they differ by at most one start and have the same format.
-            // An older release then finds no copy that it accepts.
+            // Write both superblock files, so that they differ by at most one start and have the
+            // same format. An older release then accepts neither of them.
             self.write_superblock().await?;
         }
         // Sync at every start, because a crash may have come between creating these directory
@@ -271,8 +271,8 @@ impl DataDir {
         Err(StorageError::Unusable(format!("{}: {why}", path.display())))
     }
 
-    /// Whether a combined node created the directory and stopped before it joined a cluster. Its id
-    /// may then change.
+    /// Whether a node that is both broker and controller created the directory and stopped before
+    /// it joined a cluster. The node id may then still change.
     fn never_joined(path: &Path) -> bool {
         assert!(!path.as_os_str().is_empty(), "a data directory has a path");
         let names = fs::list(path).unwrap_or_default();
@@ -330,7 +330,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Returns the newest valid copy, and whether the other copy is corrupt or missing.
+    /// Returns the newer valid one of the directory's two superblock files, and whether the other
+    /// file is corrupt or missing.
     async fn read_superblock(path: &Path) -> Result<(Option<Superblock>, bool), StorageError> {
         let (mut best, mut damaged): (Option<Superblock>, _) = (None, None);
         let mut is_missing = false;
@@ -367,8 +368,8 @@ impl DataDir {
                      restore one of them from a backup",
             }),
             (Some(mut best), damaged) if damaged.is_some() || is_missing => {
-                // The lost copy may have been the newer one, with the next incarnation. The next
-                // write replaces that copy.
+                // The lost superblock file may have been the newer one, with a start count one
+                // higher. The next write replaces that file.
                 best.incarnation += 1;
                 best.generation += 2;
                 best.clean = false;
@@ -392,8 +393,8 @@ impl DataDir {
         let file = path.join(format!("superblock.{}", superblock.generation % 2));
         let bytes = superblock.encode();
         let found = File::open(&file, OpenOptions::default()).and_then(|file| file.len());
-        // Overwrite an existing copy in place, because a start must not need space. The other copy
-        // covers a torn write.
+        // Overwrite an existing superblock file in place, because startup must not need free space.
+        // The other superblock file covers a torn write.
         let is_there = found.is_ok_and(|len| len >= bytes.len() as u64);
         let write = async || {
             let written = if is_there {
@@ -424,8 +425,8 @@ impl DataDir {
         if known.start == self.superblock.incarnation && known.journals == journals {
             return Ok(());
         }
-        // If the set of journals has changed, write both copies. The unused journals are about to
-        // be removed, and neither copy may still list them.
+        // If the set of journals has changed, write both superblock files. The unused journals are
+        // about to be removed, and neither file may still list them.
         let are_others = names(&self.superblock.journals.journals) != names(&journals);
         let journals = KnownJournals { start: self.superblock.incarnation, journals };
         let before = std::mem::replace(&mut self.superblock.journals, journals);
@@ -440,7 +441,8 @@ impl DataDir {
         written
     }
 
-    /// Records whether the keys of the internal topics are in their partitions in Kafka.
+    /// Records in the superblock whether every group id and transactional ID is stored in the
+    /// partition of its internal topic that Apache Kafka would choose.
     ///
     /// # Errors
     /// A write failed.
@@ -448,8 +450,8 @@ impl DataDir {
         self.set_versions(Versions { keys_are_placed, ..self.superblock.versions }).await
     }
 
-    /// Records the journal version of this release. It must be durable before the first entry that
-    /// an older release would misread.
+    /// Records in the superblock the journal format version of this release. It must be durable
+    /// before the first journal entry that an older release would misread.
     ///
     /// # Errors
     /// A write failed.
@@ -457,7 +459,8 @@ impl DataDir {
         self.set_versions(Versions { journal: JOURNAL_VERSION, ..self.superblock.versions }).await
     }
 
-    /// Writes both copies of the superblock, so that an older release finds none that it accepts.
+    /// Stores `versions` in both superblock files if they changed, so that an older release accepts
+    /// neither file.
     async fn set_versions(&mut self, versions: Versions) -> Result<(), StorageError> {
         assert!(versions.journal >= self.superblock.versions.journal, "old entries may remain");
         let before = std::mem::replace(&mut self.superblock.versions, versions);
@@ -471,8 +474,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Counts starts from `incarnation` on, in both copies of the superblock. The leader epochs and
-    /// producer ids of a standalone broker follow from that number.
+    /// Raises the directory's count of broker starts to `incarnation`, in both superblock files. A
+    /// standalone broker derives its leader epochs and producer ids from that number.
     ///
     /// # Errors
     /// A write failed.

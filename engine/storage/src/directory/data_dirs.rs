@@ -41,7 +41,7 @@ pub struct FoundDir {
     pub dir: DataDir,
     /// The replayed contents of its journals.
     pub replay: Replay,
-    /// Its reserved disk space.
+    /// The disk space that the directory reserves for recovery and deletions on a full disk.
     pub reserve: Arc<Reserve>,
 }
 
@@ -75,7 +75,8 @@ pub struct Found {
 }
 
 impl Found {
-    /// Returns the directories with their reserves, and the input for opening their logs.
+    /// Splits this result into the log directories, each with its reserved disk space, and the
+    /// input for opening their logs.
     #[must_use]
     pub fn split(self) -> (Vec<(DataDir, Arc<Reserve>)>, Recovery) {
         let (mut dirs, mut replays) = (Vec::new(), Vec::new());
@@ -108,11 +109,11 @@ pub async fn find(paths: &[PathBuf], node_id: BrokerId) -> Result<Found, Storage
     find_within(paths, node_id, usize::MAX).await
 }
 
-/// As `find`, holding at most `journal_bytes_max` of journal files in memory beside the one being
-/// read.
+/// Locks and reads the log directories at startup as `find` does, but keeps at most
+/// `journal_bytes_max` of journal files in memory in addition to the file being read.
 ///
 /// # Errors
-/// As `find`.
+/// No directory is usable, or one belongs to another node or cluster.
 pub async fn find_within(
     paths: &[PathBuf],
     node_id: BrokerId,
@@ -171,8 +172,8 @@ pub async fn find_within(
     is_behind |= !new.is_empty();
     catalog.directories.extend(new);
     if missing == 0 && found.failed.is_empty() && !catalog.deleted.is_empty() && !is_behind {
-        // No directory holds these topics, and no copy of the catalog names them. An outdated copy
-        // could bring them back if the write below were interrupted.
+        // Forget the deleted topics only when no directory holds them and no catalog file names
+        // them. An outdated file could bring them back if the write below were interrupted.
         catalog.deleted.clear();
         is_behind = true;
     }
@@ -198,7 +199,8 @@ async fn retry_transient<T>(
     work().await
 }
 
-/// Loads the merged catalog. A directory whose copies cannot be read is moved to `failed`.
+/// Loads the merged catalog. A log directory whose catalog files cannot be read is moved from
+/// `dirs` to `failed`.
 async fn load_catalog(
     dirs: &mut Vec<FoundDir>,
     listed: &mut Vec<Vec<TopicPartition>>,
@@ -276,19 +278,20 @@ async fn remove_deleted(data_dir: &Path, id: TopicPartition) -> String {
     }
 }
 
-/// Whether the catalog lists a partition that was found on disk as local.
+/// Whether the catalog lists a partition that was found on disk as one of this broker's replicas.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Listed {
     Yes,
-    /// It was being added or removed and has records, so it is listed again and the controller
-    /// decides.
+    /// The catalog did not list the partition, because it was being added or removed, but it has
+    /// records. It is listed again, and the controller decides whether it stays.
     Again,
-    /// It was being added or removed and has no records.
+    /// The catalog does not list the partition, because it was being added or removed, and it has
+    /// no records.
     Unused,
 }
 
-/// Looks a partition of a known topic up among the local partitions. An unlisted partition with
-/// records is added to `local_partitions`.
+/// Checks whether `here`, the catalog's list of this broker's replicas, has a partition that was
+/// found on disk. An unlisted partition with records is added to `here`.
 fn is_listed(
     here: &mut BTreeMap<TopicId, BTreeSet<i32>>,
     id: TopicPartition,
@@ -316,8 +319,8 @@ fn remove_unused(data_dir: &Path, id: TopicPartition, is_complete: bool) {
 }
 
 impl Found {
-    /// Locates each partition. Returns true if it changed the catalog, which lacked a partition
-    /// that has records.
+    /// Finds the log directory of each partition. Returns true if it had to add a partition to the
+    /// catalog, because the partition has records on disk but was not listed.
     async fn place_partitions(
         &mut self,
         catalog: &mut Catalog,

@@ -27,9 +27,9 @@ pub async fn read(dir: &Path) -> HighWatermarks {
     decode(&bytes).unwrap_or_default()
 }
 
-/// Writes the checkpoint. It is fsynced only if `durably` is set, because that slows the disk's
-/// other writers. If such a write fails, the file is removed: a low high watermark is harmless, but
-/// the old one may be too high.
+/// Writes the high watermark checkpoint. It is fsynced only if `durably` is set, because an fsync
+/// slows the disk's other writers. If a durable write fails, the file is removed: a low high
+/// watermark is harmless, but the old one may be too high.
 ///
 /// # Errors
 /// An I/O error.

@@ -25,7 +25,8 @@ use std::sync::{Arc, OnceLock};
 
 /// The default limit on the open files of one shard's logs in one directory.
 const OPEN_FILES_MAX: usize = 2_000;
-/// The smallest length at which `kept_open` is purged of dropped logs.
+/// The smallest length at which `kept_open`, the list of logs with open files, is purged of dropped
+/// logs.
 const KEPT_OPEN_MAX: usize = 64;
 
 /// The most bytes that one read returns from disk, unless the first batch is larger.
@@ -102,12 +103,13 @@ pub struct LogDir {
     pub(crate) health: Arc<Health>,
     reserve: Arc<Reserve>,
     space_reclaimer: RefCell<Option<SpaceReclaimer>>,
-    /// Buffers for the copy from which a segment's partial last block is written.
+    /// A pool of block-sized buffers. A segment's partial last block is copied into one and written
+    /// from there, because appends continue during the write.
     pub(crate) blocks: RefCell<ChunkPool>,
     /// Reused buffers for large reads, because mapping a buffer costs more than the read. They are
     /// in huge pages, which a direct read pins in less than half the CPU time.
     pub(crate) windows: RefCell<ChunkPool>,
-    /// How many unused buffers `windows` keeps.
+    /// The maximum number of unused read buffers that the `windows` pool keeps for reuse.
     pub(crate) windows_kept: Cell<usize>,
     /// Reusable vectors for segment writes and for journal appends. A pool needs only as many as
     /// are in use at once, instead of some in each of thousands of logs.
@@ -116,20 +118,21 @@ pub struct LogDir {
     /// Where a read of each partition last hit corruption: the segment's base offset, and a range
     /// of positions in it.
     pub(crate) corruptions: RefCell<BTreeMap<TopicPartition, (Offset, RangeInclusive<u32>)>>,
-    /// Bounds the bytes that its logs have written without an fsync.
+    /// Limits the bytes that this shard's logs in the directory have written without an fsync.
     pub(crate) sync_behind: Rc<SyncBehind>,
     pacer: Pacer,
     /// Set when recovery of a log leaves data that may not be durable. `sync_recovered` clears it.
     pub(crate) needs_sync: Cell<bool>,
     /// Whether the last shutdown was unclean.
     pub(crate) was_unclean: Cell<bool>,
-    /// The budget of files that its logs may have open.
+    /// The permits that limit how many files this shard's logs in the directory have open.
     files: Rc<Budget>,
     /// The logs that keep files open, each once, oldest first. It may include dropped logs.
     kept_open: RefCell<VecDeque<Weak<dyn Tenant>>>,
     /// The length at which `kept_open` is next purged of dropped logs.
     kept_open_max: Cell<usize>,
-    /// Has one reference for each range of a file that a response holds.
+    /// Its reference count is the number of segment file ranges that fetch responses hold for
+    /// zero-copy sends, plus one.
     loans: Arc<()>,
     loans_max: Cell<usize>,
 }
@@ -155,7 +158,8 @@ impl LogDir {
         self.windows.replace(ChunkPool::of_huge_pages(WINDOW_BYTES, count, 0));
     }
 
-    /// As `new`, with reserved disk space for deletions.
+    /// Creates the state that a shard's logs in one log directory share, as `new` does, with
+    /// `reserve` as the disk space that is set aside for deletions on a full disk.
     #[must_use]
     pub fn with_reserve(
         path: &Path,
@@ -220,7 +224,8 @@ impl LogDir {
         self.journal.as_ref()
     }
 
-    /// What background I/O in it goes through.
+    /// The pacer that slows background I/O in this directory, such as compaction, while durable
+    /// flushes are in progress.
     #[must_use]
     pub fn pacer(&self) -> &Pacer {
         &self.pacer
@@ -245,7 +250,8 @@ impl LogDir {
         &self.reserve
     }
 
-    /// Sets what a flush runs before it fails for lack of space.
+    /// Sets the callback that frees preallocated space. A log flush runs it before failing for lack
+    /// of disk space.
     pub fn set_space_reclaimer(&self, reclaimer: SpaceReclaimer) {
         let before = self.space_reclaimer.replace(Some(reclaimer));
         assert!(before.is_none(), "a directory has one reclaimer on each shard");
@@ -299,9 +305,9 @@ impl LogDir {
         Ok(())
     }
 
-    /// Limits the open files of its logs; the default is 2,000. With fewer files than active logs,
-    /// each write opens one file and closes another. With fewer than concurrent writes, the writes
-    /// wait.
+    /// Limits the number of files that this shard's logs in the directory have open; the default is
+    /// 2,000. With fewer files than active logs, each write opens one file and closes another. With
+    /// fewer than concurrent writes, the writes wait.
     pub fn keep_open(&self, files: usize) {
         assert!(files > 0, "the limit on open files is positive");
         self.files.set_max(files);
@@ -309,8 +315,9 @@ impl LogDir {
         while self.files.held() > files && self.close_oldest() {}
     }
 
-    /// Permits a response to hold a range of a file. That keeps the file open after its log has
-    /// closed it, so consumers that do not read could otherwise use up the descriptors.
+    /// Returns a permit for a fetch response to hold a range of a segment file, or `None` at the
+    /// limit. The range keeps the file open after its log has closed it, so consumers that do not
+    /// read could otherwise use up the file descriptors.
     pub(crate) fn loan(&self) -> Option<Arc<()>> {
         (Arc::strong_count(&self.loans) <= self.loans_max.get()).then(|| Arc::clone(&self.loans))
     }
@@ -391,7 +398,8 @@ pub(crate) async fn remove_partition(
     remove_named(data_dir, &partition.to_string())
 }
 
-/// As `remove_partition`, for any subdirectory of `partitions`.
+/// Removes the subdirectory `name` of `partitions` by renaming it into `deleted`, where
+/// `sweep_deleted` frees its space. A missing subdirectory is not an error.
 pub(crate) fn remove_named(data_dir: &Path, name: &str) -> Result<(), StorageError> {
     let from = data_dir.join("partitions").join(name);
     let deleted = deleted_path(data_dir);
@@ -433,7 +441,7 @@ mod tests {
     use runtime::{Io, Runtime};
 
     #[test]
-    fn dropped_logs_release_their_file_permits_and_list_entries() {
+    fn dropped_logs_stop_counting_against_the_open_file_limit_and_leave_the_open_log_list() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let data = Path::new("/d");

@@ -59,7 +59,8 @@ pub struct LogManagerConfig {
     pub direct_io: bool,
     /// The limit on the shard's open log files in each directory.
     pub open_files: usize,
-    /// The number of this start (the incarnation).
+    /// The number of this broker start, which increases with each start (the superblock's
+    /// `incarnation`).
     pub start: u32,
 }
 
@@ -92,7 +93,7 @@ impl Refusal {
 
 struct Refused {
     settings: LogSettings,
-    /// The index of its log directory, or `None` if it is in none or in several.
+    /// The index of the partition's log directory, or `None` if it was found in none or in several.
     home: Option<usize>,
     notes: PartitionNotes,
     error: StorageError,
@@ -102,14 +103,16 @@ struct Refused {
 /// next.
 #[derive(Clone, Debug)]
 pub enum JournalStep {
-    /// `Journal::begin_start`.
+    /// The first phase: each shard writes a snapshot of its partitions' state to a new journal file
+    /// (`Journal::begin_start`).
     Begin,
-    /// `Journal::commit_start` in the directories whose flag is set, where `Begin` succeeded on
-    /// every shard.
+    /// The second phase: each shard marks its older journal files as obsolete
+    /// (`Journal::commit_start`). It runs only in the directories whose flag is set, where `Begin`
+    /// succeeded on every shard.
     Commit(Vec<bool>),
 }
 
-/// The result of a `JournalStep` in one directory.
+/// The result of one phase of starting the journals (a `JournalStep`) in one log directory.
 #[derive(Clone, Debug, Default)]
 pub struct StepOutcome {
     /// Whether the step succeeded.
@@ -133,12 +136,12 @@ pub struct LogManager {
     /// The partitions whose directories exist but whose topic is not in the catalog yet, with the
     /// index of their log directory.
     pending: RefCell<BTreeMap<TopicPartition, usize>>,
-    /// The refused partition that `open_refused` is opening now. `remove_refused` clears it if the
-    /// partition is deleted meanwhile.
+    /// The offline partition whose log `open_refused` is trying to open again now. `remove_refused`
+    /// clears this field if the partition is deleted meanwhile.
     opening: Cell<Option<TopicPartition>>,
     sweeps: Rc<Cell<Sweep>>,
-    /// The previous process's shared-memory tail cache, kept while a refused partition has records
-    /// in it.
+    /// The previous process's shared-memory tail cache, kept while it has records of a partition
+    /// whose log could not be opened.
     left: RefCell<Option<Arc<LeftTails>>>,
 }
 
@@ -213,13 +216,14 @@ impl LogManager {
         &self.homes
     }
 
-    /// The error that keeps a partition offline, if it is refused.
+    /// The error that keeps a partition offline, if its log could not be opened or created.
     #[must_use]
     pub fn refusal(&self, id: TopicPartition) -> Option<StorageError> {
         self.refused.borrow().get(&id).map(|refused| refused.error.clone())
     }
 
-    /// All refused partitions.
+    /// All partitions of this shard that are offline because their logs could not be opened or
+    /// created.
     #[must_use]
     pub fn refusals(&self) -> Vec<Refusal> {
         let refused = self.refused.borrow();
@@ -231,8 +235,8 @@ impl LogManager {
     }
 
     /// Opens the logs of these partitions, which the catalog listed at startup. A partition that is
-    /// not returned is refused. On return, everything that recovery wrote is durable, or its
-    /// directory is offline.
+    /// not returned stays offline, and `refusal` has its error. On return, everything that recovery
+    /// wrote is durable, or its directory is offline.
     pub async fn open(
         &self,
         wanted: Vec<(TopicPartition, LogSettings)>,
@@ -309,7 +313,8 @@ impl LogManager {
         }
     }
 
-    /// Keeps the entries of a partition without a unique location in every journal that has some.
+    /// For a partition that is in no log directory or in several, carries its journal entries over
+    /// to the new journal of every directory whose old journal has some.
     fn carry_everywhere(&self, id: TopicPartition, found: &Recovery) {
         for (home, replay) in self.homes.iter().zip(&found.replays) {
             if replay.partitions.contains_key(&id) {
@@ -376,8 +381,8 @@ impl LogManager {
         }
     }
 
-    /// Retries the partitions that were refused for a transient error, such as a full disk or too
-    /// many open files.
+    /// Tries again to open the partitions that are offline because of a transient error, such as a
+    /// full disk or too many open files.
     pub async fn open_refused(&self) -> Vec<Opened> {
         let retriable: Vec<TopicPartition> = {
             let refused = self.refused.borrow();
@@ -411,8 +416,8 @@ impl LogManager {
             self.sync_opened().await;
         }
         if let Some(left) = &*self.left.borrow() {
-            // An error is ignored: the next start finds these slabs again, but they do not continue
-            // the log.
+            // Errors are ignored: the next start then finds these slabs of the old tail cache
+            // again, but skips them because they do not continue the log.
             let synced = opened.iter().filter(|one| !one.log.home().health().is_offline());
             synced.for_each(|opened| drop(left.forget(opened.id)));
         }
@@ -447,7 +452,7 @@ impl LogManager {
     /// again, on this shard or on another.
     ///
     /// # Errors
-    /// The disk's, or a journal has no room.
+    /// An I/O error, or a journal is full.
     pub async fn void_journal_entries(
         &self,
         ids: impl Iterator<Item = TopicPartition>,
@@ -510,7 +515,7 @@ impl LogManager {
     /// Creates the log of a new partition, after the catalog with its topic was stored.
     ///
     /// # Errors
-    /// An I/O error. The partition is then refused.
+    /// An I/O error. The partition then stays offline.
     pub fn create(
         &self,
         id: TopicPartition,
@@ -601,8 +606,9 @@ impl LogManager {
         moved
     }
 
-    /// Takes a log out of this shard. `forget_older` must succeed before another shard resumes it;
-    /// this shard may resume it in any case.
+    /// Takes a log out of this shard, to move it to another shard. `forget_older`, which voids this
+    /// shard's journal entries for the log, must succeed before another shard resumes it. This
+    /// shard may resume it in any case.
     ///
     /// # Panics
     /// Unless `Log::can_be_handed_over`.
@@ -614,10 +620,11 @@ impl LogManager {
         log.hand_over(number)
     }
 
-    /// Durably voids this shard's journal entries for a log that it has handed over.
+    /// Durably voids this shard's journal entries for a log that it has released for a move to
+    /// another shard.
     ///
     /// # Errors
-    /// The disk's, or the journal has no room.
+    /// An I/O error, or the journal is full.
     pub async fn forget_older(&self, log: &LogHandover) -> Result<(), StorageError> {
         let home = &self.homes[log.dir];
         let Some(journal) = home.journal() else { return Ok(()) };
@@ -629,7 +636,7 @@ impl LogManager {
         })
     }
 
-    /// Continues a log that a shard has handed over.
+    /// Reopens on this shard a log that `hand_over` released for a move between shards.
     #[must_use]
     pub fn resume(&self, log: LogHandover) -> Rc<Log> {
         assert!(self.refusal(log.id).is_none(), "an offline partition stays with its shard");
@@ -644,7 +651,8 @@ impl LogManager {
         journals.for_each(|journal| journal.resize(journal_file_bytes(bytes)));
     }
 
-    /// Does one step of `Journal::shrink` in each directory that takes writes.
+    /// Takes one step towards shrinking this shard's journal files to their configured size
+    /// (`Journal::shrink`), in each log directory that is online and not full.
     pub fn shrink_journals(&self) {
         let is_usable =
             |home: &&Rc<LogDir>| !home.health().is_offline() && !home.reserve().is_disk_full();
@@ -652,10 +660,10 @@ impl LogManager {
         journals.for_each(|journal| journal.shrink());
     }
 
-    /// Removes the files and journal entries of refused partitions that were deleted.
+    /// Removes the files and journal entries of the offline partitions that `is_deleted` selects.
     ///
     /// # Errors
-    /// As `remove`.
+    /// An I/O error. The next start then removes the partition.
     pub async fn remove_refused(
         &self,
         is_deleted: impl Fn(TopicPartition) -> bool,
@@ -775,8 +783,8 @@ impl LogManager {
         states
     }
 
-    /// Whether a refused partition is, or may be, in this directory. Its journal entries must then
-    /// be kept.
+    /// Whether a partition whose log could not be opened is, or may be, in the log directory with
+    /// this index. Its journal entries must then be kept.
     #[must_use]
     pub fn refuses_in(&self, number: usize) -> bool {
         self.refused.borrow().values().any(|refused| refused.home.is_none_or(|home| home == number))
@@ -810,11 +818,11 @@ async fn store_starts(home: &Rc<LogDir>, logs: &[Rc<Log>]) -> Result<(), Storage
 }
 
 /// Starts the journals of all shards atomically, after every shard has opened its logs and before
-/// any append. `on_shard` performs a step on a shard. `on_failure` gets the index of a directory
-/// whose superblock cannot be written.
+/// any append. `on_shard` performs one phase on one shard. `on_failure` gets the index of a
+/// directory whose superblock cannot be written.
 ///
-/// Returns the outcome in each directory. Where it is not done, partitions fsync their own
-/// segments, and the call may be repeated.
+/// Returns the outcome in each directory. In a directory whose journals did not start, partitions
+/// fsync their own segments, and the call may be repeated.
 pub async fn begin_journals(
     dirs: &mut [DataDir],
     shards: usize,
@@ -843,7 +851,7 @@ pub async fn begin_journals(
             false => on_failure(number, &error),
         }
     };
-    // A start that is refused before this point leaves the directory to the previous release.
+    // Raise the journal version only now, so an older release can run after an earlier failure.
     for (number, (dir, state)) in dirs.iter_mut().zip(&mut states).enumerate() {
         if let Err(error) = dir.mark_journal_version().await {
             on_error(number, state, error);
@@ -867,7 +875,7 @@ pub async fn begin_journals(
 }
 
 /// Removes the journals of the shards from index `shards` on, which are all journals if it is 0.
-/// `begin_journals` must have succeeded in the directory, and no refused partition may depend on
+/// `begin_journals` must have succeeded in the directory, and no offline partition may depend on
 /// these journals.
 ///
 /// # Errors

@@ -62,8 +62,9 @@ pub(crate) fn rename(data_dir: &Path, from: &str, to: &str) -> Result<(), Storag
     fs::rename(&from, &to).map_err(|error| StorageError::of(&from, "rename", &error))
 }
 
-/// Removes the move leftovers of the partitions that `is_removed` selects, so that recovery cannot
-/// mistake them for a partition that is later created again.
+/// Removes the `.old` and `.new` directories that interrupted moves between log directories left
+/// for the partitions that `is_removed` selects. Recovery could otherwise mistake them for a
+/// partition that is later created again.
 ///
 /// # Errors
 /// An I/O error.
@@ -142,7 +143,7 @@ mod tests {
     use model::{PartitionIndex, TopicId};
 
     #[test]
-    fn move_id_parses_only_the_names_that_a_move_creates() {
+    fn move_id_parses_only_the_old_and_new_directory_names_of_a_partition_move() {
         let partition =
             TopicPartition { topic_id: TopicId([251; 16]), partition: PartitionIndex(3) };
         let id = MoveId { partition, number: 26 };

@@ -22,10 +22,12 @@ pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
 pub const METADATA_SEEN: &str = "metadata-seen";
 /// The `min.insync.replicas` with which the node was last started.
 pub const CONFIGURED_MIN_ISR: &str = "configured-min-isr";
-/// The initial SCRAM users have been created, so a deleted one must not return.
+/// The name of the file whose presence shows that the initial SCRAM users have been created, so
+/// that a restart does not create a deleted one again.
 pub const INITIAL_USERS_CREATED: &str = "initial-users-created";
 
-/// Reads a note. It is enough that one directory has it, because the others may be new.
+/// Reads the small text file named `note` from the log directories. It is enough that one directory
+/// has it, because the others may be new.
 ///
 /// # Errors
 /// A file is unreadable, or the directories disagree.
@@ -52,7 +54,8 @@ pub async fn noted(dirs: &[&Path], note: &str) -> Result<Option<String>, Storage
     Ok(known)
 }
 
-/// Durably writes a note. On a full disk it is overwritten in place, or written with the reserve.
+/// Durably writes `text` to the small file named `note` in each log directory. On a full disk the
+/// file is overwritten in place, or written with the directory's reserved disk space.
 ///
 /// # Errors
 /// An I/O error, or `dirs` is empty because all directories are offline.
@@ -74,8 +77,9 @@ pub async fn put(dirs: &[&Path], note: &str, text: &str) -> Result<(), StorageEr
     Ok(())
 }
 
-/// Changes a note without allocating space. A crash leaves the old or the new text, because the
-/// file keeps its length and lies in one sector. `noted` ignores the padding.
+/// Overwrites a small text file in place, without allocating space. A crash leaves the old or the
+/// new text, because the file is padded to its old length and lies in one sector. Readers ignore
+/// the padding.
 async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let old = fs::read(path).await?;
     let text = bytes.trim_ascii_end();
@@ -91,7 +95,8 @@ async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::sync_dir(path.parent().unwrap_or(Path::new("."))).await
 }
 
-/// Durably removes a note, which needs no space.
+/// Durably removes the small text file named `note` from a log directory, which needs no free
+/// space.
 ///
 /// # Errors
 /// An I/O error.

@@ -4,13 +4,15 @@ use runtime::{clock, timer};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// A stalled disk must not make background work pause for just as long again.
+/// The longest pause after a background I/O operation. The pause normally equals the operation's
+/// duration, which a stalled disk could make very long.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// The pacing of one shard's I/O in one directory.
+/// Slows one shard's background I/O in one log directory, such as compaction, while durable flushes
+/// are in progress.
 #[derive(Default)]
 pub struct Pacer {
-    /// Durable flushes that have begun, and that have ended.
+    /// The number of durable flushes that have started, and the number that have ended.
     flushes: Cell<(u64, u64)>,
 }
 

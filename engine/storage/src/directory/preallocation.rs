@@ -30,7 +30,8 @@ impl Preallocation {
         self.bytes.load(Relaxed)
     }
 
-    /// Whether the logs should release their space because the limit has shrunk.
+    /// Whether the logs should release their preallocated disk space, because the limit has dropped
+    /// below the amount in use.
     #[must_use]
     pub fn is_over_limit(&self) -> bool {
         self.bytes() > self.limit.load(Relaxed)
@@ -42,7 +43,8 @@ impl Preallocation {
         self.limit.store((total_bytes / VOLUME_DIVISOR).min(unused / 2), Relaxed);
     }
 
-    /// Grants nothing until the next `fit_to`, because a write has found the disk full.
+    /// Stops all preallocation until `fit_to` next recomputes the limit, because a write has found
+    /// the disk full.
     pub(crate) fn suspend(&self) {
         self.limit.store(0, Relaxed);
     }
@@ -71,7 +73,8 @@ impl Charge {
         }
     }
 
-    /// Adds at most `wanted` bytes to the charge, in whole blocks, and returns how many.
+    /// Takes at most `wanted` more bytes from the directory's preallocation budget for this log, in
+    /// whole blocks. Returns the number of bytes granted.
     pub(crate) fn grow(&mut self, wanted: u64) -> u64 {
         let (limit, block) = (self.budget.limit.load(Relaxed), DISK_BLOCK_BYTES as u64);
         let mut granted = 0;

@@ -1,7 +1,9 @@
-//! The space that a log directory reserves, so that a full disk can be emptied by deleting.
+//! The disk space that a log directory reserves in a file, so that data can still be deleted when
+//! the disk is full.
 //!
-//! Produce requests never get it. Recovery may have most of it, to put journaled bytes in place.
-//! The catalog and deletions may have all: they need a few blocks before they can free any.
+//! Produce requests never get it. Recovery may use most of it, to write journaled bytes to their
+//! segments. Catalog writes and deletions may use all of it: they need a few blocks before they can
+//! free any.
 
 use crate::StorageError;
 use crate::directory::preallocation::Preallocation;
@@ -14,20 +16,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const SHARE: u64 = 64;
 const BYTES_MIN: u64 = 256 * 1024;
 const BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Opening logs must leave the size of the reserve divided by this.
+/// Log recovery at startup may use the reserved disk space except for this fraction of it (a
+/// quarter), which stays for catalog writes and deletions.
 const KEPT_SHARE: u64 = 4;
 
 /// The reserved disk space of one log directory. All shards share it.
 #[derive(Debug, Default)]
 pub struct Reserve {
     file: ReserveFile,
-    /// An append failed for lack of space, and the file system has not had room since.
+    /// Whether an append has failed for lack of space, and the file system has not had enough free
+    /// space since.
     is_disk_full: AtomicBool,
     preallocation: Arc<Preallocation>,
 }
 
 impl Reserve {
-    /// The reserve of a directory, as the previous process left it.
+    /// Returns a handle to the reserved disk space of `data_dir`, whose `reserve` file stays as the
+    /// previous process left it.
     #[must_use]
     pub fn of(data_dir: &Path) -> Self {
         Self { file: ReserveFile::in_dir(data_dir), ..Self::default() }
@@ -52,8 +57,7 @@ impl Reserve {
         self.is_disk_full.load(Ordering::Relaxed)
     }
 
-    /// As `is_disk_full`, but also if no append has failed yet and less than the smallest reserve
-    /// is free.
+    /// Whether an append has found the disk full, or less than `BYTES_MIN` is free now.
     #[must_use]
     pub fn is_full_now(&self) -> bool {
         self.is_disk_full() || self.sizes().is_ok_and(|(_, free)| free < BYTES_MIN)
@@ -76,11 +80,11 @@ impl Reserve {
         Ok((bytes, free))
     }
 
-    /// Takes the space that the reserve lacks, if twice as much is free. Returns whether it is
-    /// whole.
+    /// Grows the `reserve` file to its full size, if twice the missing space is free. Returns
+    /// whether the file has its full size.
     ///
     /// # Errors
-    /// The disk's, except that it is full.
+    /// An I/O error other than a full disk.
     pub async fn take(&self) -> Result<bool, StorageError> {
         let filled = async { self.file.fill(self.sizes()?.0).await }.await;
         match filled.map_err(|error| StorageError::of(self.file.path(), "fallocate", &error)) {
@@ -99,7 +103,8 @@ pub enum Use {
     Deletion,
 }
 
-/// Runs `work`. If the disk is full, releases part of the reserve and runs it again.
+/// Runs `work`. If it fails because the disk is full, releases part of the directory's reserved
+/// disk space and runs it again.
 ///
 /// # Errors
 /// The error of `work`.
@@ -110,7 +115,8 @@ pub async fn with_reserve<T>(
     with_reserve_for(reserve, Use::Deletion, work).await
 }
 
-/// As `with_reserve`, releasing at most the part of the reserve that `purpose` may use.
+/// Runs `work`. If it fails because the disk is full, releases reserved disk space, at most the
+/// part that `purpose` may use, and runs it again.
 ///
 /// # Errors
 /// The error of `work`.

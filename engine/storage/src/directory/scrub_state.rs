@@ -1,6 +1,8 @@
-//! The progress and the findings of a broker's scrubber, as every log directory stores them.
+//! The position of a broker's scrubber, which checks stored batches in the background, and the
+//! corruption that it found. Every log directory stores them in a file.
 //!
-//! The file is not fsynced. If it is lost or torn, a pass starts from scratch and finds the same.
+//! The file is not fsynced. If it is lost or torn, the scrubber starts from scratch and finds the
+//! same corruption again.
 
 use model::crc32c::checksum;
 use model::{Offset, TopicPartition};
@@ -12,26 +14,32 @@ use std::path::Path;
 
 /// The name of the file in a log directory.
 pub const FILE: &str = "scrub";
-/// Further ranges of a partition extend its last one.
+/// The maximum number of corrupt offset ranges kept for one partition. Beyond it, the last two
+/// ranges are merged.
 const RANGES_MAX: usize = 16;
 
-/// All times are in milliseconds since the Unix epoch.
+/// The position of the background scrubber and the corrupt offsets that it has found. All times are
+/// in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubState {
-    /// Grows with each write, so that the newest of several directories counts.
+    /// A counter that grows with each write, so that the newest state among several log directories
+    /// can be chosen.
     generation: u64,
-    /// The start of the current or last pass.
+    /// The start time of the scrubber's current or last pass over all partitions.
     pub started_ms: i64,
-    /// The end of the last complete pass, or the start of the first pass until it is complete.
+    /// The end time of the scrubber's last complete pass over all partitions. Until the first pass
+    /// is complete, it is the start time of that pass.
     pub completed_ms: i64,
-    /// Where the current pass continues. Between passes there is none.
+    /// The partition and offset at which the scrubber's current pass continues, or `None` between
+    /// passes.
     pub position: Option<(TopicPartition, Offset)>,
     /// The corrupt offsets of each partition, ascending and disjoint. No list is empty.
     pub corrupt: BTreeMap<TopicPartition, Vec<Range<Offset>>>,
 }
 
 impl ScrubState {
-    /// Adds corrupt offsets. Returns whether they were unknown.
+    /// Records a range of corrupt offsets of a partition. Returns false if a recorded range already
+    /// covered it.
     pub fn add_corrupt(&mut self, id: TopicPartition, mut new: Range<Offset>) -> bool {
         assert!(!new.is_empty(), "a corrupt range has offsets");
         let ranges = self.corrupt.entry(id).or_default();
@@ -83,7 +91,8 @@ impl ScrubState {
         format!("{text}{:08x}\n", checksum(text.as_bytes()))
     }
 
-    /// Reads the file's bytes. Any bytes are allowed.
+    /// Decodes the content of a `scrub` file. Returns `None` if it is torn or corrupt. Arbitrary
+    /// input is safe.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, crc) = bytes.split_last_chunk::<9>()?;
@@ -115,7 +124,7 @@ mod tests {
     use model::{PartitionIndex, TopicId};
 
     #[test]
-    fn state_survives_its_file_and_a_torn_file_is_ignored() {
+    fn scrub_state_round_trips_through_its_encoding_and_a_truncated_file_is_ignored() {
         let id = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(3) };
         let mut state = ScrubState { position: Some((id, Offset(9))), ..Default::default() };
         let mut add = |start, end| state.add_corrupt(id, Offset(start)..Offset(end));

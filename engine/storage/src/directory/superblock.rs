@@ -1,8 +1,10 @@
-//! The superblock: the identity of a log directory, and the versions of the formats in it.
+//! The superblock: the file with the identity of a log directory, and the versions of the formats
+//! in it.
 //!
-//! Key placement and the journal each have a version of their own. The format version follows from
-//! the two: it is the oldest one whose releases read both correctly, so older releases refuse the
-//! directory.
+//! Two things are versioned separately: the journal, and the assignment of group ids and
+//! transactional IDs to partitions of the internal topics. The directory's format version follows
+//! from the two: it is the oldest one whose releases read both correctly, so older releases refuse
+//! the directory.
 
 use crate::journal::known::{KnownJournal, KnownJournals};
 use model::{BrokerId, TopicId, crc32c};
@@ -12,8 +14,9 @@ const MAGIC: &[u8; 8] = b"WEIRSUPR";
 pub const FORMAT_VERSION: u32 = 7;
 /// The oldest format that this release reads. docs/internals/storage-format.md lists them all.
 const FORMAT_VERSION_MIN: u32 = 2;
-/// The journal that this release writes. In version 2, a reset voids only the entries of its own
-/// journal. A reader of version 1 applies it to other shards' journals, and drops their records.
+/// The journal format version that this release writes. In version 2, an entry that voids a
+/// partition's earlier entries applies only to its own shard's journal. A reader of version 1
+/// applies it to other shards' journals too, and drops their records.
 pub const JOURNAL_VERSION: u32 = 2;
 /// The length of a superblock of version 2 or 3, without the checksum. Later versions start with
 /// the same fields.
@@ -24,7 +27,8 @@ const KNOWN_JOURNAL_BYTES: usize = 20;
 /// The versions of the stored data that change independently of each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// Whether no group or transactional ID awaits the migration to its partition in Kafka.
+    /// Whether every group id and transactional ID is stored in the partition of its internal topic
+    /// that Apache Kafka would choose, so that none awaits migration.
     pub keys_are_placed: bool,
     /// The newest version of any journal entry in the directory.
     pub journal: u32,
@@ -33,10 +37,11 @@ pub struct Versions {
 impl Versions {
     /// The versions of a directory that this release creates. They are those of format 6.
     pub(super) const CURRENT: Self = Self { keys_are_placed: true, journal: JOURNAL_VERSION };
-    /// The versions of the formats up to 5.
+    /// The versions that the directory formats up to 5 imply.
     const LEGACY: Self = Self { keys_are_placed: false, journal: 1 };
 
-    /// The oldest writable format whose releases read such a directory whole.
+    /// The oldest directory format version that this release can write and whose releases correctly
+    /// read data with these versions.
     pub(super) fn format(self) -> u32 {
         match self {
             Self::LEGACY => 5,
@@ -45,7 +50,8 @@ impl Versions {
         }
     }
 
-    /// Reads the fields that follow the list of journals, where the format has them.
+    /// Decodes the versions from `fields`, the superblock bytes after the list of journals. Formats
+    /// up to 6 have no such fields and imply their versions.
     fn decode(format: u32, fields: &[u8]) -> Result<Self, String> {
         let (journal, keys_are_placed) = match (format, fields.first_chunk::<5>()) {
             (..=5, _) => return Ok(Self::LEGACY),
@@ -66,11 +72,12 @@ impl Versions {
 /// The identity and state of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
-    /// The format in which it was last read or written.
+    /// The directory format version in which this superblock was last read or written.
     pub format_version: u32,
-    /// The versions from which the format of the next write follows.
+    /// The versions of the stored data, which determine `format_version` at the next write.
     pub versions: Versions,
-    /// Increases with each write. The valid copy with the higher generation wins.
+    /// A counter that increases with each write of the superblock. Of the two superblock files, the
+    /// valid one with the higher value wins.
     pub generation: u64,
     /// The cluster that owns the directory.
     pub cluster_id: TopicId,
@@ -126,8 +133,8 @@ impl Superblock {
                 .is_some_and(|(body, crc)| u32::from_be_bytes(*crc) == crc32c::checksum(body))
     }
 
-    /// Whether a newer release wrote these bytes. That is not corruption, so the directory is
-    /// refused even if the other copy is readable.
+    /// Whether a newer release wrote this superblock. That is not corruption, so the directory is
+    /// refused even if the other superblock file is readable.
     pub(super) fn is_newer(bytes: &[u8]) -> bool {
         let version = bytes.strip_prefix(MAGIC).and_then(|rest| rest.first_chunk::<4>());
         version.is_some_and(|version| u32::from_be_bytes(*version) >= FORMAT_VERSION)
@@ -135,7 +142,7 @@ impl Superblock {
             && Self::decode(bytes).is_err()
     }
 
-    /// Decodes one copy. Accepts arbitrary bytes.
+    /// Decodes one of a log directory's two superblock files. Arbitrary input is safe.
     ///
     /// # Errors
     /// A description of the defect, with the remedy.

@@ -15,8 +15,8 @@ const MIN_SYNC_DIVISOR: u64 = 128;
 /// Tracks the bytes that one shard's logs wrote to one directory without an fsync.
 pub(crate) struct SyncBehind {
     bytes_max: Cell<u64>,
-    /// The bytes written since the last pass, plus those that it left unsynced, counted up to half
-    /// of the limit.
+    /// The bytes written without an fsync since the last round of background fsyncs, plus those
+    /// that the round left unsynced. The latter count as at most half of `bytes_max`.
     bytes: Cell<u64>,
     /// The logs that wrote without an fsync, each once.
     writers: RefCell<Vec<Weak<dyn Tenant>>>,
@@ -41,8 +41,8 @@ impl SyncBehind {
         self.bytes_max.get() / 2
     }
 
-    /// Counts `bytes` that a log wrote without an fsync, and starts a background pass if the limit
-    /// is exceeded.
+    /// Counts `bytes` that a log wrote without an fsync. If the total exceeds `bytes_max`, starts a
+    /// background task that fsyncs the logs with the most unsynced bytes.
     pub(crate) fn on_written(self: &Rc<Self>, log: &impl Tenant, bytes: u32) {
         if !log.marks().wrote_unsynced.replace(true) {
             self.writers.borrow_mut().push(log.weak_tenant());

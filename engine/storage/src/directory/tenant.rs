@@ -9,12 +9,13 @@ use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 
-/// The state that the shared resources keep about a log, stored in the log itself.
+/// The flags that the journal, the open-file limit and the background fsync task keep about a log,
+/// stored in the log itself.
 #[derive(Default)]
 pub(crate) struct TenantMarks {
     /// Set while the log is queued for a `Synced` entry in the journal.
     pub(crate) is_synced_entry_queued: Cell<bool>,
-    /// The sequence of the last journal file that got an append of this log.
+    /// The sequence number of the last journal file that got an append of this log.
     pub(crate) journaled_in: Cell<u64>,
     /// Set while the log is in the list of logs that keep files open.
     pub(crate) is_kept_open: Cell<bool>,
@@ -23,7 +24,8 @@ pub(crate) struct TenantMarks {
 }
 
 impl TenantMarks {
-    /// Resets all marks when the log joins the shared resources of a directory.
+    /// Resets all of these flags when the log starts to use the journal and the other shared
+    /// resources of a log directory.
     pub(crate) fn clear(&self) {
         self.journaled_in.set(0);
         for mark in [&self.is_synced_entry_queued, &self.is_kept_open, &self.wrote_unsynced] {
@@ -41,10 +43,11 @@ pub(crate) trait Tenant {
     fn evict_oldest_slab(&self) -> Option<ChunkWriter>;
     /// Whether the log holds slabs, which may become evictable later.
     fn caches_slabs(&self) -> bool;
-    /// Whether the log has safe bytes that are only in the journal or in shared memory, and not yet
-    /// in its segment.
+    /// Whether the log has bytes that survive a crash only through the journal or the shared-memory
+    /// tail cache, because they are not yet written to its segment.
     fn is_behind(&self) -> bool;
-    /// Starts writing those bytes to the segment in the background.
+    /// Starts a background write to the segment of the bytes that are so far only in the journal or
+    /// in the shared-memory tail cache.
     fn write_behind(self: Rc<Self>);
     /// The `Synced` journal entry with the position up to which the segments are fsynced.
     fn synced_entry(&self) -> Entry;

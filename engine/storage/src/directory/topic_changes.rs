@@ -19,12 +19,14 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A smaller catalog is replaced as a whole, which older releases can read after a crash too.
+/// The catalog size from which changes are appended to its files. A smaller catalog is replaced as
+/// a whole, which older releases can read after a crash too.
 const APPEND_FROM_BYTES: u64 = 8 * 1024;
-/// The files are rewritten once their changes exceed this size, and twice that of the catalog.
+/// The catalog files are rewritten once their appended changes exceed both this size and twice the
+/// size of the catalog itself.
 const REWRITE_FROM_BYTES: u64 = 1024 * 1024;
 
-/// The local partitions that a change adds and removes.
+/// The partition replicas that a topic change adds to and removes from this broker.
 #[derive(Debug, Default)]
 pub struct PartitionChanges {
     /// The partitions that did not exist before.
@@ -33,34 +35,36 @@ pub struct PartitionChanges {
     pub gone: BTreeSet<TopicPartition>,
 }
 
-/// A change that is being applied.
+/// A change of the topics that is being applied to the catalog and the shards.
 #[derive(Debug)]
 pub struct TopicChange {
     /// The catalog after the change.
     pub catalog: Catalog,
-    /// What it means for the shards.
+    /// The partitions that the shards must create and remove for this change.
     pub partitions: Arc<PartitionChanges>,
 }
 
 /// The sizes of the catalog's files.
 #[derive(Clone, Copy)]
 struct Sizes {
-    /// When they were last rewritten.
+    /// The size of each catalog file when it was last rewritten, before any appended changes.
     base: u64,
     now: u64,
 }
 
-/// Returns records with the same result and without those that later ones undo. It is
-/// asynchronous so that a large catalog does not block the shard.
+/// A function that shortens the catalog's list of metadata records (ACLs, users, configuration) by
+/// dropping those that later records undo. It is asynchronous so that a large catalog does not
+/// block the shard.
 pub type Condense = fn(Records) -> Pin<Box<dyn Future<Output = Records>>>;
 type Records = Arc<Vec<Vec<u8>>>;
 
-/// A step that each shard performs for a change.
+/// A step that each shard performs when topics are created, changed or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicStep {
     /// Creates the directories of the new partitions with `LogManager::prepare`.
     Prepare,
-    /// Removes them with `LogManager::roll_back`, because the change failed.
+    /// Removes the directories of the new partitions with `LogManager::roll_back`, because the
+    /// topic change failed.
     RollBack,
     /// Opens the new partitions and removes the deleted ones.
     Adopt,
@@ -77,24 +81,26 @@ pub enum NotChanged<E> {
 
 /// The catalog of a running node. The caller ensures that there is one change at a time.
 pub struct CatalogStore {
-    /// The catalog without `appended`.
+    /// The catalog in memory, without the changes that are still in `appended`.
     catalog: RefCell<Catalog>,
-    /// The changes that are durable, and that nothing has needed in `catalog` yet.
+    /// The changes that are already durable in the catalog files but not yet applied to `catalog`.
+    /// They are applied when the whole catalog is next needed.
     appended: RefCell<Vec<CatalogChange>>,
     /// Whether all directories that may hold partitions were present at startup.
     is_complete: bool,
     /// Whether every online directory holds a copy of the catalog, which it must before it gets
     /// partitions.
     is_everywhere: Cell<bool>,
-    /// Whether no directory holds anything of the topics in the deleted list, so that the next
-    /// change may clear the list.
+    /// Whether no log directory holds any files of the topics in the catalog's list of deleted
+    /// topics, so that the next change may clear that list.
     is_swept: Cell<bool>,
-    /// They are known if this process has stored the current catalog, so that all copies are
-    /// durable.
+    /// The sizes of the catalog files. They are `None` unless this process has stored the current
+    /// catalog, so that all its files are known to be durable.
     sizes: Cell<Option<Sizes>>,
     /// A catalog of at least this size gets its changes appended.
     pub append_from_bytes: u64,
-    /// Shortens `Catalog::secured` before each rewrite.
+    /// The function that drops superseded metadata records from `Catalog::secured` before each
+    /// rewrite of the catalog files.
     pub condense: Condense,
 }
 
@@ -120,10 +126,11 @@ impl CatalogStore {
         catalog.clone()
     }
 
-    /// Rewrites files that have appended changes, so that older releases can read them.
+    /// Rewrites the catalog files as a whole if they have appended changes, so that older releases
+    /// can read them.
     ///
     /// # Errors
-    /// The files still have every change.
+    /// The rewrite failed. The files still have every change.
     pub async fn compact(&self, homes: &[Rc<LogDir>]) -> Result<(), StorageError> {
         match self.sizes.get().is_some_and(|sizes| sizes.now > sizes.base) {
             true => self.rewrite(self.snapshot(), homes, &Cell::new(false)).await,
@@ -131,9 +138,10 @@ impl CatalogStore {
         }
     }
 
-    /// Applies a change on all shards, at a cost that does not depend on the size of the catalog.
-    /// `homes` are the log directories, and `on_shard` performs a step on a shard. The inner error
-    /// means that the change is durable, but that a shard could not apply all of it.
+    /// Stores a catalog change and applies it on all shards, at a cost that does not depend on the
+    /// size of the catalog. `homes` are the log directories, and `on_shard` performs a step on a
+    /// shard. The inner error means that the change is durable, but that a shard could not apply
+    /// all of it.
     ///
     /// # Errors
     /// Nothing was changed.
@@ -159,7 +167,8 @@ impl CatalogStore {
         self.commit((store, partitions), homes, shards, on_shard).await
     }
 
-    /// As `apply`, for any change of the whole catalog.
+    /// Lets `change` edit a copy of the whole catalog, stores the result, and creates or removes
+    /// partitions on all shards to match it, as `apply` does.
     ///
     /// # Errors
     /// Nothing was changed.
@@ -209,7 +218,9 @@ impl CatalogStore {
         committed.map_err(NotChanged::Disk)
     }
 
-    /// `store` makes the change durable. It sets its argument once a copy may have the change.
+    /// Creates the directories of new partitions, calls `store` to make the catalog change durable,
+    /// and then has every shard open and remove its partitions. `store` sets its argument once a
+    /// catalog file may contain the change.
     async fn commit(
         &self,
         (store, change): (
@@ -255,8 +266,9 @@ impl CatalogStore {
         Ok(result)
     }
 
-    /// Returns false if the catalog must be rewritten instead. That also repairs a truncated copy,
-    /// and takes a failed directory offline.
+    /// Appends `change` to the catalog files in all online directories. Returns false if the
+    /// catalog must be rewritten instead. The rewrite also repairs a truncated file, and takes a
+    /// failed directory offline.
     async fn append(
         &self,
         change: &CatalogChange,
@@ -307,7 +319,8 @@ impl CatalogStore {
 }
 
 /// Stores the catalog in all online directories. One success is enough: a directory that fails
-/// keeps an older catalog and goes offline. `is_stored` is set once a copy may have been replaced.
+/// keeps an older catalog and goes offline. `is_stored` is set once a catalog file may have been
+/// replaced.
 async fn store_everywhere(
     catalog: &Catalog,
     homes: &[Rc<LogDir>],
@@ -327,7 +340,7 @@ async fn store_everywhere(
         }
     }
     if stored.as_ref().is_err_and(StorageError::is_full) {
-        // The reserve is used up, and this change may be the deletion that frees space.
+        // The reserved disk space is used up, and this change may be the deletion that frees space.
         stored = catalog.overwrite(&paths).await.map_or(stored, Ok);
     }
     let failed = stored?;

@@ -16,8 +16,8 @@ pub(crate) struct JournalFiles {
     /// The length of each file when it was last opened.
     lengths: [Cell<u64>; JOURNAL_FILES as usize],
     direct: bool,
-    /// How far each file's space has been written before, so that it needs no zeroing. A file found
-    /// at startup counts as fully written.
+    /// For each journal file, the byte position up to which it has been written before, and so
+    /// needs no zeroing. A file found at startup counts as fully written.
     pub(crate) zeroed: [Cell<u64>; JOURNAL_FILES as usize],
     /// A file was resized, and its new length is not durable yet.
     needs_sync: Cell<bool>,
@@ -57,8 +57,9 @@ impl JournalFiles {
         opened.map(|(file, ..)| file)
     }
 
-    /// Opens a file whose frames are no longer needed, and resizes it to `wanted`. If there is no
-    /// space to grow, it keeps its size. Also returns how far it was written before, and its size.
+    /// Opens a journal file whose content is no longer needed, and resizes it to `wanted`. If there
+    /// is no space to grow, it keeps its size. Also returns the position up to which the file needs
+    /// no zeroing, and its size.
     pub(crate) async fn open_to_overwrite(
         &self,
         sequence: u64,
@@ -66,7 +67,7 @@ impl JournalFiles {
     ) -> Result<(Rc<File>, u64, u64), StorageError> {
         let (file, zeroed, bytes) = self.open_sized(sequence, wanted, true).await?;
         if self.needs_sync.get() {
-            // A frame makes itself durable, but not the length that recovery compares with it.
+            // A dsync write does not make the file length durable, and recovery checks the length.
             let synced = file.sync(false).await;
             synced.map_err(|error| StorageError::of(&self.path(sequence), "fsync", &error))?;
             self.needs_sync.set(false);

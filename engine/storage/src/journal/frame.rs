@@ -1,13 +1,13 @@
-//! Encodes and decodes a journal frame: a checksummed head with a table of entries, followed by
-//! their bytes. It does no I/O.
+//! Encodes and decodes a journal frame, the unit of one durable write: a checksummed header with a
+//! table of entries, followed by the entries' bytes. It does no I/O.
 
 use model::limits::DISK_BLOCK_BYTES;
 use model::{Offset, PartitionIndex, TopicId, TopicPartition, crc32c};
 
 const MAGIC: &[u8; 8] = b"WEIRJRNL";
-/// The size of the head, which precedes the table.
+/// The size of a journal frame's header, which precedes its table of entries.
 pub const HEAD_BYTES: usize = 64;
-/// The size of one entry of the table.
+/// The size of one entry in a journal frame's table of entries.
 pub const ENTRY_BYTES: usize = 64;
 /// The largest size of a frame.
 pub const FRAME_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -19,7 +19,7 @@ pub struct LogPosition {
     pub segment: Offset,
     /// The byte position in the segment.
     pub position: u32,
-    /// The base offset of the batch that starts there.
+    /// The base offset of the batch that starts at this position.
     pub offset: Offset,
 }
 
@@ -34,18 +34,20 @@ pub enum EntryKind {
     LogStart,
     /// The older journal files are obsolete.
     PreviousDone,
-    /// The records below this offset were durable, and a recovery did not find or restore them all.
+    /// The records below this offset were once durable, but an earlier recovery could not open the
+    /// log or did not find them all.
     Missed,
     /// A journal lost acknowledged bytes of the partition, and it is unknown which.
     Damaged,
-    /// The snapshot in this file is complete. The offset is the number of the start that wrote it.
+    /// The snapshot of all partitions' state at the beginning of this journal file is complete. The
+    /// entry's offset field holds the number of the broker start that wrote it.
     SnapshotWhole,
     /// The journal continues in the next file, which must therefore exist.
     Continued,
     /// The log is being truncated to this position.
     Truncating,
-    /// The truncation is complete. With an all-zero position, the entry is a reset: see
-    /// `Entry::is_reset`.
+    /// The truncation of the log is complete. With an all-zero position, the entry instead voids
+    /// all earlier entries of its partition in this journal (`Entry::is_reset`).
     Truncated,
 }
 
@@ -56,9 +58,9 @@ pub struct Entry {
     pub kind: EntryKind,
     /// The partition that it describes.
     pub partition: TopicPartition,
-    /// The position in the log. `LogStart` and `Missed` use only the offset. For `PreviousDone` and
-    /// `SnapshotWhole`, the offset is the number of the start that wrote the entry, or 0. `Damaged`
-    /// and `Continued` do not use the position.
+    /// The position in the partition's log. `LogStart` and `Missed` use only the offset. For
+    /// `PreviousDone` and `SnapshotWhole`, the offset is the number of the broker start that wrote
+    /// the entry, or 0. `Damaged` and `Continued` do not use the position.
     pub at: LogPosition,
     /// For `Append`: the offset after its last record.
     pub end: Offset,
@@ -100,7 +102,8 @@ impl Entry {
         Self { kind, partition, at, end: at.offset, len: 0, crc: 0 }
     }
 
-    /// Creates an entry about the journal itself, for start number `start`.
+    /// Creates an entry about the journal itself, not a partition. `start` is the number of the
+    /// broker start that writes it, or 0.
     #[must_use]
     pub fn of_journal(kind: EntryKind, start: u32) -> Self {
         assert!(kind.is_of_journal(), "the kind describes the journal itself");
@@ -110,7 +113,8 @@ impl Entry {
         Self::note(kind, partition, at)
     }
 
-    /// Whether it voids all earlier entries of its partition in the same journal.
+    /// Whether this entry voids all earlier entries of its partition in the same journal. Such an
+    /// entry is a `Truncated` with an all-zero position.
     #[must_use]
     pub fn is_reset(&self) -> bool {
         self.kind == EntryKind::Truncated && self.at == LogPosition::default()
@@ -174,14 +178,15 @@ pub struct FrameId {
     /// The journal id. It is random, so that another journal's file is never mistaken for this
     /// one's.
     pub journal: u64,
-    /// The sequence of the file, which increases with each new file.
+    /// The sequence number of the journal file, which increases with each new file.
     pub sequence: u64,
     /// The index of the frame in its file.
     pub number: u32,
-    /// The checksum of the preceding frame's head, also across files. It is 0 in the first frame of
-    /// a start.
+    /// The checksum of the preceding frame's header, also across files. It is 0 in the first frame
+    /// after a broker start.
     pub previous: u32,
-    /// The length of the file, or 0 if unknown. A shorter file was truncated.
+    /// The length of the journal file when this frame was written, or 0 if unknown. If recovery
+    /// finds the file shorter, it was truncated.
     pub file_bytes: u64,
 }
 
@@ -191,8 +196,8 @@ pub fn frame_bytes(entries: usize, data: usize) -> usize {
     (HEAD_BYTES + entries * ENTRY_BYTES + data).next_multiple_of(DISK_BLOCK_BYTES)
 }
 
-/// Encodes the head and table of a frame into `out`. Returns their checksum, which the next frame
-/// records.
+/// Encodes the header and the table of entries of a journal frame into `out`. Returns their
+/// checksum, which the next frame records.
 pub fn encode_head(id: FrameId, entries: &[Entry], out: &mut Vec<u8>) -> u32 {
     let data: usize = entries.iter().map(|entry| entry.len as usize).sum();
     let total = frame_bytes(entries.len(), data);
@@ -218,12 +223,13 @@ pub fn encode_head(id: FrameId, entries: &[Entry], out: &mut Vec<u8>) -> u32 {
     crc
 }
 
-/// A frame with a valid head and table. The bytes of its entries may still be corrupt.
+/// A decoded journal frame whose header and table of entries are valid. The bytes of its entries
+/// may still be corrupt.
 #[derive(Debug)]
 pub struct Frame {
     /// The identity of the frame.
     pub id: FrameId,
-    /// The checksum of its head, which the next frame records.
+    /// The checksum of the frame's header and table of entries, which the next frame records.
     pub crc: u32,
     /// Its entries, each with the position of its bytes in the frame.
     pub entries: Vec<(Entry, usize)>,
@@ -232,8 +238,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Decodes the frame at the start of `bytes`. Returns `None` unless its head and table are
-    /// valid and the whole frame lies within `bytes`.
+    /// Decodes the journal frame at the start of `bytes`. Returns `None` unless its header and
+    /// table of entries are valid and the whole frame lies within `bytes`.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let head: &[u8; HEAD_BYTES] = bytes.first_chunk()?;
@@ -309,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn frame_with_an_offset_below_its_segment_is_rejected() {
+    fn journal_frame_with_an_entry_offset_below_its_segment_base_offset_is_rejected() {
         let of = |segment, offset| {
             let partition =
                 TopicPartition { topic_id: TopicId([9; 16]), partition: PartitionIndex(3) };

@@ -30,10 +30,11 @@ use std::time::Duration;
 /// New space is zeroed in steps of this size. Overwriting is several times cheaper than a first
 /// write, which must also make the file's extent map durable.
 const ZERO_BYTES: u64 = 1024 * 1024;
-/// Queued `Synced` entries, and the empty frame that confirms the last one, are written this long
-/// after the last frame if nothing else is.
+/// If the journal is idle for this long after a write, it writes one more frame. That frame carries
+/// the queued `Synced` entries, and proves to recovery that the preceding frame was complete.
 const IDLE_FRAME_DELAY: Duration = Duration::from_millis(20);
-/// The space reserved at the end of a file for the `PreviousDone` and `Continued` marks.
+/// The space reserved at the end of a journal file for two frames: the entry that marks older files
+/// as obsolete (`PreviousDone`), and the entry that points to the next file (`Continued`).
 const MARK_BYTES: u64 = 2 * DISK_BLOCK_BYTES as u64;
 /// The most frames reserved for `LogStart` and `Truncated` entries in an otherwise full file,
 /// because deletions free space.
@@ -60,12 +61,13 @@ pub(crate) enum Journaled {
 pub struct Journal {
     data_dir: PathBuf,
     shard: usize,
-    /// A quarter of the current file at most.
+    /// The size limit of one frame, which is at most a quarter of the current journal file.
     frame_bytes_max: Cell<usize>,
     pub(super) me: Weak<Self>,
     pub(super) work: Notify,
     is_running: Cell<bool>,
-    /// The number of callers of `hold_snapshots` that currently block rotation.
+    /// The number of callers of `hold_snapshots` that currently keep the journal from switching to
+    /// its next file.
     pub(super) holds: Cell<usize>,
     pub(super) files: JournalFiles,
     /// The submitters that wait for the outcome of their entries.
@@ -75,19 +77,21 @@ pub struct Journal {
 
 pub(super) struct JournalState {
     start: JournalStart,
-    /// The entries of offline partitions, which every snapshot repeats.
+    /// The journal entries of offline partitions, which are written again at the beginning of every
+    /// new journal file.
     pub(super) carried: BTreeMap<TopicPartition, Vec<Carried>>,
-    /// Set while the current file's snapshot is incomplete. It must be completed before the older
-    /// file is marked obsolete.
+    /// Set while the snapshot of all partitions' state at the beginning of the current journal file
+    /// is incomplete. It must be completed before the older file is marked obsolete.
     is_snapshot_pending: bool,
     /// Set by a successful `commit_start`. Until then, the journal accepts no entries.
     is_started: bool,
     pub(super) logs: BTreeMap<TopicPartition, Weak<dyn Tenant>>,
-    /// The submitted entries that are in no frame yet, each with its waiter. Their bytes follow in
-    /// the same order.
+    /// The submitted journal entries that are not in a frame yet, each with the id of the task that
+    /// waits for it. `queued_pieces` has their bytes in the same order.
     queued: VecDeque<(Entry, AnswerId)>,
     queued_pieces: VecDeque<SharedBytes>,
-    /// The logs whose synced position has moved since their last `Synced` entry.
+    /// The logs whose fsynced position has advanced since the journal last recorded it in a
+    /// `Synced` entry.
     newly_synced: Vec<Weak<dyn Tenant>>,
     /// Set while the last frame has an `Append` or `LogStart` entry. Until another frame follows,
     /// recovery would mistake corruption in it for a torn write.
@@ -99,13 +103,15 @@ pub(super) struct JournalState {
     closing: bool,
     /// The logs with appends in the current file.
     pub(super) users: Vec<Weak<dyn Tenant>>,
-    /// Set from a rotation until `PreviousDone` is written. Meanwhile the previous file may hold
-    /// bytes that are in no fsynced segment, so the journal cannot rotate again.
+    /// Set from the switch to a new journal file until the `PreviousDone` entry marks the previous
+    /// file as obsolete. Meanwhile that file may hold bytes that are in no fsynced segment, so the
+    /// journal cannot switch again.
     pub(super) previous_busy: bool,
-    /// Set when the segments of the previous file's logs are fsynced, and `PreviousDone` is still
-    /// to be written.
+    /// Set once all logs with appends in the previous journal file have fsynced their segments,
+    /// until the `PreviousDone` entry that marks that file as obsolete is written.
     pub(super) previous_cleaned: bool,
-    /// A file is too large, so the journal rotates without waiting for the current one to fill.
+    /// Set when a journal file is larger than its configured size, so that the journal switches to
+    /// the next file without waiting for the current one to fill.
     pub(super) is_rotation_due: bool,
     pool: ChunkPool,
     /// The frame being built: its entries, their bytes, and the waiters of its submitted entries.
@@ -120,8 +126,8 @@ pub(super) struct JournalState {
 }
 
 impl JournalState {
-    /// Records that a new snapshot would be smaller than the current one, so that a rotation may
-    /// gain space.
+    /// Records that the snapshot of partition state that begins a new journal file would now be
+    /// smaller than the current file's, so that switching files may gain space.
     pub(super) fn on_snapshot_shrunk(&mut self) {
         if let Some(current) = &mut self.current {
             current.snapshot_end = 0;
@@ -137,8 +143,9 @@ pub(super) struct Current {
     pub(super) position: u64,
     zeroed: u64,
     pub(super) file_bytes: u64,
-    /// Up to this position, the file holds only the snapshot and marks. Rotating gains nothing
-    /// until more is written.
+    /// Up to this byte position, the journal file holds only its initial snapshot of partition
+    /// state and entries about the journal itself. Switching to the next file gains no space until
+    /// more is written.
     pub(super) snapshot_end: u64,
 }
 
@@ -209,8 +216,8 @@ impl Journal {
         );
     }
 
-    /// Keeps the entries of an offline partition in every snapshot, until its log is registered or
-    /// `forget` is called.
+    /// Keeps the journal entries of an offline partition by writing them again at the beginning of
+    /// every new journal file, until its log is registered or `forget` is called.
     pub fn carry(&self, partition: TopicPartition, known: Vec<Carried>) {
         let is_own = |carried: &Carried| carried.entry.partition == partition;
         assert!(known.iter().all(is_own), "all carried entries belong to the partition");
@@ -219,7 +226,8 @@ impl Journal {
         state.carried.insert(partition, known);
     }
 
-    /// Omits a deleted partition from later snapshots.
+    /// Omits a deleted partition from the snapshots of partition state that begin later journal
+    /// files.
     pub fn forget(&self, partition: TopicPartition) {
         let mut state = self.state.borrow_mut();
         state.logs.remove(&partition);
@@ -227,8 +235,8 @@ impl Journal {
         state.on_snapshot_shrunk();
     }
 
-    /// Detaches a log that is moving to another directory, so that a failure there cannot block
-    /// this journal's rotation. Its segments must hold all that it has journaled.
+    /// Detaches a log that is moving to another log directory, so that a failure there cannot keep
+    /// this journal from reusing its files. The log's segments must hold all that it has journaled.
     pub(crate) fn unregister(&self, log: &impl Tenant) {
         self.forget(log.partition());
         let leaves = log.weak_tenant();
@@ -241,17 +249,18 @@ impl Journal {
         self.state.borrow().frames
     }
 
-    /// Runs `begin_start` and `commit_start`, without coordinating with other shards.
+    /// Starts the journal in one call, without coordinating with other shards: runs `begin_start`,
+    /// which writes a new file, and `commit_start`, which marks the older files as obsolete.
     ///
     /// # Errors
-    /// As those two.
+    /// An I/O error, or the disk is full.
     pub async fn begin(&self) -> Result<(), StorageError> {
         let begun = self.begin_start().await;
         begun.and(self.commit_start().await)
     }
 
-    /// Starts a new file with a snapshot of the registered logs and the carried entries. The logs
-    /// must durably hold everything from the older files.
+    /// Starts a new journal file with a snapshot of the state of all open logs, and with the
+    /// entries of offline partitions. The logs must durably hold everything from the older files.
     ///
     /// The older files stay valid until `commit_start`, which must wait until every shard's journal
     /// has done this step. A partition that changes shards is then in both an old and a new
@@ -262,8 +271,8 @@ impl Journal {
     /// later.
     pub async fn begin_start(&self) -> Result<(), StorageError> {
         if self.state.borrow().current.is_some() {
-            // This is a retry for another shard or directory. This journal's snapshot is still
-            // complete.
+            // The caller is retrying because another shard or directory failed. This journal has
+            // already written its new file.
             return Ok(());
         }
         let begun = self.create_files_and_begin().await;
@@ -330,7 +339,7 @@ impl Journal {
         let sequence = self.state.borrow().start.sequence;
         for file in (0..JOURNAL_FILES).rev() {
             let file = self.files.open(sequence + file).await?;
-            // A frame makes itself durable, but not the file length that recovery compares with it.
+            // A dsync write does not make the file length durable, and recovery checks the length.
             // Sync even an existing file: a crash may have come between its creation and this
             // fsync.
             let synced = file.sync(false).await;
@@ -347,8 +356,9 @@ impl Journal {
         begun
     }
 
-    /// Discards a start that has accepted no entries. The next attempt overwrites the same file
-    /// under a higher sequence, so that leftovers of this attempt cannot pass for its frames.
+    /// Abandons a failed attempt to start the journal, before any entry was accepted. The next
+    /// attempt overwrites the same file under a higher sequence number, so that frames left by this
+    /// attempt cannot be mistaken for its own.
     fn discard_start(&self) {
         let mut state = self.state.borrow_mut();
         assert!(!state.is_started, "a started journal is never discarded");
@@ -369,7 +379,7 @@ impl Journal {
         }
     }
 
-    /// Switches to the next file and writes the snapshot into it.
+    /// Switches to the next journal file, and begins it with a snapshot of all partitions' state.
     pub(super) async fn begin_file(&self) -> Result<(), StorageError> {
         let (sequence, previous) = {
             let state = self.state.borrow();
@@ -406,7 +416,8 @@ impl Journal {
         self.write_snapshot().await
     }
 
-    /// Writes the state of all partitions, followed by `SnapshotWhole`.
+    /// Writes a snapshot of all partitions' state to the current journal file, followed by a
+    /// `SnapshotWhole` entry that marks the snapshot as complete.
     async fn write_snapshot(&self) -> Result<(), StorageError> {
         let snapshot = {
             let state = self.state.borrow();
@@ -427,7 +438,7 @@ impl Journal {
             let mut data = 0;
             let has_room = {
                 let mut state = self.state.borrow_mut();
-                // Limit the table to half of a frame, because small frames are written sooner.
+                // Limit the entry table to half a frame, as small frames are written sooner.
                 while let Some(next) = rest.front() {
                     let len = next.entry.len as usize;
                     let count = state.entries.len() + 1;
@@ -445,8 +456,8 @@ impl Journal {
                 let current = state.current.as_ref().expect("begun");
                 current.has_room(frame_bytes(state.entries.len(), data))
             };
-            // An entry that a larger journal of an earlier start has left may not fit into a frame
-            // of this one.
+            // An offline partition's entry from an earlier run with a larger journal may not fit
+            // into a frame of this journal.
             let too_large = frame_bytes(1, data) > self.frame_bytes_max.get();
             if too_large || !has_room {
                 // Report it as transient: the snapshot shrinks once the offline partitions are
@@ -489,8 +500,8 @@ impl Journal {
         place.await
     }
 
-    /// As `append`, for an entry without bytes. A full journal has room again once its previous
-    /// file is freed, so this retries a limited number of times.
+    /// Submits a journal entry without bytes and waits until it is durable. A full journal has room
+    /// again once its previous file is freed, so this retries a limited number of times.
     pub(crate) async fn append_with_retries(&self, entry: Entry) -> Journaled {
         assert!(entry.len == 0, "the entry has no bytes");
         for _ in 1..ROOM_TRIES {
@@ -518,8 +529,8 @@ impl Journal {
         }
     }
 
-    /// Queues a `Synced` entry for a log whose synced position has moved. One of the next frames
-    /// carries it.
+    /// Queues a `Synced` journal entry for a log whose fsynced position has advanced. One of the
+    /// next frames carries it.
     pub(crate) fn queue_synced_entry(&self, log: &impl Tenant) {
         let mut state = self.state.borrow_mut();
         if !log.marks().is_synced_entry_queued.replace(true) {
@@ -529,8 +540,9 @@ impl Journal {
         }
     }
 
-    /// Blocks or unblocks rotation while logs are being opened. A snapshot would claim that their
-    /// recovered bytes are fsynced before they are.
+    /// Blocks or unblocks the switch to a new journal file while logs are being opened. The
+    /// snapshot that begins a new file would claim that their recovered bytes are fsynced before
+    /// they are.
     pub(crate) fn hold_snapshots(&self, hold: bool) {
         let holds = self.holds.get();
         assert!(hold || holds > 0, "each release matches a hold");
@@ -597,7 +609,7 @@ impl Journal {
         if std::mem::take(&mut self.state.borrow_mut().previous_cleaned) {
             if let Err(error) = self.release_previous().await {
                 self.fail_all(&error);
-                // `PreviousDone` is still to be written, so retry later.
+                // The previous file is not yet marked obsolete (`PreviousDone`), so retry later.
                 let me = self.me.upgrade().expect("alive while used");
                 runtime::spawn(async move {
                     timer::sleep(RETRY_DELAY).await;
@@ -612,12 +624,12 @@ impl Journal {
         self.state.borrow_mut().last_frame_at = clock::now();
         let is_empty = self.state.borrow().entries.is_empty() && !self.state.borrow().unconfirmed;
         if is_empty {
-            // Only `PreviousDone` was due. (An empty frame is written only to confirm that the
-            // preceding one was complete.)
+            // There is nothing more to write. (An empty frame is written only to prove to recovery
+            // that the preceding frame was complete.)
             return;
         }
         let turned = if self.has_room(data) { Ok(()) } else { self.rotate().await };
-        // The snapshot may fill the new file, too.
+        // The snapshot of partition state may leave no room in the new file either.
         let outcome = match turned
             .and_then(|()| self.has_room(data).then_some(()).ok_or(Journaled::NoRoom))
         {
@@ -642,7 +654,8 @@ impl Journal {
         state.current.as_ref().expect("begun").has_room(frame_bytes(state.entries.len(), data))
     }
 
-    /// Writes `PreviousDone`, after completing the snapshot if necessary.
+    /// Writes the `PreviousDone` entry, which marks the previous journal file as obsolete. If the
+    /// current file's snapshot of partition state is incomplete, it is written again first.
     async fn release_previous(&self) -> Result<(), StorageError> {
         if self.state.borrow().is_snapshot_pending {
             self.write_snapshot().await?;
@@ -651,8 +664,8 @@ impl Journal {
     }
 
     /// Reduces the frame being built to its `LogStart` and `Truncated` entries, which may use the
-    /// reserved blocks. The waiters of the other entries get `NoRoom`. Returns false, without any
-    /// change, if there is no such entry or no room for them.
+    /// blocks reserved at the end of a full journal file. The submitters of the other entries get
+    /// `NoRoom`. Returns false, without any change, if there is no such entry or no room for them.
     fn retain_priority_entries(&self) -> bool {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
@@ -807,8 +820,8 @@ impl Journal {
         current.position += bytes;
         state.frames += 1;
         state.last_frame_at = clock::now();
-        // Only the journal records these acknowledged facts: appended records and deletions.
-        // Another frame must confirm them.
+        // Only the journal records these acknowledged appends and deletions. Another frame must
+        // follow, so that recovery can tell corruption in this one from a torn write.
         let needs_confirmation =
             |entry: &Entry| matches!(entry.kind, EntryKind::Append | EntryKind::LogStart);
         state.unconfirmed = state.entries.iter().any(needs_confirmation);
@@ -901,8 +914,8 @@ impl Journal {
         self.work.until(|| (!self.is_running.get()).then_some(())).await;
     }
 
-    /// Stops accepting entries, and writes the snapshot that the next start reads. Every log must
-    /// be closed.
+    /// Stops accepting entries, and writes a new journal file with a snapshot of all partitions'
+    /// state, which the next broker start reads. Every log must be closed.
     ///
     /// # Errors
     /// An I/O error.

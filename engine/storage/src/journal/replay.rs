@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 /// Journaled bytes that belong in a segment, which may not have them yet.
 #[derive(Clone)]
 pub struct JournaledAppend {
-    /// Their position in the log.
+    /// The position in the partition's log at which the journaled bytes belong.
     pub at: LogPosition,
-    /// The offset after their last record.
+    /// The offset after the last record in the journaled bytes.
     pub end: Offset,
     /// Whole record batches.
     pub bytes: SharedBytes,
@@ -110,7 +110,7 @@ impl PartitionNotes {
             },
             EntryKind::Synced => self.on_synced(entry.at),
             EntryKind::Truncating => self.on_truncating(entry.at),
-            // `replay_shard` has skipped what it voids.
+            // `replay_shard` has already skipped the earlier entries that this one voids.
             EntryKind::Truncated if entry.is_reset() => self.on_synced(entry.at),
             EntryKind::Truncated => {
                 self.on_truncating(entry.at);
@@ -125,7 +125,8 @@ impl PartitionNotes {
         }
     }
 
-    /// Applies the start of a truncation, which voids all earlier state beyond `to`.
+    /// Applies a `Truncating` journal entry: discards the journaled appends beyond `to`, and lowers
+    /// the fsynced and durable offsets to it.
     fn on_truncating(&mut self, to: LogPosition) {
         self.appends.retain(|append| append.at.offset < to.offset);
         for append in self.appends.iter_mut().filter(|append| append.end > to.offset) {
@@ -170,7 +171,8 @@ impl PartitionNotes {
 pub struct Replay {
     /// The state of each partition.
     pub partitions: BTreeMap<TopicPartition, PartitionNotes>,
-    /// Where each shard's journal continues.
+    /// For each shard, the journal id and the file sequence number with which its journal
+    /// continues.
     pub shards: BTreeMap<usize, JournalStart>,
     /// The total size of the journal files that were read.
     pub bytes: u64,
@@ -182,7 +184,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Where a shard's journal continues. A shard without a journal gets a new id.
+    /// The journal id and file sequence number with which a shard's journal continues. A shard
+    /// without a journal gets a new id.
     #[must_use]
     pub fn start_of(&self, shard: usize) -> JournalStart {
         self.shards.get(&shard).cloned().unwrap_or_else(|| JournalStart {
@@ -192,8 +195,8 @@ impl Replay {
         })
     }
 
-    /// The state of a partition whose log is in this directory. It is marked corrupt if `lost` is
-    /// set.
+    /// The journaled state of a partition whose log is in this directory. It is marked corrupt if a
+    /// required journal file is missing, truncated or outdated (`lost`).
     #[must_use]
     pub fn notes_of(&self, partition: TopicPartition) -> PartitionNotes {
         let mut notes = self.partitions.get(&partition).cloned().unwrap_or_default();
@@ -209,9 +212,9 @@ impl Replay {
 pub struct Scan {
     /// The journal id.
     pub journal: u64,
-    /// The sequence of the file.
+    /// The sequence number of the journal file, which increases with each new file.
     pub sequence: u64,
-    /// The frames with a valid head, each with its position.
+    /// The frames with a valid header, each with its byte position in the journal file.
     pub frames: Vec<(usize, Frame)>,
     /// The positions of corrupt frames: unreadable ones that a valid frame follows.
     pub corrupt: Vec<usize>,
@@ -219,8 +222,8 @@ pub struct Scan {
     pub end: usize,
     /// The length of the file when its first valid frame was written, or 0 if unknown.
     pub file_bytes: u64,
-    /// Set if any shard wrote `PreviousDone` for the start that began this file, which makes the
-    /// older files obsolete.
+    /// Set if any shard wrote a `PreviousDone` entry during the broker start that began this
+    /// journal file, which makes the older files obsolete.
     is_committed: bool,
 }
 
@@ -233,7 +236,8 @@ impl Scan {
         self.is_committed || self.entries().any(|entry| entry.kind == EntryKind::PreviousDone)
     }
 
-    /// The highest start number among this file's entries of this kind, or 0 if there is none.
+    /// The highest broker start number that this journal file's entries of `kind` record, or 0 if
+    /// there is no such entry.
     fn latest_start_of(&self, kind: EntryKind) -> i64 {
         let starts = self.entries().filter(|entry| entry.kind == kind);
         starts.map(|entry| entry.at.offset.0).max().unwrap_or(0)
@@ -243,8 +247,8 @@ impl Scan {
         self.entries().any(|entry| entry.kind == EntryKind::Continued)
     }
 
-    /// The checksum that the next file must record: that of the last frame that is not a
-    /// `Continued` mark.
+    /// The checksum that the first frame of the next journal file must name as its predecessor. It
+    /// is that of this file's last frame, not counting a frame with a `Continued` entry.
     fn last_crc(&self) -> Option<u32> {
         let is_mark = |frame: &Frame| {
             frame.entries.iter().any(|(entry, _)| entry.kind == EntryKind::Continued)
@@ -253,7 +257,8 @@ impl Scan {
         frames.into_iter().find(|frame| !is_mark(frame)).map(|frame| frame.crc)
     }
 
-    /// Whether this is the first file of a start, whose first frame has no predecessor.
+    /// Whether this is the first journal file written after a broker start, whose first frame names
+    /// no predecessor.
     fn is_first_of_start(&self) -> bool {
         self.frames.first().is_some_and(|(_, frame)| frame.id.number == 0 && frame.id.previous == 0)
     }
@@ -266,8 +271,8 @@ pub fn scan(bytes: &[u8]) -> Scan {
         let blocks = (from..bytes.len()).step_by(DISK_BLOCK_BYTES);
         blocks.filter_map(|at| Frame::decode(&bytes[at..]).map(|frame| (at, frame)))
     };
-    // The first frame identifies the file. If that is corrupt, the frame with the highest sequence
-    // does.
+    // The first frame gives the file's journal id and sequence number. If that frame is corrupt,
+    // the frame with the highest sequence number gives them.
     let newest = || later(0).map(|(_, frame)| frame.id).max_by_key(|id| id.sequence);
     let Some(file) = Frame::decode(bytes).map(|frame| frame.id).or_else(newest) else {
         return Scan::default();
@@ -326,11 +331,12 @@ pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Repl
     replay_within(data_dir, known, u64::MAX).await
 }
 
-/// As `replay_known`, for journals that may be larger than the memory limit allows. The files
-/// beyond `bytes_max` are read twice, and only the appends that are in no synced segment are kept.
+/// Reads every journal under `data_dir` as `replay_known` does, with limited memory. Once
+/// `bytes_max` of journal files are in memory, further files are read twice, and only their appends
+/// that are in no fsynced segment are kept.
 ///
 /// # Errors
-/// As `replay_known`.
+/// An I/O error. Corruption is reported in the result.
 pub async fn replay_within(
     data_dir: &Path,
     known: &KnownJournals,
@@ -354,7 +360,7 @@ pub async fn replay_within(
     for &shard in &shards {
         found.insert(shard, read_files(&dir, &names, shard, known, bytes_max, &mut replay).await?);
     }
-    // If any shard committed a start, all shards had written a complete snapshot for it.
+    // If one shard wrote `PreviousDone` at a broker start, all had completed their new files.
     let scans = || found.values().flatten().map(|(_, scan, _)| scan);
     let committed =
         scans().map(|scan| scan.latest_start_of(EntryKind::PreviousDone)).max().unwrap_or(0);
@@ -427,9 +433,11 @@ async fn read_files(
     Ok(files)
 }
 
-/// Drops the files of an unlisted shard that precede the start `listed_start`, which retired its
-/// journal. Their removal was interrupted, so they may have gaps that look like corruption, and a
-/// later start may have added a file to them. Returns the next journal's start if none remains.
+/// Removes from `files` the journal files of a shard that the superblock no longer lists, if they
+/// are older than broker start number `listed_start`, which retired that journal. Their deletion
+/// was interrupted, so they may have gaps that look like corruption, and a later broker start may
+/// have added a file to them. If all files are that old, returns the id and sequence number for the
+/// shard's next journal file.
 fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<JournalStart> {
     let is_current = |(_, scan, _): &FoundFile| {
         scan.latest_start_of(EntryKind::SnapshotWhole) >= listed_start.into()
@@ -447,9 +455,10 @@ fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<Journal
     Some(JournalStart { id, sequence: sequence + 1, number: 0 })
 }
 
-/// Returns where the shard's journal continues, and drops the snapshot of a start that was never
-/// committed. Such a snapshot adds nothing to the older files, which stay valid, so it is
-/// overwritten. A file with a corrupt frame is kept, because that frame may have been the commit.
+/// Returns the id and sequence number for the shard's next journal file. Removes the newest file
+/// from `files` if a broker start began it but no shard then marked the older files as obsolete
+/// (`PreviousDone`). Such a file adds nothing to the older files, which stay valid, so it is
+/// overwritten. A file with a corrupt frame is kept, because that frame may have held the mark.
 fn drop_unfinished(files: &mut Vec<FoundFile>, committed: i64) -> Option<JournalStart> {
     let (_, newest, _) = files.last_mut()?;
     newest.is_committed = committed > 0
@@ -490,7 +499,7 @@ async fn read_whole(path: &Path) -> Result<SharedBytes, StorageError> {
     Ok(writer.share(0..writer.filled().min(len)))
 }
 
-/// The bytes of a file, read again if they were released.
+/// The bytes of a journal file. They are read from disk again if they were dropped to save memory.
 async fn bytes_of((path, scan, bytes): &FoundFile) -> Result<SharedBytes, StorageError> {
     let bytes = match bytes {
         Some(bytes) => bytes.clone(),
@@ -508,7 +517,8 @@ async fn bytes_of((path, scan, bytes): &FoundFile) -> Result<SharedBytes, Storag
 }
 
 /// Copies the appends that recovery still needs out of their journal files, so that the memory of
-/// the files is freed. An append below the synced position keeps its place but not its bytes.
+/// the files is freed. An append that is already fsynced in its segment stays in the list, but
+/// without its bytes.
 fn release_files(partitions: &mut BTreeMap<TopicPartition, PartitionNotes>) {
     for notes in partitions.values_mut().filter(|notes| !notes.appends.is_empty()) {
         let synced = notes.synced.map_or(Offset::ZERO, |synced| synced.offset);
@@ -534,8 +544,9 @@ fn corrupt_frame(path: &Path, position: usize) -> StorageError {
     }
 }
 
-/// The file, frame position and entry of each partition's last reset. A reset voids the earlier
-/// entries of its own journal only, because the partition may live on in another shard's journal.
+/// For each partition, locates the last journal entry that voids its earlier entries
+/// (`Entry::is_reset`), as file index, frame position and entry index. Such an entry applies only
+/// to its own journal, because the partition may live on in another shard's journal.
 fn last_resets(files: &[FoundFile]) -> BTreeMap<TopicPartition, (usize, usize, usize)> {
     let mut resets = BTreeMap::new();
     for (number, (_, scan, _)) in files.iter().enumerate() {
@@ -578,7 +589,7 @@ async fn replay_shard(
             lost.get_or_insert(corrupt_frame(path, *at));
         }
         if number > 0 && scan.is_first_of_start() {
-            // A later start has finished the earlier truncations, or repeats them in its snapshot.
+            // A later broker start has finished earlier truncations, or records them again here.
             for partition in &seen {
                 partitions.entry(*partition).or_default().pending_truncation = None;
             }

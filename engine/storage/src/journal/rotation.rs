@@ -22,7 +22,8 @@ impl Journal {
         self.files.set_wanted_bytes(file_bytes);
     }
 
-    /// Starts one rotation if any file is too large. Repeated calls shrink an idle journal, too.
+    /// Makes the journal switch to its next file if any of its files is larger than configured. A
+    /// file shrinks when it is reused, so repeated calls shrink an idle journal too.
     pub fn shrink(&self) {
         if self.files.largest_bytes() > self.files.wanted_bytes()
             && self.files.largest_bytes() > self.next_file_bytes()
@@ -34,7 +35,8 @@ impl Journal {
         }
     }
 
-    /// The size of the next file. A running journal does not shrink below four times its snapshot.
+    /// The size of the next journal file. A running journal does not shrink below four times the
+    /// size of the snapshot of partition state that begins each file.
     pub(super) fn next_file_bytes(&self) -> u64 {
         let state = self.state.borrow();
         let carried = state.carried.values().flatten();
@@ -46,8 +48,9 @@ impl Journal {
         self.files.wanted_bytes().max(needed.min(current))
     }
 
-    /// Switches to the next file. Returns `NoRoom` if the previous file is still needed, if
-    /// snapshots are on hold, during a backoff, or if the switch would gain no space.
+    /// Switches to the next journal file. Returns `NoRoom` if the previous file is still needed,
+    /// while `hold_snapshots` blocks the switch, during a backoff, or if the switch would gain no
+    /// space.
     pub(super) async fn rotate(&self) -> Result<(), Journaled> {
         let (entries, pieces, users) = {
             let mut state = self.state.borrow_mut();
@@ -64,7 +67,7 @@ impl Journal {
             }
             assert!(!state.previous_cleaned, "no PreviousDone is pending");
             state.previous_busy = true;
-            // Set the frame being built aside, because the snapshot goes first.
+            // Set the frame being built aside: the new file begins with a snapshot of all logs.
             let state = &mut *state;
             let entries = std::mem::take(&mut state.entries);
             let pieces = std::mem::take(&mut state.pieces);
@@ -86,15 +89,16 @@ impl Journal {
             moved
         };
         if moved {
-            // Free the previous file even if the snapshot failed part-way. The snapshot is then
-            // written again before `PreviousDone`.
+            // Free the previous file even if writing the new file's snapshot failed part-way. The
+            // snapshot is then written again before the previous file is marked obsolete.
             runtime::spawn(self.me.upgrade().expect("alive while used").clean_previous(users));
         }
         begun.map_err(|error| self.outcome_of(error))
     }
 
-    /// Writes `Continued` to the file that was left, before any acknowledged entry goes into the
-    /// next. Recovery can then detect that the next file is missing.
+    /// Writes a `Continued` entry to `left`, the journal file that was just left, before any
+    /// acknowledged entry goes into the next file. Recovery can then detect that the next file is
+    /// missing.
     pub(super) async fn mark_continued(&self, left: Option<Current>) -> Result<(), StorageError> {
         let Some(left) = left else { return Ok(()) };
         let next = self.state.borrow_mut().current.replace(left);

@@ -10,7 +10,8 @@ use crate::log::read::Reading;
 use std::rc::Rc;
 
 impl Log {
-    /// As `sync_segments`, but other flushes continue during the fsync.
+    /// Writes the log's journaled bytes to its segments and fsyncs them. Unlike `sync_segments`, it
+    /// lets other flushes continue during the fsync.
     pub(super) async fn sync_in_background(&self) -> Result<(), StorageError> {
         let wanted = self.state.borrow().on_disk().offset;
         // This keeps truncation and deletion from changing the segments meanwhile.
@@ -29,8 +30,9 @@ impl Log {
         self.sync_segments_to(wanted).await
     }
 
-    /// Writes the journaled bytes to the active segment. Returns its file and what it holds, or
-    /// `None` if the log needs no fsync, or one that excludes other flushes.
+    /// Writes the journaled bytes to the active segment. Returns the segment's file and the
+    /// position written, for an fsync in the background. Returns `None` if the log needs no fsync,
+    /// or needs one during which no other flush may run.
     async fn begin_background_sync(&self) -> Result<Option<(Rc<OpenFile>, Reached)>, StorageError> {
         let (index, on_disk) = {
             let state = self.state.borrow();
@@ -63,7 +65,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         assert_eq!(self.background_sync.get(), BackgroundSync::Running, "it was begun");
         let synced = self.fdatasync(written.segment, &file).await;
-        // The flush that is running may wait for a descriptor.
+        // Close the file now, because a running flush may be waiting for a file descriptor.
         drop(file);
         let next = if synced.is_ok() { BackgroundSync::Idle } else { BackgroundSync::Failed };
         self.background_sync.set(next);
@@ -76,7 +78,8 @@ impl Log {
         self.end_flush(synced)
     }
 
-    /// Precedes every other fsync of a segment. The kernel reports a failed write to only one
+    /// Waits until a background fsync of this log has ended, and fails if that fsync failed. Call
+    /// it before every other fsync of a segment: the kernel reports a failed write to only one
     /// fsync, so a second one could succeed although the data is lost.
     pub(super) async fn await_background_sync(&self) -> Result<(), StorageError> {
         assert!(self.state.borrow().flushing, "only a flush fsyncs a segment");
@@ -110,7 +113,8 @@ mod tests {
         log.append(batch.unwrap(), log.log_end(), LeaderEpoch(1)).unwrap();
     }
 
-    /// Runs `test` once a background fsync of one journaled record has begun. Returns its result.
+    /// Runs `test` once a background fsync of one journaled record has begun. Returns whether that
+    /// fsync succeeded, and the offset up to which the segments are then fsynced.
     fn during_sync(disk: &Disk, seed: u64, test: impl AsyncFnOnce(&Log)) -> (bool, Offset) {
         let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), seed))).unwrap();
         let body = async {
@@ -136,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn appends_become_durable_during_the_fsync_but_do_not_count_as_fsynced() {
+    fn append_during_a_background_fsync_is_durable_in_the_journal_but_not_counted_as_fsynced() {
         let mut overtaken = 0;
         for seed in 0..20 {
             let result = during_sync(&Disk::default(), seed, async |log| {
@@ -151,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn no_other_fsync_succeeds_beside_one_that_fails() {
+    fn durable_flush_fails_if_a_concurrent_background_fsync_fails() {
         for seed in 0..20 {
             let disk = Disk::default();
             let path = ".log".to_owned();

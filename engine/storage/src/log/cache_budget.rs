@@ -7,10 +7,12 @@ use runtime::clock::{self, Nanos};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-/// For this long after a cache has found no room, the others stay within their shares.
+/// After a shard's tail cache has failed to get memory within its fair share, the other tail caches
+/// stay within their shares for this duration.
 const CONTENDED_FOR: Duration = Duration::from_secs(5);
 
-/// Invariant: a claim never raises `claimed` above `limit`.
+/// The memory budget that the tail caches of all shards share. Invariant: a claim never raises
+/// `claimed` above `limit`.
 #[derive(Debug, Default)]
 pub struct CacheBudget {
     limit: AtomicUsize,
@@ -50,7 +52,8 @@ impl CacheBudget {
         assert!(bytes <= before, "a cache releases only what it has claimed");
     }
 
-    /// Whether caches must return what they hold beyond their shares.
+    /// Whether tail caches must return the memory that they hold beyond their fair shares, because
+    /// the limit is exceeded or another cache recently found no room.
     pub(crate) fn is_contended(&self) -> bool {
         self.claimed() > self.limit.load(Relaxed)
             || clock::now() < Nanos(self.contended_until_ns.load(Relaxed))

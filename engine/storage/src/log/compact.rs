@@ -26,15 +26,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The size of one read.
+/// The number of bytes that compaction reads from a segment at once.
 const WINDOW_BYTES: usize = 256 * 1024;
-/// Compaction yields to the event loop after this many bytes. A request waits for a few such
-/// slices.
+/// Compaction yields to the event loop each time it has processed this number of bytes. A client
+/// request on the same shard waits for a few such steps.
 const SLICE_BYTES: u32 = 32 * 1024;
-/// The size of one write.
+/// The number of bytes that compaction buffers before it writes them to the new segment.
 const WRITE_BYTES: usize = 512 * 1024;
 const ALLOCATE_BYTES: u64 = 16 * 1024 * 1024;
-/// The side file with the offset up to which the log is compacted.
+/// The name of the checkpoint file in a partition's directory with the offset up to which the log
+/// is compacted.
 pub(super) const CLEANED_FILE: &str = "cleaned";
 const CLEANED_MAGIC: &[u8; 8] = b"WEIRCLND";
 
@@ -57,13 +58,13 @@ pub struct CompactionPlan<'a> {
     pub now_ms: i64,
     /// Segments that were written more recently than this are skipped (`min.compaction.lag.ms`).
     pub min_lag_ms: i64,
-    /// How long tombstones, and markers without remaining records, are retained
-    /// (`delete.retention.ms`).
+    /// How long compaction retains tombstones, and the markers of transactions that have no records
+    /// left (`delete.retention.ms`).
     pub delete_retention_ms: i64,
     /// Extra retention for tombstones and markers in this run, for a replica that may not have them
     /// yet.
     pub grace_ms: i64,
-    /// The memory for the key map.
+    /// The memory, in bytes, for the map from each record key to its newest offset.
     pub map_bytes: usize,
     /// The last offset of each producer's last batch. That batch is kept, even if empty, to
     /// preserve the sequence number.
@@ -72,7 +73,8 @@ pub struct CompactionPlan<'a> {
     pub aborted: Vec<AbortedSpan>,
     /// Returns true if the run is to be cancelled.
     pub is_cancelled: &'a dyn Fn() -> bool,
-    /// Returns the pause after each slice, which is longer while the shard is busy.
+    /// Returns how long compaction pauses each time it yields to the event loop. The pause is
+    /// longer while the shard is busy.
     pub pause: &'a dyn Fn() -> Duration,
 }
 
@@ -116,8 +118,9 @@ pub trait CleanedBatches {
     /// Appends a batch.
     fn push(&mut self, batch: RecordBatch<'_>);
 
-    /// The bytes of the batch that was just removed, with its offset if it is a marker. An output
-    /// that ends here must append them, so that it still covers its last offset.
+    /// Remembers the batch that compaction has just dropped, with its offset if it is a transaction
+    /// marker, or forgets it with `None`. If the output ends at that batch, it must be appended
+    /// after all, so that the output still covers its last offset.
     fn set_tail(&mut self, tail: Option<(Vec<u8>, Option<Offset>)>);
 }
 
@@ -132,8 +135,9 @@ struct Output {
     allocated: u64,
     index: SegmentIndex,
     sources: Vec<Source>,
-    /// The last batch if it was removed, with its offset if it is a marker. An output that ends
-    /// here must append it.
+    /// The most recent batch if compaction dropped it, with its offset if it is a transaction
+    /// marker. If the new segment ends there, the batch is appended after all, so that the segment
+    /// covers its last offset.
     tail: Option<(Vec<u8>, Option<Offset>)>,
     /// The offsets of the removed transaction markers.
     markers: Vec<Offset>,
@@ -197,14 +201,14 @@ impl Output {
     }
 }
 
-/// The position of a scan in a source segment.
+/// The read position of compaction in one of the segments that it is compacting.
 struct Scan {
     source: Source,
     position: u32,
     /// The expected base offset of the next batch. In a compacted segment, it is a lower bound.
     next: Offset,
     window: usize,
-    /// The position at which the scan next yields.
+    /// The byte position in the segment at which compaction next yields to the event loop.
     yield_at: u32,
 }
 
@@ -227,15 +231,16 @@ impl From<StorageError> for Stop {
     }
 }
 
-/// What the second pass remembers from batch to batch. Tiered storage filters its objects with it
-/// too.
+/// The state that compaction carries from batch to batch while it drops superseded records. Tiered
+/// storage also uses it to compact the objects in its bucket.
 pub struct Cleaning<'p> {
     plan: &'p CompactionPlan<'p>,
     map: &'p KeyMap,
-    /// The keys below this offset were mapped or cleaned before. Later batches are copied
-    /// unchanged.
+    /// The record keys below this offset are in the key map or were compacted before. Batches from
+    /// this offset on are copied unchanged.
     end: Offset,
-    /// Tombstones and markers from this offset on stay even after their horizon.
+    /// Tombstones and transaction markers from this offset on are kept even after their delete
+    /// horizon (KIP-534) has passed.
     pub expires_below: Offset,
     filter: BatchFilter,
     scratch: Vec<u8>,
@@ -244,8 +249,8 @@ pub struct Cleaning<'p> {
 }
 
 impl<'p> Cleaning<'p> {
-    /// Starts at the oldest batch of a log, whose keys below `end` are in `map` or were cleaned
-    /// before.
+    /// Creates the state for compacting a log from its oldest batch on. The record keys below `end`
+    /// must be in `map`, or have been compacted before.
     #[must_use]
     pub fn new(plan: &'p CompactionPlan<'p>, map: &'p KeyMap, end: Offset) -> Self {
         assert!(end >= Offset::ZERO, "offsets begin at 0");
@@ -253,8 +258,8 @@ impl<'p> Cleaning<'p> {
         Self { plan, map, end, expires_below: Offset(i64::MAX), filter, scratch, with_data }
     }
 
-    /// Appends the retained records of a batch to the output. A batch whose records cannot be
-    /// decoded, as its client sent it, is kept whole.
+    /// Appends the records of `batch` that compaction retains to `out`. A batch whose records the
+    /// producer sent in an undecodable form is kept whole.
     pub async fn clean(&mut self, batch: RecordBatch<'_>, out: &mut impl CleanedBatches) {
         out.set_tail(None);
         if batch.base_offset() >= self.end {
@@ -385,7 +390,8 @@ impl Drop for Compacting<'_> {
     }
 }
 
-/// A guard for a truncation, or for the last step of a move. It blocks compaction and deletion.
+/// A guard that blocks compaction and the deletion of old records. A truncation holds it, and so
+/// does the last step of a move to another log directory.
 pub(super) struct TruncationGuard<'a>(&'a Log);
 
 impl Drop for TruncationGuard<'_> {
@@ -488,9 +494,9 @@ impl Log {
         Ok(dirt)
     }
 
-    /// Compacts closed segments. `forget` is called with the offsets of markers that are about to
-    /// be removed. Before it returns, it must durably record that their transactions have ended,
-    /// and drop the aborted ones.
+    /// Compacts closed segments. `forget` is called with the offsets of the transaction markers
+    /// that are about to be removed. Before `forget` returns, it must durably record that their
+    /// transactions have ended, and drop the aborted ones from the producer state.
     ///
     /// # Errors
     /// An I/O error, or a corrupt batch. The log stays consistent, and is unchanged or partly
@@ -576,8 +582,8 @@ impl Log {
         Ok(())
     }
 
-    /// Blocks truncation until the guard is dropped. Returns `None` during a truncation, a move or
-    /// another compaction.
+    /// Marks the log as being compacted, which blocks truncation until the guard is dropped.
+    /// Returns `None` during a truncation, a move to another log directory or another compaction.
     fn begin_compaction(&self) -> Option<Compacting<'_>> {
         let may =
             self.truncations.get() == 0 && !self.is_moving.get() && !self.compacting.replace(true);
@@ -622,8 +628,8 @@ impl Log {
                 let mut rest = &bytes[..];
                 while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
                     self.check(batch, &mut scan)?;
-                    // A batch that cannot be decoded, as its client sent it, contributes no keys
-                    // and stays unchanged.
+                    // A batch whose records the producer sent in an undecodable form contributes no
+                    // keys and stays unchanged.
                     let counts = batch.last_offset() >= from
                         && !batch.is_control()
                         && !plan.is_aborted(batch);
@@ -645,7 +651,8 @@ impl Log {
         Ok((map, end))
     }
 
-    /// The second pass over one segment.
+    /// Copies the records of one segment that compaction retains to `out`. This is compaction's
+    /// second pass, after the keys were mapped.
     async fn clean_source(
         &self,
         cleaning: &mut Cleaning<'_>,
@@ -735,7 +742,8 @@ impl Log {
         }
     }
 
-    /// Yields if the scan has advanced by `SLICE_BYTES` since it last did.
+    /// Yields to the event loop if compaction has read another `SLICE_BYTES` of the segment since
+    /// it last yielded.
     async fn yield_if_due(&self, scan: &mut Scan, plan: &CompactionPlan<'_>) {
         if scan.position >= scan.yield_at {
             scan.yield_at = scan.position + SLICE_BYTES;
@@ -771,7 +779,8 @@ impl Log {
         })
     }
 
-    /// Commits the output, and removes the segments that it replaces.
+    /// Makes the compacted segment `out` durable, puts it into the log, and removes the segments
+    /// that it replaces.
     async fn install(
         &self,
         mut out: Output,
@@ -889,8 +898,8 @@ impl Log {
             let shift = |reached: &mut Reached| reached.segment -= fewer;
             shift(&mut state.written);
             shift(&mut state.synced);
-            // These positions may be stale, because they matter only while they are ahead of the
-            // segments.
+            // The journaled and shared-memory positions may be stale, because they matter only
+            // while they are ahead of what the segment files hold.
             for reached in [&mut state.journaled, &mut state.kept] {
                 reached.segment = reached.segment.saturating_sub(fewer);
             }

@@ -50,8 +50,9 @@ impl Log {
         self.last_write_ms(index)
     }
 
-    /// As `end_of_epoch`, for a partition whose records from `start` on exist, also outside this
-    /// log.
+    /// Returns the largest leader epoch at or below `requested` that has records from offset
+    /// `start` on, and its end offset. Unlike in `end_of_epoch`, `start` may be below the local
+    /// log, because tiered storage holds the older records.
     #[must_use]
     pub fn end_of_epoch_from(
         &self,
@@ -62,7 +63,8 @@ impl Log {
         state.epochs.end_of(requested, start.min(state.log_end), state.log_end)
     }
 
-    /// Whether `load_side_file` may find each of these files.
+    /// Whether each of the named files exists in the partition's directory. If the directory cannot
+    /// be listed, all count as present.
     #[must_use]
     pub fn has_side_files<const N: usize>(&self, wanted: [&str; N]) -> [bool; N] {
         let names = fs::list(&self.dir()).ok();

@@ -1,5 +1,6 @@
 //! Flushes a log to disk. Small durable appends go through the journal, and everything else goes
-//! directly to the segment. This module also seals full segments and stores a log's side files.
+//! directly to the segment. This module also seals full segments and stores the small files next to
+//! the segments, such as the leader epoch checkpoint.
 
 use crate::directory::open_file::OpenFile;
 use crate::error::{ErrorScope, StorageError};
@@ -22,8 +23,8 @@ use std::time::Duration;
 
 /// The most slabs in one write operation, which is 8 MiB of large slabs.
 const WRITE_PIECES_MAX: usize = 64;
-/// The backoff after a full disk has prevented writing safe bytes to their segment, or syncing
-/// written ones.
+/// The backoff after a full disk has prevented an fsync, or a write of bytes from the journal or
+/// shared memory to their segment.
 const LAG_RETRY: Duration = Duration::from_secs(1);
 
 /// A guard for reading or replacing a side file, a small file next to the segments. It keeps the
@@ -53,8 +54,9 @@ impl Log {
     /// It may stop at the end of a segment, so call it again while `is_dirty`.
     ///
     /// # Errors
-    /// After a transient error such as `Full`, the log discards the appends that were not safe yet
-    /// and stays online. After any other error, the log or its whole directory is offline.
+    /// After a transient error such as `Full`, the log discards the appends that would not survive
+    /// a process crash yet, and stays online. After any other error, the log or its whole directory
+    /// is offline.
     pub async fn flush(&self, durable: bool) -> Result<Flushed, StorageError> {
         let home = self.home();
         let _flushing = durable.then(|| home.pacer().flushing());
@@ -68,7 +70,7 @@ impl Log {
             let mut state = self.state.borrow_mut();
             let reached = if durable { state.durable() } else { state.safe() };
             if reached.offset == state.log_end {
-                // All records are already as safe as requested. Only moving them to the segment
+                // All records are already as durable as requested. Only copying them to the segment
                 // failed, and no request waits for that.
                 state.lag_retry_at = clock::now() + LAG_RETRY;
                 result = Ok(());
@@ -141,8 +143,8 @@ impl Log {
         if self.is_offline() {
             return Err(StorageError::Offline);
         }
-        // Appends continue during the awaits below, so the group is fixed now, by its end position
-        // and offset.
+        // Appends continue during the awaits below, so the range to flush is fixed now, by its end
+        // position and offset.
         let journal = if durable { self.home().journal.clone() } else { None };
         if let Some(journal) = journal
             && let Some((entry, to, behind, bytes)) = self.journal_step()
@@ -166,7 +168,7 @@ impl Log {
         self.replace_side_file(name, bytes).await
     }
 
-    /// Durably removes a side file, if it exists.
+    /// Durably removes a small file next to the log's segments, if it exists.
     ///
     /// # Errors
     /// An I/O error, or the log is deleted.
@@ -179,7 +181,8 @@ impl Log {
         crate::directory::notes::remove(&self.dir(), name).await
     }
 
-    /// As `store_side_file`, for a caller that holds the flush lock.
+    /// Atomically and durably replaces a small file next to the log's segments. Unlike
+    /// `store_side_file`, it is for a caller that holds the log's flush lock.
     pub(super) async fn replace_side_file(
         &self,
         name: &str,
@@ -190,7 +193,8 @@ impl Log {
         stored.map_err(|error| StorageError::of(&path, "replace", &error))
     }
 
-    /// Reads a side file. Returns `None` if it does not exist.
+    /// Reads a small file next to the log's segments, such as the producer snapshot. Returns `None`
+    /// if it does not exist.
     ///
     /// # Errors
     /// An I/O error.
@@ -236,9 +240,10 @@ impl Log {
         Ok(())
     }
 
-    /// Prepares the journal append for this flush: the entry, the position after it, the position
-    /// up to which earlier journaled bytes are due for their segment, and the bytes. Returns `None`
-    /// if the flush must go to the segment.
+    /// Prepares the journal append for this flush. Returns the journal entry, the log position
+    /// after it, the position up to which earlier journaled bytes should now be written to their
+    /// segment, and the bytes to journal. Returns `None` if the flush must go directly to the
+    /// segment.
     fn journal_step(&self) -> Option<(Entry, Reached, Option<Reached>, Vec<SharedBytes>)> {
         let state = self.state.borrow();
         let (index, from) = (state.segments.len() - 1, state.durable());
@@ -263,8 +268,9 @@ impl Log {
         Some((entry, to, behind, bytes))
     }
 
-    /// Returns true once the bytes are durable, and false if the journal has no room. Concurrently
-    /// writes the earlier journaled bytes up to `behind` to their segment.
+    /// Appends `entry` and its `bytes` to the journal. Returns true once they are durable, and
+    /// false if the journal has no room. Concurrently writes the earlier journaled bytes up to
+    /// `behind` to their segment.
     async fn flush_to_journal(
         &self,
         journal: &Journal,
@@ -355,8 +361,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the segment if its index is loaded and intact, and the stored index is too far
-    /// behind.
+    /// Returns the segment if its offset index should be stored now: the index is in memory, the
+    /// segment is not corrupt, and the index file omits too many of the segment's bytes.
     fn index_to_store(&self, index: usize) -> Option<Ref<'_, LogSegment>> {
         let unindexed_bytes_max = self.home().sync_behind.unindexed_bytes_max();
         Ref::filter_map(self.state.borrow(), |state| {
@@ -418,7 +424,8 @@ impl Log {
         self.sync_segments_to(wanted).await
     }
 
-    /// As `sync_segments`, for the records below `wanted`, which may be only in memory.
+    /// Writes all records below `wanted` to their segments and fsyncs them, including records that
+    /// are so far only in memory.
     pub(super) async fn sync_segments_to(&self, wanted: Offset) -> Result<(), StorageError> {
         loop {
             self.begin_flush().await;
@@ -443,9 +450,9 @@ impl Log {
         }
     }
 
-    /// Writes bytes that are safe elsewhere to their segment in the background, so that their slabs
-    /// can be evicted. The tail cache calls this when memory is short. At most one such write runs
-    /// per log.
+    /// Starts a background write to the segment of the bytes that are only in the journal or in
+    /// shared memory, so that their slabs can be evicted. The tail cache calls this when memory is
+    /// short. At most one such write runs per log.
     pub(crate) fn write_behind(self: Rc<Self>) {
         if self.writes_behind.replace(true) {
             return;
@@ -460,7 +467,8 @@ impl Log {
         });
     }
 
-    /// Writes bytes that are safe elsewhere to their segment, without an fsync.
+    /// Writes the bytes up to `to` that are only in the journal or in shared memory to their
+    /// segment, without an fsync.
     pub(super) async fn write_up_to(&self, to: Reached) -> Result<(), StorageError> {
         let from = self.state.borrow().written;
         if from.offset >= to.offset {
@@ -606,10 +614,10 @@ impl Log {
         written.map(|()| next)
     }
 
-    /// Collects the blocks from the block-aligned position `start` towards `end` for one operation.
-    /// Returns the position at which the next operation starts. A partial last block is copied,
-    /// because appends continue in the slab while the kernel, or a checksumming layer below it,
-    /// reads the block.
+    /// Adds to `pieces` the cached blocks for one write, from the block-aligned position `start`
+    /// towards `end`. Returns the position at which the next write starts. A partial last block is
+    /// copied, because appends continue in the slab while the kernel, or a checksumming layer below
+    /// it, reads the block.
     fn pieces_of(
         &self,
         index: usize,
@@ -769,7 +777,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn failed_log_never_lets_the_journal_discard_its_bytes() {
+    fn segment_sync_of_an_offline_log_fails_so_that_the_journal_keeps_its_bytes() {
         let disk = Disk::default();
         let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
         let body = async {
@@ -907,8 +915,8 @@ mod tests {
             disk.set_failing(Some(ENOSPC));
             assert!(log.sync_segments().await.is_err());
             disk.set_failing(None);
-            // Retry as a journal rotation would. The journal must not discard bytes that the kernel
-            // has dropped.
+            // Retry as the journal does before it reuses a file. The journal must not discard bytes
+            // that the kernel has dropped.
             assert!(log.sync_segments().await.is_err());
             assert_eq!(log.state.borrow().synced.offset, Offset(1));
             assert!(home.health().failure().is_some());

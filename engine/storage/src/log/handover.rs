@@ -13,10 +13,11 @@ use crate::log::segment_files::Compacted;
 use model::{LogSettings, Offset, TopicPartition};
 use std::rc::Rc;
 
-/// A log between two shards. It holds neither files nor cached records, and all of it is fsynced.
+/// The state of a log while it moves from one shard to another. It holds neither open files nor
+/// cached records, and all its records are fsynced.
 pub struct LogHandover {
     pub(crate) id: TopicPartition,
-    /// The number of its log directory.
+    /// The index of the log's directory in the broker's list of log directories.
     pub(crate) dir: usize,
     settings: LogSettings,
     segments: Vec<ClosedSegment>,
@@ -92,7 +93,8 @@ impl ClosedSegment {
 }
 
 impl Log {
-    /// Whether a long operation or a fault will prevent a handover for some time.
+    /// Whether the log cannot move to another shard for some time, because it is being compacted,
+    /// is moving to another log directory, is offline, or has unrepaired corruption.
     #[must_use]
     pub fn is_tied_to_shard(&self) -> bool {
         let is_corrupt = self.home().corruptions.borrow().contains_key(&self.id);
@@ -106,11 +108,11 @@ impl Log {
         is_synced && state.is_segment_caught_up() && self.stored_start.get() == state.log_start
     }
 
-    /// Fsyncs the records that were appended so far, and stores the log start offset.
-    /// Appends may continue meanwhile.
+    /// Prepares the log for a move to another shard: fsyncs the records that were appended so far,
+    /// and stores the log start offset. Appends may continue meanwhile.
     ///
     /// # Errors
-    /// The disk's. No record is dropped.
+    /// An I/O error. No record is dropped.
     pub async fn sync_for_handover(&self) -> Result<(), StorageError> {
         let start = self.log_start();
         if self.stored_start.get() != start {
@@ -120,8 +122,9 @@ impl Log {
         self.sync_segments_to(self.log_end()).await
     }
 
-    /// Whether `hand_over` would lose nothing and interrupt nothing. The caller holds the only
-    /// reference, so no read, compaction, deletion or move can be in progress.
+    /// Whether the log can move to another shard now without losing or interrupting anything. It
+    /// must be fully fsynced and the caller must hold the only reference, so that no read,
+    /// compaction, deletion or move between directories is in progress.
     #[must_use]
     pub fn can_be_handed_over(self: &Rc<Self>) -> bool {
         let is_idle = {
@@ -136,7 +139,8 @@ impl Log {
             && self.is_synced_for_handover()
     }
 
-    /// Takes the state out of this log, which counts as deleted from then on.
+    /// Takes the state out of this log so that another shard can continue it. This `Log` object
+    /// counts as deleted from then on.
     pub(crate) fn hand_over(self: &Rc<Self>, dir: usize) -> LogHandover {
         assert!(
             self.truncations.get() + self.deletes.get() == 0,
@@ -172,7 +176,7 @@ impl Log {
 }
 
 impl LogHandover {
-    /// Continues the log in a shard's part of its directory.
+    /// Rebuilds the log on the receiving shard. `home` is that shard's view of the log's directory.
     pub(crate) fn resume(self, home: &Rc<LogDir>) -> Rc<Log> {
         let Self { id, settings, log_start, log_end, .. } = self;
         let segments = self.segments.into_iter().map(ClosedSegment::open).collect();

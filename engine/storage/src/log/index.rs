@@ -1,5 +1,5 @@
-//! The sparse index of a segment. Each 24-byte entry has an offset, a position, a timestamp and a
-//! header chain.
+//! The sparse index of a segment. Each 24-byte entry has an offset, a position, a timestamp, and a
+//! checksum of the batch headers since the previous entry.
 
 use model::crc32c;
 use model::limits::INDEX_INTERVAL_BYTES;
@@ -173,7 +173,8 @@ impl SegmentIndex {
     }
 }
 
-/// The header bytes of a batch, which the header chain covers.
+/// The header bytes of a batch, over which the index computes the checksum
+/// `IndexEntry::header_chain`.
 #[must_use]
 pub fn header_of<'a>(batch: RecordBatch<'a>) -> &'a [u8] {
     &batch.bytes()[..model::limits::BATCH_HEADER_BYTES]
@@ -184,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_sparse_searchable_and_survive_the_file() {
+    fn sparse_index_finds_offsets_and_timestamps_round_trips_and_rejects_a_corrupt_file() {
         let mut index = SegmentIndex::new();
         for batch in 0..100u32 {
             let base = Offset(1000 + i64::from(batch) * 10);

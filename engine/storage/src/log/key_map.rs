@@ -11,8 +11,9 @@ use std::hash::Hasher;
 
 const BUCKET_BYTES: usize = size_of::<Bucket>();
 
-/// The two halves of the hash, and the offset plus one, where 0 marks a free bucket. These are
-/// plain integers, so that a new map is zeroed memory, which costs nothing until it is used.
+/// One hash table bucket: the two halves of a record key's 128-bit hash, and the key's offset plus
+/// one, where 0 marks a free bucket. These are plain integers, so that a new map is zeroed memory,
+/// which costs nothing until it is used.
 type Bucket = [u64; 3];
 const OFFSET: usize = 2;
 
@@ -81,9 +82,9 @@ impl KeyMap {
         self.buckets[at] = [hash[0], hash[1], newest];
     }
 
-    /// Notes the keys of a batch from an offset on. An unreadable batch has none. Returns false if
-    /// the map is full and may not grow; the keys noted until then are harmless, because their
-    /// records stay.
+    /// Inserts the keys of the batch's records from offset `from` on. An undecodable batch
+    /// contributes none. Returns false if the map is full and may not grow. The keys inserted until
+    /// then are harmless, because compaction keeps their records.
     pub async fn insert_batch(
         &mut self,
         batch: RecordBatch<'_>,

@@ -19,25 +19,28 @@ use std::time::Duration;
 /// The age after which shared memory counts as abandoned. Before that, its log directory may just
 /// be unmounted.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// The file in a log directory that has the path of the shared memory, because the next start may
-/// have other settings.
+/// The name of the file in a log directory that records where the shared-memory tail cache is,
+/// because the next broker start may have other settings.
 const LOCATION_FILE: &str = "memory";
-/// The file with the previous path. A start with new settings may have failed before it recovered
-/// the old memory.
+/// The name of the file in a log directory that records the previous location of the shared-memory
+/// tail cache. A broker start with a new location may have failed before it recovered the records
+/// in the old one.
 const PREVIOUS_LOCATION_FILE: &str = "memory-before";
-/// The file that lists the runs whose shared memory belongs to this directory. A clone of the
-/// directory has the same id, but different later runs.
+/// The name of the file in a log directory that lists the ids of the broker process runs whose
+/// shared-memory tail caches belong to this directory. A copy of the directory has the same
+/// directory id, but lists different later runs.
 const RUNS_FILE: &str = "memory-runs";
-/// This many recent runs stay listed even if none of their files is found, because their file
-/// system may be unmounted.
+/// The number of most recent broker process runs that stay listed in `RUNS_FILE` even if none of
+/// their shared-memory files is found, because that file system may be unmounted.
 const RUNS_UNSEEN_MAX: usize = 8;
-/// The last line of `RUNS_FILE` when the latest run kept no records in shared memory.
+/// The last line of `RUNS_FILE` when the latest broker process kept no records in shared memory.
 const NO_RUN: &str = "none";
-/// The position of a label's checksum, which covers the bytes before it.
+/// The position of the checksum in a slab's label, the header that says where the slab's bytes
+/// belong. The checksum covers the bytes before it.
 const CRC_AT: usize = 48;
 
-/// Encodes a slab's label: the directory id, the partition, the segment's base offset and the
-/// position in the segment.
+/// Encodes the label that tells recovery where the bytes of a shared-memory slab belong: the
+/// directory id, the partition, the segment's base offset and the position in the segment.
 pub(crate) fn label(
     directory: TopicId,
     partition: TopicPartition,
@@ -56,7 +59,7 @@ pub(crate) fn label(
     label
 }
 
-/// Whether a label has a valid checksum.
+/// Whether a slab's label, which says where its bytes belong, has a valid checksum.
 pub(crate) fn is_label(label: &[u8; LABEL_BYTES]) -> bool {
     label[CRC_AT..CRC_AT + 4] == crc32c::checksum(&label[..CRC_AT]).to_be_bytes()
 }
@@ -73,7 +76,9 @@ pub struct KeptSlab {
 }
 
 impl KeptSlab {
-    /// Decodes a chunk's label into its directory id, partition and slab. Accepts arbitrary bytes.
+    /// Decodes the label of a slab found in shared memory. Returns the directory id, the partition,
+    /// and the slab with its segment position, or `None` if the label is corrupt. Arbitrary input
+    /// is safe.
     pub(crate) fn of(chunk: &RecoveredChunk) -> Option<(TopicId, TopicPartition, Self)> {
         let label = &chunk.label;
         if !is_label(label) {
@@ -132,25 +137,31 @@ pub(crate) fn continuing_batches(
 #[derive(Default)]
 pub struct LeftTails {
     memories: Vec<OrphanedMemory>,
-    /// The indexes of the files that must be kept because they also hold slabs of an absent
-    /// directory, such as an unmounted disk.
+    /// The indexes in `memories` of the shared-memory files that must be kept because they also
+    /// hold slabs of an absent log directory, such as an unmounted disk.
     held: Vec<usize>,
     /// The slabs of each partition, each with the index of its file in `memories`.
     slabs: BTreeMap<TopicPartition, Vec<(usize, RecoveredChunk, KeptSlab)>>,
-    /// The number of this broker's slabs whose label is corrupt.
+    /// The number of this broker's shared-memory slabs that cannot be recovered, because the label
+    /// that says where their bytes belong is corrupt.
     pub corrupt_slabs: usize,
     /// The shared-memory files of any owner that were skipped, with the reason.
     pub unusable: Vec<(PathBuf, std::io::Error)>,
-    /// The number of slabs with one of these directory ids but an unlisted run. They belong to a
-    /// clone of the directory, or to its original, and are left for that.
+    /// The number of slabs that have the id of one of this broker's log directories, but come from
+    /// a broker process that the directory does not list. They belong to a copy of the directory,
+    /// or to its original, and are left for the broker that uses it.
     pub slabs_of_clones: usize,
-    /// The listed runs of each directory id.
+    /// For each directory id, the ids of the broker process runs that the directory's `memory-runs`
+    /// file lists.
     runs: BTreeMap<TopicId, Vec<Run>>,
-    /// The directories whose list of runs is unreadable, so that any run may be theirs.
+    /// The ids of the log directories whose `memory-runs` file is unreadable, so that the shared
+    /// memory of any broker process may be theirs.
     unread: Vec<TopicId>,
-    /// By directory id: the latest run, if it kept records in shared memory.
+    /// For each directory id, the id of the latest broker process run, if that process kept records
+    /// in shared memory.
     last_runs: BTreeMap<TopicId, Run>,
-    /// The run of each shared-memory file that was found, including empty and unusable files.
+    /// The id of the broker process run that created each shared-memory file that was found,
+    /// including empty and unusable files.
     found_runs: Vec<Run>,
     /// The broker crashed and its shared memory is gone. The caller sets this from
     /// `lacks_last_run`.
@@ -189,14 +200,14 @@ impl LeftTails {
         left
     }
 
-    /// Whether the directory's latest run crashed, and a shared-memory file of one of its shards no
-    /// longer exists.
+    /// Whether the last broker process that used the log directory crashed, and the shared-memory
+    /// file of one of its shards no longer exists, so that records may be lost.
     #[must_use]
     pub fn lacks_last_run(&self, dir: &DataDir) -> bool {
         let superblock = dir.superblock();
         let Some(run) = self.last_runs.get(&superblock.directory_id) else { return false };
-        // A run that never started its journals never served a request. Each of its shards had one
-        // journal and one file.
+        // A broker process that never started its journals never served a request. Each of its
+        // shards had one journal and one shared-memory file.
         let journals = &superblock.journals;
         let has_served =
             journals.journals.is_empty() || journals.start + 1 >= superblock.incarnation;
@@ -204,8 +215,8 @@ impl LeftTails {
         !dir.was_clean() && has_served && files < journals.journals.len().max(1)
     }
 
-    /// Records that the current run keeps no records in shared memory, so that the next start does
-    /// not miss any.
+    /// Records in the log directory that this broker process keeps no records in shared memory, so
+    /// that the next start does not report a shared-memory file as lost.
     ///
     /// # Errors
     /// As read(2), write(2), rename(2), fsync(2).
@@ -222,8 +233,9 @@ impl LeftTails {
         runtime::fs::replace(&path, format!("{listed}{NO_RUN}\n").as_bytes()).await
     }
 
-    /// Durably records `run` and `memory_dir` in a log directory, so that the next start finds this
-    /// run's shared memory whatever its settings. Call it before any record is kept there.
+    /// Durably records in a log directory the id of this broker process (`run`) and the location of
+    /// its shared memory (`memory_dir`), so that the next start finds that memory whatever its
+    /// settings. Call it before any record is kept there.
     ///
     /// # Errors
     /// As write(2), rename(2), fsync(2).
@@ -257,7 +269,7 @@ impl LeftTails {
         runtime::fs::replace(&path, location).await
     }
 
-    /// Whether a run of this broker created that shared-memory file.
+    /// Whether an earlier process of this broker created the shared-memory file at path `memory`.
     #[must_use]
     pub fn owns_file(&self, memory: &Path) -> bool {
         Run::of(memory).is_some_and(|run| self.runs.values().any(|runs| runs.contains(&run)))
@@ -271,15 +283,15 @@ impl LeftTails {
             is_label(label)
         };
         let Ok(chunks) = memory.chunks(is_whole) else { return };
-        // The files of older releases have no run in their name.
+        // In older releases, the file name does not have the id of the broker process run.
         let run = Run::of(&memory.path);
         let mut is_ours = self.owns_file(&memory.path) || memory.is_of(owner);
         if is_ours {
             self.corrupt_slabs += corrupt.get();
         }
         let is_old = memory.orphaned_for() > ABANDONED_AFTER;
-        // A file with corrupt labels stays until its owner has started and reported them, or until
-        // it is abandoned.
+        // A file with corrupt slab labels stays until the broker that owns it has started and
+        // reported them, or until it is abandoned.
         if chunks.is_empty() && (corrupt.get() == 0 || is_old) {
             let _ = memory.remove();
             return;
@@ -375,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn recovered_slabs_are_invalidated_and_needed_ones_are_kept() {
+    fn shared_memory_slabs_are_invalidated_after_recovery_unless_their_partition_needs_them() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let (data, memory) = (Path::new("/d"), Path::new("/memory"));
@@ -398,7 +410,7 @@ mod tests {
             let record = async |data, memory, run| {
                 found().await.record_run((data, TopicId::default()), memory, run).await.unwrap();
             };
-            // An earlier clone has the directory's id, but gets none of the slabs.
+            // An earlier copy of the directory has the same id, but gets none of the slabs.
             let copy = [(PathBuf::from("/copy"), TopicId::default())];
             runtime::fs::create_dir_all(&copy[0].0).unwrap();
             record(&copy[0].0, memory, runs[1]).await;

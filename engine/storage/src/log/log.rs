@@ -1,9 +1,9 @@
 //! A partition's log, which appends to memory, flushes to disk, and reads from either.
 //!
 //! An append costs one copy of the batch and no system call. A flush makes everything appended so
-//! far as safe as requested: small amounts through the shard's journal, large ones in the segment.
-//! Later appends form the next group meanwhile. Callers see only the written and the durable
-//! offset.
+//! far as durable as requested: small amounts through the shard's journal, large ones in the
+//! segment. Appends that arrive meanwhile wait for the next flush. Callers see only the written and
+//! the durable offset.
 //!
 //! A record is *safe* once it survives a process crash, and *durable* once it survives a power
 //! loss.
@@ -41,7 +41,7 @@ const WRITTEN_BYTES: u32 = SLAB_BYTES as u32;
 const WRITE_FACTOR_MAX: u64 = 4;
 const WRITTEN_AFTER: Duration = Duration::from_millis(500);
 
-/// The offsets up to which a log's records are safe and durable.
+/// The offsets up to which a log's records survive a process crash and a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flushed {
     /// Every record below this offset survives a process crash.
@@ -74,15 +74,15 @@ pub(super) enum BackgroundSync {
     #[default]
     Idle,
     Running,
-    /// The log is about to go offline.
+    /// The background fsync has failed, and the log is about to go offline.
     Failed,
 }
 
 /// One partition's log. It belongs to one shard, where appends, reads and flushes share it.
 pub struct Log {
     pub(super) id: TopicPartition,
-    /// The log's directory. A move changes it, only while no flush, disk read, compaction or
-    /// deletion is running.
+    /// The log directory that holds this log. A move between log directories changes it, but only
+    /// while no flush, disk read, compaction or deletion is running.
     pub(super) home: RefCell<Rc<LogDir>>,
     settings: Cell<LogSettings>,
     me: Weak<Self>,
@@ -98,28 +98,30 @@ pub struct Log {
     /// The offset up to which the log is compacted. It is loaded on first use, and reset by a
     /// truncation.
     pub(super) cleaned_to: Cell<Option<Offset>>,
-    /// The log start offset that was last stored beside the segments for a handover.
+    /// The log start offset that was last written to the `start` file before a move between shards.
     pub(super) stored_start: Cell<Offset>,
     /// Set when the partition is deleted. Operations that are still running may then fail without
     /// taking anything offline.
     deleted: Cell<bool>,
-    /// Set during a compaction, which excludes truncation. `truncations` counts the truncations and
-    /// final move steps that are waiting or running.
+    /// Set during a compaction, which excludes truncation. The next field, `truncations`, counts
+    /// the waiting or running truncations and final steps of moves between log directories.
     pub(super) compacting: Cell<bool>,
     pub(super) truncations: Cell<usize>,
-    /// The number of running deletions at the log start. Deletion and truncation wait for each
-    /// other.
+    /// The number of running deletions of the oldest records, by retention or DeleteRecords.
+    /// Deletion and truncation wait for each other.
     pub(super) deletes: Cell<usize>,
-    /// The base offset of the first segment that was truncated or repaired since a move last
-    /// checked. The move copies the log again from there.
+    /// The base offset of the first segment that was truncated or repaired since a move to another
+    /// log directory last read this field. The move copies the log again from there.
     pub(super) rewritten_from: Cell<Option<Offset>>,
     /// Set while the files are being copied to another directory. Compaction stops, because its
     /// output would have to be copied again.
     pub(super) is_moving: Cell<bool>,
-    /// Set during the last step of a move. No further records become safe, and access to side files
+    /// Set during the last step of a move to another log directory. Meanwhile new appends are
+    /// neither flushed nor counted as written, and access to the small files next to the segments
     /// waits.
     pub(super) is_leaving: Cell<bool>,
-    /// The number of side file operations in progress.
+    /// The number of reads and writes in progress on the small files next to the segments, such as
+    /// the producer snapshot.
     pub(super) side_file_users: Cell<usize>,
     /// The error that took the log offline, until `take_failure` returns it.
     pub(super) failure: RefCell<Option<Box<StorageError>>>,
@@ -140,8 +142,9 @@ pub(super) struct LogState {
     /// The position up to which shared memory holds bytes that the disk may lack. `Log::keep`
     /// advances it. It matters only while it is beyond `written`, and is then in the same segment.
     pub(super) kept: Reached,
-    /// The time from which `WRITTEN_AFTER` counts: when bytes first were only in shared memory, or
-    /// the last write since then.
+    /// The time from which the deadline for writing shared-memory bytes to the segment
+    /// (`WRITTEN_AFTER`) counts: when bytes first were only in shared memory, or the last segment
+    /// write since then.
     pub(super) kept_since: Nanos,
     pub(super) epochs: LeaderEpochs,
     pub(super) epochs_stored: bool,
@@ -158,16 +161,18 @@ pub(super) struct LogState {
     /// The number of operations that are removing segments or waiting to. New disk reads wait until
     /// it is 0.
     pub(super) removing: usize,
-    /// When to retry writing safe bytes to their segment, after a transient error such as a full
-    /// disk.
+    /// When to retry writing bytes from the journal or shared memory to their segment, after a
+    /// transient error such as a full disk.
     pub(super) lag_retry_at: Nanos,
     /// When to retry making written bytes durable, after a transient error.
     pub(super) sync_retry_at: Nanos,
-    /// Differs from that of every other log, and changes with each truncation.
+    /// A version number of the log's content. It differs from that of every other log and changes
+    /// with each truncation, so the scrubber can detect that its saved position is stale.
     pub(super) history: u64,
-    /// Its part of the directory's preallocated space. Each flush updates it.
+    /// This log's share of the directory's preallocated disk space. Each flush updates it.
     pub(super) preallocated: Charge,
-    /// The bytes written to segments, which `age_preallocation` halves.
+    /// A measure of the bytes recently written to the segments, which sizes preallocation.
+    /// `age_preallocation` halves it periodically.
     pub(super) recent_bytes: u64,
 }
 
@@ -317,7 +322,7 @@ impl Log {
         let _ = self.end_flush(Ok(()));
     }
 
-    /// Omits the log from the journal's later snapshots.
+    /// Removes the log from the journal, so that later journal files no longer record its state.
     pub(crate) fn drop_from_journal(&self) {
         if let Some(journal) = &self.home().journal {
             journal.forget(self.id);
@@ -390,16 +395,18 @@ impl Log {
             && (is_new || needs_sync || state.lags(factor) || state.is_memory_write_due(factor))
     }
 
-    /// The factor for the size thresholds of background writes, from 1 to `WRITE_FACTOR_MAX`.
-    /// Within that range, it keeps a write to an eighth of the log's cache share and of the
-    /// segment's allocated space.
+    /// The factor, from 1 to `WRITE_FACTOR_MAX`, that scales how many journaled or shared-memory
+    /// bytes accumulate before they are written to the segment. Within that range, it keeps one
+    /// write to an eighth of the log's share of the tail cache, and of the segment's allocated
+    /// space.
     pub(super) fn write_factor(&self, state: &LogState) -> u32 {
         let allocated = state.segments[state.written.segment].allocated;
         let bytes = (self.home.borrow().cache.share_bytes() as u64).min(allocated) / 8;
         (bytes / u64::from(WRITTEN_BYTES)).clamp(1, WRITE_FACTOR_MAX) as u32
     }
 
-    /// The time of the retry, if a full disk has prevented a sync.
+    /// When the log next tries to make its records durable, if a full disk has made the last
+    /// attempt fail.
     #[must_use]
     pub fn sync_retry_at(&self) -> Option<Nanos> {
         let state = self.state.borrow();
@@ -453,7 +460,7 @@ impl Log {
         true
     }
 
-    /// The offsets up to which the records are safe and durable.
+    /// The offsets up to which the records survive a process crash and a power loss.
     #[must_use]
     pub fn flushed(&self) -> Flushed {
         let state = self.state.borrow();
@@ -596,8 +603,8 @@ impl Log {
         }
     }
 
-    /// Discards all appends that are not safe: those that are neither written, journaled nor kept
-    /// in shared memory.
+    /// Discards all appends that would not survive a process crash: those that are in neither a
+    /// segment file, the journal nor shared memory.
     pub(super) fn drop_unwritten(&self, state: &mut LogState) {
         let Reached { segment, position, offset } = state.safe();
         assert!(segment < state.segments.len(), "the safe position is in an existing segment");
@@ -607,8 +614,8 @@ impl Log {
             dropped.retire_slabs(&self.home().cache);
         }
         let active = &mut state.segments[segment];
-        // Readers may share the safe bytes, so the slab in which those end is copied instead of
-        // truncated in place.
+        // Readers may share the bytes that stay, so the slab in which those end is copied instead
+        // of truncated in place.
         while active.slabs.back().is_some_and(|slab| slab.end() > position) {
             let slab = active.slabs.pop_back().expect("the segment has a slab");
             let (at, kept) = (slab.position, position.saturating_sub(slab.position) as usize);
@@ -617,8 +624,8 @@ impl Log {
                 let mut writer = self.home().cache.take_as(&gone[0]);
                 writer.append(&gone[0].bytes()[..kept]);
                 assert_eq!(writer.filled(), kept, "the copy holds all retained bytes");
-                // Bytes that are only in shared memory must stay published there until their
-                // segment has them.
+                // Bytes that are only in shared memory must stay marked as recoverable there until
+                // their segment has them.
                 let mut original = gone.extract_if(.., |old| old.published_bytes() > 0).next();
                 if writer.is_in_shared_memory()
                     && let Some(old) = original.take()
@@ -683,7 +690,7 @@ impl Log {
         Some(writer)
     }
 
-    /// Whether the segment lacks bytes that are safe in the journal or in shared memory.
+    /// Whether the segment file lacks bytes that the journal or shared memory already holds.
     pub(crate) fn is_behind(&self) -> bool {
         let state = self.state.borrow();
         state.safe().offset > state.written.offset
@@ -805,7 +812,7 @@ impl LogState {
         if durable.offset > self.written.offset { durable } else { self.written }
     }
 
-    /// Whether any safe bytes are only in shared memory.
+    /// Whether any records that count as written are only in shared memory, and not yet on disk.
     pub(super) fn has_memory_only_bytes(&self) -> bool {
         self.kept.offset > self.on_disk().offset
     }

@@ -22,18 +22,19 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The size of one read and write.
+/// The number of bytes that a move between log directories copies with one read and write.
 const PIECE_BYTES: u32 = 1024 * 1024;
-/// The most bytes that may be left to copy when flushes start to wait.
+/// The most bytes that may be left to copy when a move between log directories starts its last
+/// step, during which the log's flushes wait.
 const LAST_BYTES: u64 = 8 * 1024 * 1024;
-/// A move leaves the size of the target disk divided by this free.
+/// A move between log directories must leave this fraction of the target disk free (1%).
 const SPARED_PART: i64 = 100;
 /// The number of attempts for a step that fails with a transient error after the source was
 /// renamed.
 const TRIES: usize = 20;
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The progress of a move.
+/// The progress of a log's move to another log directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Copied {
     /// The bytes that the target has.
@@ -52,13 +53,14 @@ struct Part {
     is_sealed: bool,
 }
 
-/// A move in progress.
+/// A move of one log to another log directory that is in progress.
 pub(crate) struct Move {
     id: MoveId,
     log: Rc<Log>,
     from: Rc<LogDir>,
     to: Rc<LogDir>,
-    /// The parts that are fsynced in the target, by file stem.
+    /// For each segment, by file name without extension, the part that is copied and fsynced in the
+    /// target directory.
     parts: BTreeMap<String, Part>,
     /// The total size of `parts`.
     bytes: u64,
@@ -73,9 +75,11 @@ enum Stop {
     Cancelled,
     /// Too much is left to copy, or a truncation is in progress. The move continues later.
     NotYet,
-    /// The move has failed. The log stays online, unless its directory was already renamed.
+    /// The move has failed. The log stays online, unless its source directory was already renamed
+    /// to `.old`.
     Failed(StorageError),
-    /// Flushing the log has failed, with the same effect as in `Log::flush`.
+    /// Flushing the log in its source directory has failed. As in `Log::flush`, the log goes
+    /// offline unless the error is transient.
     LogFailed(StorageError),
 }
 
@@ -86,8 +90,9 @@ impl From<StorageError> for Stop {
 }
 
 impl Move {
-    /// See `LogManager::move_log`. No other task runs between the change of the log's directory and
-    /// the return.
+    /// Moves `log` to the log directory `to`, as described at `LogManager::move_log`. Returns false
+    /// if the move was cancelled or the log was deleted. No other task runs between the change of
+    /// the log's directory and the return.
     pub(crate) async fn run(
         log: &Rc<Log>,
         to: &Rc<LogDir>,
@@ -211,8 +216,8 @@ impl Move {
                 continue;
             }
             match self.copy_segment(&part, is_wanted, pace).await {
-                // The segment was deleted, compacted or truncated meanwhile. The next round handles
-                // that.
+                // The segment was deleted, compacted or truncated meanwhile. The next call of this
+                // function handles that.
                 Err(Stop::Failed(error))
                     if error.scope() == ErrorScope::Partition && self.has_changed(&part) => {}
                 copied => copied?,
@@ -348,7 +353,7 @@ impl Move {
         assert_eq!(self.bytes_left(), 0, "nothing has changed meanwhile");
         let (from, to) = (self.log.dir(), self.copy_dir());
         let mut names = fs::list(&from).map_err(|error| StorageError::of(&from, "list", &error))?;
-        // Select the side files. Only segments, indexes and temporary files have an extension.
+        // Select the metadata files: only segments, indexes and temporary files have an extension.
         names.retain(|name| !name.contains('.'));
         assert_eq!(self.log.side_file_users.get(), 0, "no side file is in use");
         let active = self.parts.values().filter(|part| !part.is_sealed);
@@ -370,8 +375,8 @@ impl Move {
             self.originals().len(),
             "the copy has each segment, and no other"
         );
-        // Reset both journals. Recovery trusts the one with the highest durable offset, and the log
-        // may be truncated after the move.
+        // Void the partition's entries in both journals. Recovery trusts the journal with the
+        // highest durable offset, and the log may be truncated after the move.
         for home in [&self.to, &self.from] {
             let Some(journal) = home.journal() else { continue };
             journal.unregister(&*self.log);
@@ -410,8 +415,9 @@ impl Move {
 }
 
 impl Log {
-    /// Durably writes to the log's own files what only memory or the journal holds: the safe
-    /// records and the log start offset.
+    /// Before the log moves to another log directory, durably writes to its own files what only
+    /// shared memory or the journal holds: the records that count as written, and the log start
+    /// offset.
     async fn sync_for_leaving(&self) -> Result<(), StorageError> {
         assert!(self.is_leaving.get(), "nothing becomes safe meanwhile");
         while self.state.borrow().synced.offset < self.flushed().written {
@@ -430,7 +436,7 @@ impl Log {
         assert_eq!(state.synced.offset, state.safe().offset, "the target has all safe records");
         for segment in &mut state.segments {
             segment.close_files();
-            // The labels of the slabs name the old directory.
+            // The slabs' labels in shared memory would point recovery to the old directory.
             segment.unpublish_all();
         }
         let written = state.written;

@@ -33,7 +33,8 @@ use std::rc::Rc;
 pub struct Recovered {
     /// The bytes written to segments from the journal and from shared memory.
     pub replayed_bytes: u64,
-    /// The valid bytes after the synced position, which were kept.
+    /// The number of bytes of valid batches that recovery found, and kept, after the last position
+    /// that the journal records as fsynced.
     pub found_bytes: u64,
     /// Whether a torn write at the end was truncated.
     pub was_torn: bool,
@@ -109,7 +110,7 @@ impl Log {
             (segments, log_end) = (vec![LogSegment::new(start)], start);
         }
         if stored.unwrap_or_default() != epochs {
-            // The new journal marks all of this as synced, so no later start scans it for epochs.
+            // Store the epochs now: once the journal records the log as fsynced, no start scans it.
             store_epochs(&epochs_path, &epochs).await?;
             home.needs_sync.set(true);
         }
@@ -151,9 +152,9 @@ async fn remove_obsolete(dir: &Path, files: &SegmentFiles) -> Result<(), Storage
     Ok(())
 }
 
-/// Returns corrected journal state for a log whose records were all deleted up to `start`. The
-/// segment of its last synced position is gone, though older deleted segments may have reappeared.
-/// Returns `None` for any other log.
+/// Returns corrected journal state for a log whose records were all deleted up to `start`, or
+/// `None` for any other log. In such a log, the segment with the last fsynced position is gone,
+/// though older deleted segments may have reappeared after a power loss.
 fn deleted_all(start: Offset, bases: &[Offset], notes: &PartitionNotes) -> Option<PartitionNotes> {
     let synced_in = notes.synced.unwrap_or_default().segment;
     let is_gone = bases.last().is_none_or(|last| *last < synced_in);
@@ -283,7 +284,7 @@ async fn finish_truncation(
     truncate_files(dir, home.direct, &gone, is_kept.then_some(kept)).await
 }
 
-/// The content of the `start` file.
+/// The content of a partition's `start` file, which stores the log start offset.
 #[derive(Clone, Copy)]
 enum Stored {
     Absent,
@@ -402,8 +403,8 @@ async fn recover_active(
 }
 
 /// Scans a segment to its end, writes the batches from shared memory that continue it, and scans
-/// those too. Also returns their size, and whether shared memory has a further batch that does not
-/// fit.
+/// those too. Also returns their size, and whether shared memory has a further batch that is
+/// corrupt or out of sequence.
 async fn walk_with(
     kept: &[KeptSlab],
     path: &Path,
@@ -542,8 +543,8 @@ pub(crate) async fn apply(
         if let Err(at) = is_known {
             bases.insert(at, base);
         }
-        // All space is taken at once or not at all, so that a recovery that cannot finish leaves it
-        // for deletions.
+        // Allocate all the space at once or not at all, so that a recovery that cannot finish
+        // leaves the free space for deletions.
         grow(&file, &path, reach.next_multiple_of(DISK_BLOCK_BYTES as u64)).await?;
         patch(&file, &path, u64::from(first.at.position), &bytes).await?;
         written += bytes.len() as u64;
@@ -594,8 +595,9 @@ async fn patch(file: &File, path: &Path, at: u64, bytes: &[u8]) -> Result<(), St
     written.map_err(|error| StorageError::of(path, "write", &error))
 }
 
-/// The largest timestamp of a segment's first batch, so that a restart does not postpone its roll.
-/// If it is unreadable, the segment rolls by the clock, and the read that needs the batch fails.
+/// Reads the largest timestamp of a segment's first batch, so that a restart does not postpone
+/// rolling the segment. Returns `None` if the header is unreadable. The segment then rolls by the
+/// clock alone, and the read that needs the batch fails.
 async fn first_timestamp(path: &Path, file: &File, end: u32, last_block: &[u8]) -> Option<i64> {
     assert!(last_block.len() <= end as usize, "the last block is part of the segment");
     let header = match block_floor(end) {

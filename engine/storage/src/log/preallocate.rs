@@ -22,7 +22,8 @@ impl LogState {
         segment.allocated.saturating_sub(whole_blocks(segment.end))
     }
 
-    /// Brings the directory's budget up to date. An offline log cannot release its space.
+    /// Updates this log's share of the directory's preallocation budget. An offline log counts as
+    /// zero, because it cannot release its space.
     pub(super) fn charge_preallocated(&mut self) {
         let bytes = if self.offline { 0 } else { self.preallocated_bytes() };
         self.preallocated.set(bytes);
@@ -35,7 +36,8 @@ impl LogState {
 }
 
 impl Log {
-    /// Allocates a segment up to `end`, and perhaps further.
+    /// Allocates disk space for a segment file up to byte position `end`, and preallocates more if
+    /// the directory's budget allows.
     pub(super) async fn make_room(
         &self,
         index: usize,
@@ -46,7 +48,7 @@ impl Log {
             let state = self.state.borrow();
             assert!(state.flushing, "only the flush changes the length of a segment");
             let (allocated, needed) = (state.segments[index].allocated, whole_blocks(end));
-            // The tail cache accepts only records that have their space, so it needs more early.
+            // Shared memory accepts only records whose disk space is allocated, so allocate early.
             (
                 allocated,
                 needed,
@@ -94,19 +96,20 @@ impl Log {
         result.map_err(|error| StorageError::of(&path(), "fallocate", &error))
     }
 
-    /// Has all logs of the directory release their space, after a flush has found the disk full.
+    /// Makes all logs of the directory release their preallocated disk space, after a flush has
+    /// found the disk full.
     pub(super) async fn reclaim_space(&self) {
         let home = self.home();
         home.reserve().preallocation().suspend();
         let Some(reclaim) = home.space_reclaimer() else { return };
-        // The release waits for the flush of each log, and others may be in this function too.
+        // Drop the flush lock: releasing takes each log's lock, and other logs may be here too.
         let _ = self.end_flush(Ok(()));
         reclaim().await;
         self.begin_flush().await;
     }
 
-    /// Halves the weight of earlier writes. Returns whether the preallocated space exceeds what the
-    /// log has written recently, and should be released.
+    /// Halves the count of recently written bytes, which sizes preallocation. Returns whether the
+    /// preallocated disk space exceeds what the log has written recently, and should be released.
     pub fn age_preallocation(&self) -> bool {
         let mut state = self.state.borrow_mut();
         let is_excessive = state.preallocated_bytes() > state.recent_bytes.max(AHEAD_BYTES_MIN);
@@ -126,7 +129,7 @@ impl Log {
             && !self.is_offline()
             && let Ok(file) = self.file_for_writing(index).await
         {
-            // Appends have gone on, and the tail cache has accepted them up to `allocated`.
+            // Appends continued meanwhile, and shared memory accepted them up to `allocated`.
             let length = {
                 let segment = &mut self.state.borrow_mut().segments[index];
                 segment.allocated = segment.allocated.min(whole_blocks(segment.end));

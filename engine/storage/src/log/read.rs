@@ -21,7 +21,8 @@ use std::rc::Rc;
 /// How a read reaches the disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Via {
-    /// The broker's own reads leave the page cache to the fetches.
+    /// A read with direct I/O, where that is enabled. The broker's internal reads use it, to leave
+    /// the page cache to fetches.
     Direct,
     PageCache,
 }
@@ -30,13 +31,14 @@ pub(super) enum Via {
 /// scan.
 struct SearchFrom {
     start: u32,
-    /// The base offset of that batch.
+    /// The base offset of the indexed batch at which the scan starts.
     due: Offset,
     /// Whether the segment is compacted, so that offsets may be skipped.
     has_gaps: bool,
     /// The position up to which the segment is written.
     end: u32,
-    /// The base offset of the next segment. After a gap, nothing else bounds a batch's offset.
+    /// The base offset of the next segment. In a compacted segment, where offsets may be skipped,
+    /// nothing else bounds a batch's offset.
     ends_at: Offset,
 }
 
@@ -83,8 +85,9 @@ impl Drop for Reading<'_> {
 }
 
 impl Log {
-    /// Reads from disk after `read_cached` has missed, with the same arguments. It returns at most
-    /// 1 MiB, unless the first batch is larger.
+    /// Reads from disk the batch that holds `offset` and those after it, below offset `below` and
+    /// up to `bytes_max`. Use it when `read_cached` does not find them in the tail cache. It
+    /// returns at most 1 MiB, unless the first batch is larger.
     ///
     /// # Errors
     /// An I/O error, or a corrupt batch.
@@ -255,7 +258,8 @@ impl Log {
         offsets.into_iter().find(|at| *at > offset).unwrap_or(next).max(offset.plus(1))
     }
 
-    /// The disk may have returned wrong bytes only once, so the page cache must not keep them.
+    /// Records corruption at `position` of a segment and returns the error. It first evicts the
+    /// bytes from the page cache, because the disk may have returned wrong bytes only once.
     fn corrupt_in_window(&self, index: usize, position: u64) -> StorageError {
         if let Some(file) = &self.state.borrow().segments[index].cached_file {
             file.evict(&(position..position + WINDOW_BYTES as u64));
@@ -421,8 +425,8 @@ impl Log {
         next
     }
 
-    /// As `load_index`. Unless the index is already loaded, `visit` gets the batches from `shown`
-    /// on, and some before.
+    /// Loads or rebuilds a segment's index. Unless the index is already in memory, it also calls
+    /// `visit` with the segment's batches from offset `shown` on, and with some before it.
     async fn load_index_visiting(
         &self,
         index: usize,
@@ -578,7 +582,8 @@ impl Log {
         Ok(max)
     }
 
-    /// The largest timestamp among a segment's safe batches, or -1 if it has none.
+    /// The largest timestamp among a segment's batches that are visible to readers, or -1 if it has
+    /// none.
     pub(crate) async fn segment_max_timestamp(&self, index: usize) -> Result<i64, StorageError> {
         if let Some(known) = self.state.borrow().segments[index].max_timestamp {
             return Ok(known);
@@ -616,14 +621,16 @@ impl LogState {
         }
     }
 
-    /// The end of the pages of a segment that no append writes again. A direct write and a buffered
-    /// read of one page must never overlap, or the page cache could keep its old bytes.
+    /// The position below which no append rewrites a page of the segment. Reads through the page
+    /// cache must stay below it: if a direct write and a buffered read of one page overlapped, the
+    /// page cache could keep the old bytes.
     pub(super) fn stable_end(&self, index: usize) -> u32 {
         let (end, page) = (self.written_end(index), page_bytes() as u32);
         if index < self.written.segment { end } else { end / page * page }
     }
 
-    /// The position up to which a segment is safe, and so visible to readers.
+    /// The position up to which a segment's bytes survive a process crash, and so are visible to
+    /// readers.
     fn safe_end(&self, index: usize) -> u32 {
         let safe = self.safe();
         assert!(safe.segment < self.segments.len(), "the safe position is in an existing segment");
@@ -665,5 +672,5 @@ pub async fn find_in_batch(
     None
 }
 
-/// A scan checks its time slice after this many records.
+/// A scan of a batch checks whether it must yield to the event loop after this number of records.
 pub(crate) const CLOCK_CHECK_RECORDS: usize = 1024;

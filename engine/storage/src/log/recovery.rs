@@ -21,7 +21,7 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) struct Walk {
     /// The position of the first batch.
     pub(crate) from: u32,
-    /// The expected base offset of that batch.
+    /// The expected base offset of the first batch of the scan.
     pub(crate) offset: Offset,
     /// The scan stops at this position.
     pub(crate) to: u64,
@@ -113,7 +113,8 @@ pub(crate) async fn walk(
     Ok(Walked { end, log_end: next, rest_is_empty })
 }
 
-/// As `walk`, and adds the batches to `index` and `epochs`. `base` is the segment's base offset.
+/// Scans the batches of a segment with `walk`, and adds each to the offset index `index` and the
+/// leader epoch cache `epochs`. `base` is the segment's base offset.
 pub(crate) async fn walk_into(
     path: &Path,
     file: &File,

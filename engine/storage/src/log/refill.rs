@@ -17,7 +17,8 @@ use runtime::fs;
 pub enum Refilled {
     /// This many bytes were durably restored.
     Bytes(usize),
-    /// The corruption extends past these batches. The repair also needs those from this offset on.
+    /// The corrupt range extends past the batches from the other replica. The repair also needs the
+    /// batches from this offset on.
     NeedsMore(Offset),
     /// The batches do not match the lost ones: the logs diverge, were compacted differently, or the
     /// batches do not fit.
@@ -42,8 +43,8 @@ impl Log {
         self.home().corruptions.borrow().contains_key(&self.id)
     }
 
-    /// The offset from which `refill` needs batches. Returns `None`, and clears the corruption, if
-    /// the range is intact or deleted by now.
+    /// The offset from which `refill` needs another replica's batches to repair this log. Returns
+    /// `None`, and forgets the recorded corruption, if the range is intact or deleted by now.
     ///
     /// # Errors
     /// An I/O error.
@@ -56,8 +57,9 @@ impl Log {
         Ok(corrupt.map(|rot| rot.offset))
     }
 
-    /// Overwrites the corrupt range with as many of `batches` as it needs. They must start at
-    /// `corrupt_from`. Accepts arbitrary bytes.
+    /// Overwrites the log's corrupt range with as many of `batches`, which come from another
+    /// replica, as it needs. They must start at the offset that `corrupt_from` returned. Arbitrary
+    /// input is safe.
     ///
     /// # Errors
     /// An I/O error.
@@ -192,9 +194,10 @@ impl Log {
         Ok(Refilled::NeedsMore(due))
     }
 
-    /// Evicts the cached bytes of the range, and patches `last_block`. That may hold corrupt bytes
-    /// that recovery read, which the next append would write again. Returns false if a slab cannot
-    /// be evicted yet.
+    /// Brings memory in line with a repair: evicts the cached bytes of the repaired range, and
+    /// patches the segment's copy of its last block. That copy may hold corrupt bytes that recovery
+    /// read, which the next append would write again. Returns false if a slab cannot be evicted
+    /// yet.
     fn refill_memory(&self, corrupt: CorruptBatch, bytes: &[u8]) -> bool {
         let end = corrupt.position + bytes.len() as u32;
         while self.state.borrow().segments[corrupt.segment].cached_from() < end {
@@ -216,7 +219,7 @@ impl Log {
             // A new log of the same partition may own the directory by now.
             return Err(StorageError::Offline);
         }
-        // The write loads the rest of its first and last page into the page cache, unverified.
+        // Close the fetch handle: the write loads unverified neighbor bytes into the page cache.
         self.state.borrow_mut().segments[corrupt.segment].cached_file = None;
         let path = self.state.borrow().segments[corrupt.segment].log_path(&self.dir());
         // Write through the page cache, because whole blocks would make a sealed segment longer

@@ -12,7 +12,8 @@ use crate::log::segment::LogSegment;
 use model::{Offset, Retention, crc32c};
 use runtime::fs;
 
-/// The side file with the log start offset, for when the journal cannot record it.
+/// The name of the file in a partition's directory that stores the log start offset when the
+/// journal cannot record it.
 pub(crate) const START_FILE: &str = "start";
 const START_MAGIC: &[u8; 8] = b"WEIRSTRT";
 
@@ -99,8 +100,8 @@ impl Log {
             }
             // The active segment may have grown meanwhile.
             left = left.saturating_sub(segment);
-            // As in Kafka, a segment is deleted if the rest still reaches the limit. Only a limit
-            // of 0 takes the active one.
+            // As in Kafka, a segment is deleted if the remaining segments still reach
+            // `retention.bytes`. Only a limit of 0 deletes the active segment.
             let too_many = retention.bytes.is_some_and(|bytes| left >= bytes);
             if !too_many && !self.is_expired(index, retention, now_ms).await? {
                 break;
@@ -146,7 +147,8 @@ impl Log {
     /// segments.
     ///
     /// # Errors
-    /// An I/O error, or not all of these records are safe, in which case nothing is deleted.
+    /// An I/O error. Or some of these records are not written yet, in which case nothing is
+    /// deleted.
     pub async fn delete_below(&self, start: Offset) -> Result<(), StorageError> {
         let _deleting = Deleting::begin(self).await;
         if start > self.flushed().written {

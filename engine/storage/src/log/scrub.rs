@@ -18,35 +18,40 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 
-/// Identifies the content of a segment's file, up to appends: `LogState::history`, and its name.
+/// Identifies the content of a segment file, apart from appends: the log's `history` number, which
+/// each truncation changes, and the base offset and compaction range that form the file name.
 type Identity = (u64, Offset, Option<Compacted>);
 
-/// A pass over some offsets of one log. It can move between shards with its partition.
+/// The state of the scrubber's check of an offset range of one log for corruption. It can move
+/// between shards with its partition.
 pub struct Scrub {
-    /// The offsets that remain.
+    /// The offsets that remain to be checked.
     offsets: Range<Offset>,
     segment: Option<(Identity, Box<Verifier>)>,
 }
 
-/// What one step has done.
+/// The result of one step of the scrubber, which checks a part of a log for corruption.
 #[derive(Debug, Default)]
 pub struct ScrubStep {
     /// The bytes that it read.
     pub bytes: usize,
     /// The corrupt ranges that it found above the log start offset.
     pub corruptions: Vec<Corruption>,
-    /// An index that it found corrupt and has replaced or removed. Reads rebuild a missing one.
+    /// The path of a segment index file that the step found corrupt and has replaced or removed.
+    /// Reads rebuild a missing index.
     pub replaced_index: Option<PathBuf>,
 }
 
 impl Scrub {
-    /// A pass over these offsets, as far as the log has them at its first step.
+    /// Creates the state for checking these offsets for corruption, as far as the log has them when
+    /// the check starts.
     #[must_use]
     pub fn new(offsets: Range<Offset>) -> Self {
         Self { offsets, segment: None }
     }
 
-    /// The offset at which another pass can continue this one, or `None` if it is complete.
+    /// The next offset to check, from which a new `Scrub` can resume, or `None` if the check is
+    /// complete.
     #[must_use]
     pub fn next_offset(&self) -> Option<Offset> {
         (!self.offsets.is_empty()).then_some(self.offsets.start)
@@ -70,10 +75,11 @@ impl LogState {
 }
 
 impl Log {
-    /// Verifies the next 256 KiB of a pass. An unreadable sector or file counts as corrupt.
+    /// Checks the next 256 KiB of the offset range in `pass` for corruption. An unreadable sector
+    /// or file counts as corrupt.
     ///
     /// # Errors
-    /// The log is offline, or the error is transient and the step can be repeated.
+    /// The log is offline, or the error is transient and the call can be repeated.
     pub async fn scrub(&self, pass: &mut Scrub) -> Result<ScrubStep, StorageError> {
         if pass.segment.is_none() && self.is_behind() {
             // The journal may hold the only copy of an idle partition's last records.
@@ -118,7 +124,8 @@ impl Log {
         Ok(step)
     }
 
-    /// The index is not loaded into the log, which would keep those of all segments in memory.
+    /// Creates a `Verifier` that checks a segment from offset `from` on. A stored index is read for
+    /// it but not loaded into the log, which would keep the indexes of all segments in memory.
     async fn verifier(&self, index: usize, from: Offset) -> Verifier {
         let (path, loaded) = {
             let segment = &self.state.borrow().segments[index];
@@ -138,7 +145,8 @@ impl Log {
         SegmentIndex::decode(bytes, self.state.borrow().written_end(index).into())
     }
 
-    /// Reads from the file, never from the tail cache. Returns the number of bytes.
+    /// Reads the next piece of a segment from its file, never from the tail cache, and feeds it to
+    /// `verifier`. Returns the number of bytes read.
     async fn verify_piece(
         &self,
         index: usize,
@@ -221,8 +229,8 @@ impl Log {
         is_replaced.then_some(path)
     }
 
-    /// Notes a corrupt range as a failed read would, so that `refill` can repair it. Returns false
-    /// if another range is noted already.
+    /// Records a corrupt range as a failed read would, so that `refill` can repair it from another
+    /// replica. Returns false if another range of this log is already recorded.
     pub fn mark_for_repair(&self, corruption: &Corruption) -> bool {
         assert!(!corruption.offsets.is_empty(), "a corrupt range has offsets");
         let (home, at) = (self.home(), corruption.position);
@@ -231,7 +239,8 @@ impl Log {
             && marks.insert(self.id, (corruption.segment, at..=at)).is_none()
     }
 
-    /// Takes back `mark_for_repair`, because a marked partition cannot move to another shard.
+    /// Forgets the corrupt range that `mark_for_repair` recorded, because a partition with recorded
+    /// corruption cannot move to another shard.
     pub fn unmark_for_repair(&self) {
         self.home().corruptions.borrow_mut().remove(&self.id);
     }

@@ -18,7 +18,7 @@ pub(crate) struct Slab {
     pub(crate) position: u32,
     pub(crate) writer: ChunkWriter,
     /// The shared-memory buffer from which `writer` was copied, if `writer` is in private memory.
-    /// It keeps the published bytes safe.
+    /// It is kept so that its bytes can still be recovered after a process crash.
     pub(crate) original: Option<ChunkWriter>,
 }
 
@@ -27,7 +27,8 @@ impl Slab {
         [Some(self.writer), self.original].into_iter().flatten()
     }
 
-    /// The number of its bytes that are published to the next process.
+    /// The number of the slab's bytes that are marked in shared memory for the next broker process
+    /// to recover after a crash.
     fn published_bytes(&self) -> usize {
         let published = self.original.as_ref().unwrap_or(&self.writer).published_bytes();
         assert!(published <= self.writer.filled(), "the published bytes are within the slab");
@@ -42,17 +43,18 @@ impl Slab {
 /// A segment of a log. Invariant: slabs are adjacent, and the last one ends at `end`.
 pub(crate) struct LogSegment {
     pub(crate) base: Offset,
-    /// The range and generation, if compaction wrote the segment. Its batches may then skip
-    /// offsets.
+    /// The segment's end offset and compaction count, if compaction wrote it. Its batches may then
+    /// skip offsets.
     pub(crate) compacted: Option<Compacted>,
     /// The position after the last batch.
     pub(crate) end: u32,
     /// The file, while the log keeps it open.
     pub(crate) file: Option<Rc<OpenFile>>,
-    /// The same file for fetches, which read it through the page cache.
+    /// A second handle to the segment file, through which fetches read it with the page cache.
     pub(crate) cached_file: Option<Rc<OpenFile<CachedFile>>>,
-    /// The end of all reads through the page cache. A socket may still reference those pages, so no
-    /// batch is ever appended below it: after such a truncation, the log rolls to a new segment.
+    /// The highest byte position that fetches have read through the page cache. A socket may still
+    /// reference those pages, so no batch is ever appended below it: if the log is truncated below
+    /// this position, the next append rolls a new segment.
     pub(crate) page_cache_end: u32,
     /// The size of the file, including preallocated space.
     pub(crate) allocated: u64,
@@ -135,7 +137,8 @@ impl LogSegment {
         }
     }
 
-    /// Closes its files when their last user is done, which also drops what was verified.
+    /// Closes the segment's files once their last user is done. This also forgets which of their
+    /// ranges were verified for zero-copy fetches.
     pub(crate) fn close_files(&mut self) {
         (self.file, self.cached_file) = (None, None);
     }
@@ -232,8 +235,9 @@ impl LogSegment {
         assert!(ends, "the last slab ends where the segment does");
     }
 
-    /// Publishes the shared-memory slabs from position `from` on, so that the next process recovers
-    /// their bytes after a crash. `label` encodes the label for a slab's position.
+    /// Marks the shared-memory slabs from position `from` on as recoverable, so that the next
+    /// process restores their bytes after a crash. `label` encodes, for a slab's position, the
+    /// header that tells recovery where the bytes belong.
     pub(crate) fn publish(&mut self, from: u32, label: impl Fn(u32) -> [u8; LABEL_BYTES]) {
         assert!(from <= self.end, "the published position is within the segment");
         for slab in self.slabs.iter_mut().rev() {
@@ -249,7 +253,8 @@ impl LogSegment {
         }
     }
 
-    /// Unpublishes the slabs that end at or before `end`, because the file now has their bytes.
+    /// Removes the mark for crash recovery from the shared-memory slabs that end at or before
+    /// `end`, because the segment file now has their bytes.
     pub(crate) fn unpublish(&mut self, end: u32) {
         assert!(end <= self.end, "the written position is within the segment");
         let written = self.slabs.iter().rev().skip_while(|slab| slab.end() > end);
@@ -259,8 +264,9 @@ impl LogSegment {
         }
     }
 
-    /// Unpublishes all slabs, whose published bytes must be in the file. `publish` labels them
-    /// again.
+    /// Removes the mark for crash recovery from all of the segment's shared-memory slabs. The
+    /// marked bytes must already be in the segment file. A later `publish` labels and marks the
+    /// slabs again.
     pub(crate) fn unpublish_all(&self) {
         for slab in &self.slabs {
             slab.original.iter().chain([&slab.writer]).for_each(|writer| writer.publish(0));

@@ -8,7 +8,8 @@
 use model::Offset;
 use std::collections::BTreeMap;
 
-/// The offset range and generation of a compacted segment.
+/// What the file name of a compacted segment has in addition to the base offset: its end offset,
+/// and a count of compactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Compacted {
     /// The base offset of the next segment.
@@ -103,7 +104,8 @@ impl SegmentFiles {
         files
     }
 
-    /// The range and generation of the segment with this base offset, if compaction wrote it.
+    /// The end offset and compaction count of the segment with this base offset, if compaction
+    /// wrote it.
     pub(crate) fn compacted_at(&self, base: Offset) -> Option<Compacted> {
         self.compacted.get(&base).copied()
     }

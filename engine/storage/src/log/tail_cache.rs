@@ -15,7 +15,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The most logs that one eviction pass makes write their safe bytes to their segments.
+/// When the tail cache needs memory, one round of eviction makes at most this number of logs write
+/// their cached bytes to their segments.
 const WRITE_BEHIND_LOGS_MAX: usize = 8;
 /// The interval between checks that the shared-memory file still exists.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,9 +27,11 @@ const CLASSES: [usize; 3] = [8 * 1024, 32 * 1024, SLAB_BYTES];
 
 /// Owns the memory that the logs of one shard append to and read from.
 pub struct TailCache {
-    /// The size to which it may grow without a claim on `shared`.
+    /// The size to which this cache may grow without claiming more from the memory budget that all
+    /// shards share.
     budget_bytes: Cell<usize>,
-    /// Its fair share of `shared`, and the most that it ever claims.
+    /// This cache's fair share of the memory budget that all shards share. The next field,
+    /// `bytes_max`, is the most that it ever claims.
     fair_bytes: Cell<usize>,
     bytes_max: usize,
     shared: OnceCell<Arc<CacheBudget>>,
@@ -55,9 +58,9 @@ impl TailCache {
         Self::in_memory(bytes, None)
     }
 
-    /// As `new`, in shared memory under `dir`, so that the records kept there survive a process
-    /// crash. `owner` is the broker's first log directory, and `run` is the run that
-    /// `LeftTails::record_run` recorded.
+    /// Creates a cache of at most `bytes` in shared memory under `dir`, so that the records kept
+    /// there survive a process crash. `owner` is the broker's first log directory, and `run` is the
+    /// id of this broker process that `LeftTails::record_run` recorded.
     ///
     /// # Errors
     /// A one-line message if the shared memory cannot be created.
@@ -92,7 +95,8 @@ impl TailCache {
         self.lasting.as_ref().is_some_and(|memory| memory.is_full())
     }
 
-    /// Raises its own budget by one large slab, if the shared budget has room.
+    /// Raises this cache's memory limit by one large slab, if the budget that all shards share has
+    /// room. Returns whether it did.
     fn claim(&self) -> bool {
         let bytes = self.budget_bytes.get() + SLAB_BYTES;
         assert!(bytes.is_multiple_of(SLAB_BYTES), "a cache claims whole slabs");
@@ -106,8 +110,9 @@ impl TailCache {
         is_claimed
     }
 
-    /// Returns the memory beyond its fair share if the shared budget needs it. Slabs that are not
-    /// written yet, or that responses hold, are left for a later call.
+    /// Gives the memory beyond this cache's fair share back to the budget that all shards share, if
+    /// that budget is short. Slabs that are not written yet, or that responses hold, are left for a
+    /// later call.
     pub fn trim(&self) {
         let (before, fair) = (self.budget_bytes.get(), self.fair_bytes.get());
         let shared = self.shared.get().filter(|shared| before > fair && shared.is_contended());
@@ -130,8 +135,8 @@ impl TailCache {
         }
     }
 
-    /// Evicts the oldest slab if it is in its segment. Otherwise it starts a write of that log, and
-    /// counts it in `behind`.
+    /// Evicts the oldest slab if its bytes are written to their segment. Otherwise it starts a
+    /// background write of the log that owns the slab, and counts that write in `behind`.
     fn evict_oldest(&self, behind: &mut usize) {
         let Some(oldest) = self.oldest.borrow_mut().pop_front() else { return };
         let Some(owner) = oldest.upgrade() else { return };
@@ -277,7 +282,7 @@ impl TailCache {
 
     /// Takes back a slab whose bytes are in their segment or no longer needed.
     pub(crate) fn retire(&self, slab: ChunkWriter) {
-        // Unpublish it, or its records could reappear after a truncation and a crash.
+        // Unmark it for crash recovery, or its records could return after a truncation and a crash.
         slab.publish(0);
         assert!(slab.capacity() > 0, "a slab has a positive capacity");
         let mut pools = self.pools.borrow_mut();
@@ -321,9 +326,10 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    /// Otherwise truncated records could reappear after a crash.
+    /// A slab that was returned to the cache must be invisible to the next process. Otherwise
+    /// truncated records could reappear after a crash.
     #[test]
-    fn next_process_finds_left_slabs_but_not_retired_ones() {
+    fn next_process_finds_slabs_left_for_crash_recovery_but_not_those_returned_for_reuse() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let dir = Path::new("/memory");
@@ -347,7 +353,7 @@ mod tests {
             assert_eq!(left(), 1);
             cache.leave(&other);
             drop(other);
-            // This process never reuses the memory of the slab that was left.
+            // This process never reuses the memory of the slab that was left for recovery.
             let all: Vec<ChunkWriter> = (0..8).map(|_| published()).collect();
             assert_eq!(left(), 4, "the shared memory has four slabs");
             assert_eq!(all.iter().filter(|slab| slab.is_in_shared_memory()).count(), 3);

@@ -18,8 +18,9 @@ use runtime::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The side files that are derived from records. A truncation removes them, because they may cover
-/// truncated offsets.
+/// The files in a partition's directory that are derived from its records: the producer snapshot
+/// and the compaction checkpoint. A truncation removes them, because they may cover truncated
+/// offsets.
 pub(crate) const DERIVED_FILES: [&str; 2] = ["producers", CLEANED_FILE];
 
 impl Log {
@@ -115,8 +116,9 @@ impl Log {
         Ok(has_journal)
     }
 
-    /// Finds the start of the batch that holds `to`, and the bytes before it in its block. Those
-    /// are written again later, so they are read and verified with their batches.
+    /// Finds the start of the batch that holds offset `to`, and returns it with the bytes that
+    /// precede it in the same disk block. The next append rewrites those bytes, so their batches
+    /// are verified first.
     async fn truncation_point(&self, to: Offset) -> Result<(LogPosition, Vec<u8>), StorageError> {
         let (index, segment, is_compacted) = {
             let state = self.state.borrow();
@@ -238,8 +240,8 @@ impl Log {
             "the truncation point is at least the log start offset"
         );
         let before = std::mem::replace(&mut state.segments[index], active);
-        // Its slabs are retired in any case. Its file is removed only if the truncation leaves
-        // nothing of it.
+        // The slabs of the segment that holds the truncation point are released in any case. Its
+        // file is removed only if the truncation leaves nothing of it.
         gone.insert(0, before);
         let reached = Reached { segment: index, position: place.position, offset: place.offset };
         (state.written, state.synced) = (reached, reached);
@@ -265,13 +267,15 @@ impl Log {
 pub(crate) struct KeptSegment<'a> {
     pub(crate) path: &'a Path,
     pub(crate) end: u32,
-    /// The bytes of its last block, if a socket may still reference that page.
+    /// The bytes of the segment's last block, if a zero-copy fetch response may still reference
+    /// that page in the page cache.
     pub(crate) last_block_if_sent: Option<&'a [u8]>,
 }
 
 /// Durably removes the segments in `gone`, the last one first, and truncates `kept`. A power loss
-/// at any step leaves a valid, possibly longer log, and no index or side file that covers more than
-/// that log. This matters without a journal, where recovery would not finish the truncation.
+/// at any step leaves a valid, possibly longer log, and no index, producer snapshot or compaction
+/// checkpoint that covers more than that log. This matters without a journal, where recovery would
+/// not finish the truncation.
 pub(crate) async fn truncate_files(
     dir: &Path,
     direct: bool,
@@ -294,8 +298,8 @@ pub(crate) async fn truncate_files(
     if let Some(KeptSegment { path, end, last_block_if_sent }) = kept {
         let file = open_file(path, direct, false)?;
         if let Some(bytes) = last_block_if_sent {
-            // ftruncate(2) zeroes the rest of the page in place, perhaps only a base offset, which
-            // no CRC covers. A direct write takes the page out of the page cache first.
+            // ftruncate(2) zeroes the rest of the page in place, which could alter a base offset in
+            // a response being sent. No CRC covers that. A direct write evicts the page first.
             assert_eq!(bytes.len(), (end - block_floor(end)) as usize, "the block is unchanged");
             let mut block = ChunkWriter::with_capacity(DISK_BLOCK_BYTES);
             block.append(bytes);

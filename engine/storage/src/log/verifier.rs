@@ -1,7 +1,8 @@
 //! Verifies the bytes of one segment as they are read, in pieces of any size. It does no I/O.
 //!
 //! A batch's CRC covers all but its offset, length, leader epoch and magic byte. The verifier
-//! checks those against the preceding batch, the known epochs and the header chain of the index.
+//! checks those against the preceding batch, the known leader epochs, and the index's checksums of
+//! batch headers.
 
 use crate::log::index::{IndexEntry, SegmentIndex};
 use crate::log::segment::Header;
@@ -21,15 +22,16 @@ pub struct Corruption {
     pub offsets: Range<Offset>,
     /// The base offset of the segment.
     pub(crate) segment: Offset,
-    /// The position of the first such batch.
+    /// The byte position of the first corrupt batch in the segment.
     pub(crate) position: u32,
 }
 
-/// What the log knows of the segment now. The segment can grow between two pieces.
+/// The current end and leader epochs of the segment that is being verified. The segment can grow
+/// between two calls to the verifier.
 pub(crate) struct Bounds<'a> {
     /// The number of bytes that the file must have.
     pub(crate) end: u32,
-    /// The offset after the last of those bytes.
+    /// The offset after the last record that the segment file must have.
     pub(crate) end_offset: Offset,
     pub(crate) epoch_of: &'a dyn Fn(Offset) -> Option<LeaderEpoch>,
 }
@@ -41,7 +43,7 @@ struct Boundary {
     offset: Offset,
 }
 
-/// The state of a pass over one segment.
+/// The state of a check of one segment's batches for corruption.
 pub(crate) struct Verifier {
     base: Offset,
     /// The segment was compacted, so a batch may start above the end of its predecessor.
@@ -51,19 +53,22 @@ pub(crate) struct Verifier {
     /// The start of the batch that is being read, and of the one before it.
     batch: Boundary,
     previous: Boundary,
-    /// The number of bytes of that batch that were fed, and its header.
+    /// The number of bytes of the current batch that were fed so far. The next field, `header`,
+    /// collects the batch's header.
     fed: u32,
     header: [u8; BATCH_HEADER_BYTES],
     crc: crc32c::Digest,
-    /// The entry at which the header chain started, unless a batch since then was corrupt.
+    /// The index entry from which `chain`, the running checksum of batch headers, started. It is
+    /// `None` if a batch since then was corrupt.
     chain_start: Option<usize>,
     chain: crc32c::Digest,
     next_entry: usize,
     /// The start of a corrupt range whose end is still to be found.
     corrupt_from: Option<Boundary>,
-    /// The index of the batches so far, if the pass started at position 0 and all were intact.
+    /// An offset index rebuilt from the batches so far, if the check started at position 0 and all
+    /// batches were intact.
     pub(crate) rebuilt: Option<SegmentIndex>,
-    /// The ranges that were found and not yet taken.
+    /// The corrupt ranges that were found and that the caller has not taken yet.
     pub(crate) found: Vec<Corruption>,
 }
 
@@ -109,7 +114,8 @@ impl Verifier {
         self.batch.position + self.fed
     }
 
-    /// Every record below this offset was verified or is in a range that was found.
+    /// Every record below this offset was verified, or is in a corrupt range that was already
+    /// reported.
     pub(crate) fn verified_to(&self) -> Offset {
         let unchained = self.chain_start.filter(|_| self.has_gaps).map(|at| self.boundary_of(at));
         self.corrupt_from.or(unchained).unwrap_or(self.batch).offset
@@ -126,7 +132,8 @@ impl Verifier {
         (self.chain_start, self.rebuilt) = (None, None);
     }
 
-    /// Takes the bytes at `position()`. It stops early if it must continue elsewhere.
+    /// Verifies the next bytes of the segment, which start at `position()`. After an invalid batch
+    /// header it ignores the rest of `bytes`, and the caller continues at the new `position()`.
     pub(crate) fn feed(&mut self, mut bytes: &[u8], bounds: &Bounds<'_>) {
         assert!(self.position() as usize + bytes.len() <= bounds.end as usize, "written bytes");
         while !bytes.is_empty() {
@@ -183,7 +190,9 @@ impl Verifier {
         (self.previous, self.batch, self.fed) = (self.batch, next, 0);
     }
 
-    /// Between gaps, only the chain shows that a base offset has changed.
+    /// Compares the running checksum of batch headers with the one in the index, at each index
+    /// entry of a compacted segment. Offsets may be skipped there, so only this checksum reveals a
+    /// corrupt base offset.
     fn check_chain(&mut self) {
         let position = self.batch.position;
         while self.entries.get(self.next_entry).is_some_and(|entry| entry.position < position) {
@@ -212,7 +221,7 @@ impl Verifier {
     /// Skips the current batch as corrupt, and continues at the next index entry or at the
     /// segment's end.
     pub(crate) fn skip(&mut self, bounds: &Bounds<'_>) {
-        // Between gaps, a batch that seems out of order may follow one whose offset is too high.
+        // In a compacted segment, the fault may be too high an offset in the previous batch.
         self.corrupt_from.get_or_insert(if self.has_gaps { self.previous } else { self.batch });
         let next = self.entries.partition_point(|entry| entry.position <= self.batch.position);
         let is_written = self.entries.get(next).is_some_and(|entry| entry.position < bounds.end);
@@ -222,7 +231,8 @@ impl Verifier {
         });
     }
 
-    /// Ends the pass after the last byte. The file may have lost its last batches, or part of one.
+    /// Ends the check after the segment's last byte. If the file has lost its last batches, or part
+    /// of one, that is recorded as corruption.
     pub(crate) fn finish(&mut self, bounds: &Bounds<'_>) {
         assert_eq!(self.position(), bounds.end, "all bytes were fed or skipped");
         if self.fed > 0 || self.batch.offset < bounds.end_offset {

@@ -15,24 +15,27 @@ use runtime::page_cache::{Check, FileRange};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Fewer bytes are cheaper to copy than to hand to a worker thread.
+/// The smallest range that a fetch sends without a copy. Fewer bytes are cheaper to copy than to
+/// hand to a worker thread.
 const SPAN_BYTES_MIN: u32 = 64 * 1024;
 
 /// Whole batches that a socket can send from the page cache.
 #[derive(Clone)]
 pub struct FileRecords {
-    /// Their bytes.
+    /// The byte range of the batches in their segment file.
     pub range: FileRange,
-    /// Their offsets.
+    /// The offset range of the batches.
     pub offsets: Range<Offset>,
 }
 
 /// What a read for a fetch has found.
 #[derive(Default)]
 pub struct FetchRead {
-    /// The records, unless they were added to the caller's pieces.
+    /// The records as a range of a segment file, for a zero-copy send. It is `None` if they were
+    /// instead appended to the caller's list of buffers.
     pub file: Option<FileRecords>,
-    /// The read ended with a span, although more records may have fitted.
+    /// Whether the read stopped at an index entry or the end of a segment, although more records
+    /// may have fitted.
     pub is_cut_short: bool,
 }
 
@@ -45,7 +48,8 @@ struct Span {
 }
 
 impl Span {
-    /// Whether these bytes are its batches. The CRC covers neither the offset nor the epoch.
+    /// Whether `bytes` are exactly this span's batches, with valid CRCs and at least one record. It
+    /// also checks their offsets and leader epoch, which the CRC does not cover.
     fn matches(&self, mut bytes: &[u8]) -> bool {
         assert_eq!(bytes.len(), self.positions.len(), "the caller has read the whole span");
         let (mut next, mut has_records) = (self.offsets.start, false);
@@ -63,10 +67,11 @@ impl Span {
 }
 
 impl Log {
-    /// As `read_disk`, through the page cache, so that other consumers need not read the disk.
+    /// Reads batches from disk as `read_disk` does, but through the page cache, so that other
+    /// consumers of the same records need not read the disk.
     ///
     /// # Errors
-    /// As `read_disk`.
+    /// An I/O error, or a corrupt batch.
     pub async fn read_shared(
         &self,
         offset: Offset,
@@ -77,10 +82,11 @@ impl Log {
         self.read_via(Via::PageCache, offset, bytes_max, below, out).await
     }
 
-    /// As `read_shared`, but returns a range of the segment where that saves a copy.
+    /// Reads batches for a fetch through the page cache. Where that saves a copy, it returns a
+    /// range of the segment file instead of appending the bytes to `out`.
     ///
     /// # Errors
-    /// As `read_disk`.
+    /// An I/O error, or a corrupt batch.
     pub async fn read_zero_copy(
         &self,
         offset: Offset,
@@ -102,13 +108,15 @@ impl Log {
                 return Ok(read);
             }
         }
-        // A second hold would wait for a removal that waits for the first.
+        // Drop the read guard: taking a second one could deadlock with a waiting segment removal.
         drop(reading);
         self.read_shared(offset, bytes_max, below, out).await.map(|_| read)
     }
 
-    /// Returns false if the span is corrupt or unreadable. The copying read then serves the batches
-    /// before the corruption, and reports it.
+    /// Verifies the batches of `span` unless that was done before, and returns them as a file range
+    /// in `read`, or else as bytes in `out`. Returns false if they are corrupt or unreadable. The
+    /// caller then falls back to an ordinary read, which serves the batches before the corruption
+    /// and reports it.
     async fn read_span(
         &self,
         index: usize,
@@ -141,7 +149,9 @@ impl Log {
         true
     }
 
-    /// The longest span that contains `offset` in its first index interval, and fits the limits.
+    /// Finds the longest range of batches for a zero-copy send. It starts at the last index entry
+    /// at or before `offset`, ends at a later index entry or the segment's end, has one leader
+    /// epoch, and stays within `bytes_max` and below offset `below`.
     fn span_at(
         &self,
         index: usize,

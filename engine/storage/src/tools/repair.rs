@@ -68,9 +68,9 @@ pub struct Examined {
 pub struct Unreadable {
     /// The partition of these batches.
     pub partition: TopicPartition,
-    /// The base offset of the first such batch.
+    /// The base offset of the partition's first batch whose records cannot be decoded.
     pub first: Offset,
-    /// The number of such batches.
+    /// The number of the partition's batches whose records cannot be decoded.
     pub batches: u64,
 }
 
@@ -164,7 +164,8 @@ async fn examine_partition(
     Ok(of_all_segments(partition, dir, notes, next, bases.is_empty()))
 }
 
-/// Checks a partition whose segments are valid for a journal loss or for missing segments.
+/// For a partition whose existing segments are valid, reports whether the journal lost acknowledged
+/// records of it, or all its segments are missing.
 fn of_all_segments(
     partition: TopicPartition,
     dir: &Path,
@@ -207,8 +208,9 @@ fn files_of(dir: &Path) -> Result<SegmentFiles, StorageError> {
     Ok(SegmentFiles::of(&names))
 }
 
-/// An empty side file of a log that `repair_partitions` has truncated. The next start removes it,
-/// after a tiered partition has taken back what the bucket has.
+/// The name of an empty marker file in the directory of a log that `repair_partitions` has
+/// truncated. The next broker start removes it, after a tiered partition has restored the records
+/// that the bucket has.
 pub const TRUNCATED_FILE: &str = "truncated";
 
 /// The data of a partition that the operator chose to discard.
@@ -287,7 +289,7 @@ pub async fn repair_partitions(
         log.close().await?;
     }
     journal.close().await?;
-    // This journal now has the state of all the others, so recovery must not require those.
+    // The new journal of shard 0 has the state of all other journals, so stop requiring those.
     DataDir::record_repair(data_dir, journal.known().into_iter().collect()).await?;
     remove_journals_but_the_first(data_dir, found).await?;
     for (partition, _) in discards.iter().filter(|(_, what)| **what == Discard::Unreadable) {
@@ -339,8 +341,9 @@ fn quarantine_dir(data_dir: &Path, partition: TopicPartition) -> Result<PathBuf,
     Ok(to)
 }
 
-/// Removes superseded segments, so that they cannot become valid again, and the side files that the
-/// repair may outdate. Returns the segment files.
+/// Removes segments that compaction has superseded, so that they cannot become valid again. Also
+/// removes the producer snapshot and the compaction checkpoint, which the repair may outdate.
+/// Returns the segment files.
 fn remove_stale_files(dir: &Path) -> Result<SegmentFiles, StorageError> {
     let files = files_of(dir)?;
     let known = ["producers", "cleaned"].map(str::to_owned);

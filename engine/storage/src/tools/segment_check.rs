@@ -12,9 +12,11 @@ use std::path::Path;
 
 /// The state of a check over the segments of one partition, in their order.
 pub(super) struct SegmentCheck {
-    /// Corruption below this offset is of deleted records, and must not cost the later ones.
+    /// The log start offset. Corruption below it affects only deleted records, and must not cause
+    /// later records to be discarded.
     log_start: Offset,
-    /// The stored epochs, which are complete below `synced_below`. No CRC covers a batch's epoch.
+    /// The leader epochs from the partition's checkpoint, which are complete below `synced_below`.
+    /// Batches are compared with them, because no CRC covers a batch's leader epoch.
     epochs: LeaderEpochs,
     synced_below: Offset,
     last_epoch: LeaderEpoch,

@@ -77,7 +77,7 @@ fn older_directory_is_read_and_both_superblocks_are_upgraded() {
 }
 
 #[test]
-fn unsupported_format_version_is_refused_even_if_the_other_copy_is_readable() {
+fn unsupported_format_version_is_refused_even_if_the_other_superblock_is_readable() {
     on_a_disk(async {
         for _ in 0..2 {
             DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().close_clean().await.unwrap();
@@ -107,8 +107,8 @@ fn directory_with_partitions_but_no_superblock_is_corrupt_not_new() {
             DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().superblock().incarnation;
         for copy in copies() {
             runtime::fs::remove_file(&copy).unwrap();
-            // One copy is enough. The incarnation skips one, because the lost copy may have been
-            // newer.
+            // One superblock file is enough. The count of broker starts skips one, because the lost
+            // file may have been newer.
             let next =
                 DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().superblock().incarnation;
             assert!(next > first + 1, "{next}");
@@ -127,7 +127,8 @@ fn directory_with_partitions_but_no_superblock_is_corrupt_not_new() {
     });
 }
 
-/// A failed write must not count as recorded, or the retry would skip it.
+/// If writing the list of journals to the superblock fails, the list must not count as stored, or
+/// the retry would skip the write.
 #[test]
 fn journal_list_is_written_again_after_a_failed_superblock_write() {
     for verb in [Verb::Write, Verb::Sync] {
@@ -150,7 +151,7 @@ fn journal_list_is_written_again_after_a_failed_superblock_write() {
 }
 
 #[test]
-fn journal_of_a_format_5_directory_commits_only_after_older_releases_are_locked_out() {
+fn journal_of_a_format_5_directory_is_replaced_only_after_both_superblocks_are_upgraded() {
     on_a_disk(async {
         DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().close_clean().await.unwrap();
         set_version(&copies(), 5).await;
@@ -168,7 +169,7 @@ fn journal_of_a_format_5_directory_commits_only_after_older_releases_are_locked_
 }
 
 #[test]
-fn newer_journal_version_in_either_copy_is_refused() {
+fn directory_is_refused_if_either_superblock_file_has_a_newer_journal_version() {
     for copy in copies() {
         on_a_disk(async move {
             let mut dir = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();

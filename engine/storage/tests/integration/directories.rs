@@ -38,7 +38,7 @@ async fn create_partition(dir: &str, id: TopicPartition, has_records: bool) -> P
 }
 
 #[test]
-fn recovery_keeps_unknown_partitions_and_relists_those_with_records() {
+fn recovery_keeps_partitions_that_the_catalog_omits_only_if_they_have_records() {
     let disk = Disk::default();
     simulate(&disk, async {
         let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
@@ -80,7 +80,7 @@ fn recovery_keeps_unknown_partitions_and_relists_those_with_records() {
 }
 
 #[test]
-fn deleted_topics_stay_listed_while_a_directory_is_missing() {
+fn catalog_keeps_its_list_of_deleted_topics_while_a_log_directory_is_missing() {
     let disk = Disk::default();
     simulate(&disk, async {
         let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
@@ -348,7 +348,7 @@ fn crash_during_move(step: u64, seed: u64) -> bool {
 }
 
 #[test]
-fn a_move_that_is_stopped_at_any_step_loses_nothing() {
+fn crash_at_any_step_of_a_move_between_log_directories_loses_no_record() {
     for seed in [0, 1, 4] {
         let steps = (1..).find(|step| crash_during_move(*step, seed)).unwrap();
         assert!(steps > 100, "{steps}");

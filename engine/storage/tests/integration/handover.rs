@@ -84,7 +84,7 @@ async fn recovered() -> (i64, i64) {
 }
 
 #[test]
-fn a_power_cut_after_any_handover_loses_no_record_and_revives_none() {
+fn power_cut_after_moves_between_shards_loses_no_record_and_restores_no_removed_one() {
     for seed in 0..24 {
         let (disk, first, hops) = (Disk::default(), seed as usize % 2, 1 + seed as usize / 2 % 3);
         let is_truncated = seed >= 12;

@@ -25,7 +25,8 @@ fn file(sequence: u64, previous: u32, offsets: std::ops::Range<i64>, is_done: bo
     marked_file(sequence, previous, offsets, is_done.then(Entry::previous_done))
 }
 
-/// A file whose first frame also has `mark`.
+/// Builds a journal file with one frame for each of `offsets`. The first frame also has the entry
+/// `mark`.
 fn marked_file(
     sequence: u64,
     mut previous: u32,
@@ -84,7 +85,7 @@ fn durable(found: &Replay) -> (i64, bool) {
 }
 
 #[test]
-fn bad_last_frame_is_torn_and_any_other_bad_frame_is_corrupt() {
+fn invalid_journal_frame_counts_as_a_torn_write_if_it_is_last_and_else_as_corruption() {
     let first = file(1, 0, 0..3, true);
     let second = file(2, first.last, 3..5, false);
     let read = |first: &[u8], second: &[u8]| durable(&replayed(&[(1, first), (2, second)]));
@@ -94,8 +95,8 @@ fn bad_last_frame_is_torn_and_any_other_bad_frame_is_corrupt() {
         bytes[created.starts[frame] + at] ^= 1;
         bytes
     };
-    // Flip a bit in the head, table and data of each frame. Only the very last frame counts as
-    // torn, and loses its record.
+    // Flip a bit in the header, entry table and data of each frame. Only the very last frame counts
+    // as torn, and loses its record.
     for at in [3, 70, 200] {
         for frame in 0..3 {
             assert!(read(&with(&first, frame, at), &second.bytes).1, "frame {frame}, byte {at}");
@@ -112,10 +113,11 @@ fn bad_last_frame_is_torn_and_any_other_bad_frame_is_corrupt() {
     assert_eq!(replayed(&[(2, &second.bytes)]).start_of(0).sequence, 3);
 }
 
-/// The snapshot at the start of a file is corrupt, and a later frame has `PreviousDone`. The older
-/// files are still replayed, and their partitions are marked corrupt.
+/// The snapshot of partition state that begins a journal file is corrupt, and a later frame marks
+/// the older files as obsolete (`PreviousDone`). The older files are still replayed, and their
+/// partitions are marked corrupt.
 #[test]
-fn corrupt_snapshot_does_not_hide_the_entries_of_older_files() {
+fn older_journal_files_are_replayed_if_the_first_frame_of_the_newest_is_corrupt() {
     let first = file(1, 0, 0..3, true);
     let mut second = file(2, first.last, 3..5, false);
     let done = {
@@ -141,10 +143,10 @@ fn corrupt_snapshot_does_not_hide_the_entries_of_older_files() {
     );
 }
 
-/// A start crashed while it wrote its first file. That file is ignored, the older ones stay valid,
-/// and the next start overwrites it.
+/// The broker crashed during startup while it wrote its first journal file. That file is ignored,
+/// the older ones stay valid, and the next start overwrites it.
 #[test]
-fn uncommitted_snapshot_is_ignored_and_overwritten() {
+fn journal_file_of_an_interrupted_broker_start_is_ignored_and_overwritten() {
     let first = file(1, 0, 0..3, true);
     let second = file(2, first.last, 3..5, false);
     let third = file(3, 0, 5..6, false);
@@ -176,10 +178,11 @@ fn arbitrary_journal_bytes_are_scanned_without_panic_or_excess_memory() {
     }
 }
 
-/// The frame that commits a start's snapshot is corrupt, and acknowledged records follow it.
-/// Recovery must not mistake that for an uncommitted snapshot.
+/// The journal frame that marks the older files as obsolete after a broker start (`PreviousDone`)
+/// is corrupt, and acknowledged records follow it. Recovery must report that, and not discard the
+/// file as the leftover of an interrupted start.
 #[test]
-fn corrupt_commit_mark_of_a_snapshot_is_reported() {
+fn corrupt_journal_frame_that_marks_older_files_obsolete_is_reported_if_records_follow() {
     let first = file(1, 0, 0..3, true);
     let second = file(2, first.last, 3..5, false);
     let at = LogPosition { segment: Offset(0), position: 1500, offset: Offset(5) };
@@ -206,10 +209,11 @@ fn corrupt_commit_mark_of_a_snapshot_is_reported() {
     assert!(read(&third).1, "a durable record follows, so the corruption is reported");
 }
 
-/// Start 4 retired the shard and crashed while it removed the files. Start 5 used the shard again,
-/// and crashed before all shards had written their snapshots.
+/// Broker start number 4 stopped using a shard's journal and crashed while it removed the files.
+/// Start number 5 used that shard again, and crashed before all shards had written their new
+/// journal files.
 #[test]
-fn leftovers_of_a_retired_journal_stay_ignored_after_an_interrupted_reuse() {
+fn leftovers_of_a_retired_journal_stay_ignored_if_a_start_that_reuses_its_shard_crashes() {
     let known = KnownJournals { start: 4, journals: Vec::new() };
     let leftover = file(4, 77, 3..5, false);
     assert_eq!(durable(&replayed_with(&known, &[(4, &leftover.bytes)])), (0, false));

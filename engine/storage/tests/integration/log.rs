@@ -157,8 +157,8 @@ fn batch_with_a_wrong_base_offset_is_reported_as_corrupt_not_skipped() {
     });
 }
 
-/// A deletion is acknowledged as records are. If its frame is corrupt, recovery must not mistake
-/// that for a torn write.
+/// A deletion of records is acknowledged once the journal has its new log start offset. If that
+/// journal frame is corrupt, recovery must not mistake it for a torn write.
 #[test]
 fn corrupt_log_start_entry_at_the_end_of_the_journal_is_reported() {
     let disk = Disk::default();
@@ -486,7 +486,7 @@ fn retention_deletes_the_oldest_segments_by_size_and_by_age() {
 /// The segments are cached, so compaction never waits for a read and must yield explicitly. This
 /// uses the real runtime, because simulated time does not pass during computation.
 #[test]
-fn compaction_yields_to_other_tasks_between_slices() {
+fn compaction_of_cached_segments_regularly_yields_to_other_tasks() {
     let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-turns").unwrap();
     let path = dir.path().to_owned();
     let body = async move {
@@ -500,7 +500,7 @@ fn compaction_yields_to_other_tasks_between_slices() {
         while log.is_dirty(true) {
             log.flush(true).await.unwrap();
         }
-        // Count the slices since another task last ran, and their maximum.
+        // Count compaction's yield points since another task last ran, and the highest such count.
         let (since, done) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
         let (taken, ended) = (Rc::clone(&since), Rc::clone(&done));
         runtime::spawn(async move {
@@ -633,7 +633,7 @@ fn log_that_ends_below_its_durable_offset_is_refused() {
         let open = Log::open(&home, partition(0), SETTINGS, &notes);
         let refused = open.await.err().expect("refused");
         assert!(matches!(refused, StorageError::Corrupt { .. }), "{refused}");
-        // It stays offline, because the next journal repeats the durable offset.
+        // The log stays offline, because the new journal records the durable offset again.
         let carried = notes.carried(partition(0));
         assert!(carried.iter().any(|known| known.entry.at.offset == end.plus(1)));
         notes.missed_below = Some(end);

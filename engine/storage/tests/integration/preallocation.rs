@@ -1,5 +1,5 @@
-//! Preallocated space follows the writes of a log, stays within the budget, and gives way to
-//! records.
+//! Tests that a log preallocates disk space in proportion to its writes, stays within the
+//! directory's budget, and releases the space when records need it.
 
 use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::LogSettings;
@@ -31,7 +31,7 @@ async fn logs(home: &Rc<LogDir>, count: i32, batches: usize, bytes: usize) -> Ve
 }
 
 #[test]
-fn small_partitions_take_a_few_blocks_each() {
+fn partitions_with_one_small_batch_use_only_a_few_disk_blocks_each() {
     simulate(&Disk::default(), async {
         let _logs = logs(&start(false).await.0, 500, 1, 1000).await;
         assert!(used_bytes() <= 500 * 25 * 1024, "{}", used_bytes());
@@ -39,7 +39,7 @@ fn small_partitions_take_a_few_blocks_each() {
 }
 
 #[test]
-fn busy_partitions_share_five_percent_of_the_volume_and_return_it() {
+fn busy_logs_together_preallocate_at_most_5_percent_of_the_volume_until_dropped() {
     simulate(&Disk::default(), async {
         let home = start(false).await.0;
         let budget = home.reserve().preallocation();
@@ -54,7 +54,7 @@ fn busy_partitions_share_five_percent_of_the_volume_and_return_it() {
 }
 
 #[test]
-fn idle_log_releases_its_space_and_a_busy_one_keeps_it() {
+fn preallocated_space_is_due_for_release_in_an_idle_log_but_not_in_a_busy_one() {
     simulate(&Disk::default(), async {
         let logs = logs(&start(false).await.0, 2, 20, 100_000).await;
         let mut is_excessive = [false; 2];

@@ -1,4 +1,5 @@
-//! A scrub finds every flipped bit, and nothing in a log that changes while it runs.
+//! Tests that the scrubber, which checks stored batches for corruption, finds every flipped bit,
+//! and reports nothing false when the log changes during the check.
 
 use crate::space::{append, batch, flush_all, partition, simulate, start};
 use model::{LogSettings, Offset, RecordBatch};
@@ -25,7 +26,8 @@ fn first_segment(extension: &str) -> PathBuf {
     format!("/d/partitions/{}/{:020}.{extension}", partition(0), 0).into()
 }
 
-/// The corrupt ranges, and the number of replaced indexes.
+/// Checks the whole log with the scrubber. Returns the corrupt offset ranges, and the number of
+/// index files that it replaced.
 async fn scrub(log: &Log) -> (Vec<Range<i64>>, usize) {
     let (mut pass, mut found) = (Scrub::new(Offset::ZERO..Offset(i64::MAX)), (Vec::new(), 0));
     while pass.next_offset().is_some() {
@@ -52,7 +54,7 @@ fn every_flipped_bit_of_a_batch_is_found_with_its_offset() {
                 disk.flip_bit(&first_segment("log"), at, bit);
             }
         }
-        // The batch spans two steps, and the next finding does not hide behind this one.
+        // Corrupt two batches, one of which spans two scrub steps. Each must be reported.
         disk.flip_bit(&first_segment("log"), 100, 0);
         disk.flip_bit(&first_segment("log"), last - 1, 0);
         assert_eq!(scrub(&log).await.0, [0..1, 5..6]);
@@ -60,7 +62,7 @@ fn every_flipped_bit_of_a_batch_is_found_with_its_offset() {
 }
 
 #[test]
-fn marked_range_is_repaired_by_the_original_batches() {
+fn corruption_found_by_the_scrubber_is_repaired_by_overwriting_it_with_intact_batches() {
     let disk = Disk::default();
     simulate(&disk, async {
         let log = log_of([80_000; 10]).await;
@@ -76,7 +78,7 @@ fn marked_range_is_repaired_by_the_original_batches() {
 }
 
 #[test]
-fn corrupt_index_is_rewritten_and_lost_or_unreadable_bytes_are_found() {
+fn scrubber_rewrites_a_corrupt_index_and_reports_missing_or_unreadable_segment_bytes() {
     let disk = Disk::default();
     simulate(&disk, async {
         let log = log_of([100_000; 10]).await;
@@ -95,7 +97,7 @@ fn corrupt_index_is_rewritten_and_lost_or_unreadable_bytes_are_found() {
 }
 
 #[test]
-fn truncation_deletion_and_appends_between_steps_cause_no_finding() {
+fn scrubber_reports_no_corruption_if_the_log_is_truncated_deleted_or_appended_meanwhile() {
     for seed in 0..30 {
         simulate(&Disk::default(), async {
             let mut random = Random::new(seed);

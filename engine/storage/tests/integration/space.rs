@@ -109,8 +109,8 @@ fn records_are_deleted_when_disk_and_journal_are_full() {
 /// look for the deleted segments.
 #[test]
 fn fully_deleted_log_opens_after_a_power_loss() {
-    // Delete at once, or in enough steps to use up the reserved blocks too. Only some seeds make
-    // deleted files reappear after the power loss.
+    // Delete in one call, or in enough calls to use up the journal's reserved blocks too. Only some
+    // seeds make deleted files reappear after the power loss.
     for seed in 0..6 {
         check_deletion_in_steps(1, seed);
     }
@@ -380,7 +380,7 @@ fn fill(disk: &Disk) {
 }
 
 #[test]
-fn reserve_outlasts_many_writes_on_a_disk_that_others_keep_full() {
+fn reserved_disk_space_lets_500_file_rewrites_succeed_on_a_disk_that_others_keep_full() {
     let disk = Disk::default();
     simulate(&disk, async {
         start(false).await;
@@ -399,7 +399,7 @@ fn reserve_outlasts_many_writes_on_a_disk_that_others_keep_full() {
 }
 
 #[test]
-fn existing_note_changes_on_a_disk_without_any_space() {
+fn small_state_file_is_overwritten_on_a_full_disk_if_the_new_text_fits_its_length() {
     use storage::directory::notes;
     let disk = Disk::default();
     simulate(&disk, async {

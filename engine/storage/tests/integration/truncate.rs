@@ -60,7 +60,8 @@ async fn filled(home: &Rc<LogDir>, batches: u8) -> Rc<Log> {
     log
 }
 
-/// The base offset, number and leader epoch of each batch.
+/// Reads the whole log. Returns the base offset, the byte that fills the record values, and the
+/// leader epoch of each batch.
 async fn read_all(log: &Log) -> Vec<(i64, u8, i32)> {
     let (mut found, mut at) = (Vec::new(), log.log_start());
     while at < log.log_end() {
@@ -179,7 +180,8 @@ fn truncation_below_the_log_start_offset_is_refused() {
     });
 }
 
-/// A plan that compacts all closed segments, with `rest` as its pause.
+/// A compaction plan that covers all closed segments. `rest` returns how long the compaction pauses
+/// after each time slice.
 fn plan_for<'p>(log: &Log, rest: &'p dyn Fn() -> Duration) -> CompactionPlan<'p> {
     CompactionPlan {
         below: log.log_end(),
@@ -253,7 +255,7 @@ fn truncation_removes_whole_compacted_segments_and_cancels_compaction() {
         let left = read_all(&log).await;
         assert_eq!(left.last(), Some(&(57, 19, 6)));
         assert_eq!(left.len(), 20);
-        // No compaction starts during a truncation, and the refused one does not block later ones.
+        // No compaction starts during a truncation, and a refused compaction blocks no later one.
         for number in 20..40 {
             append(&log, number, 7);
         }
@@ -276,7 +278,7 @@ fn truncation_and_deletion_of_records_exclude_each_other() {
         let (deleted, cut) = runtime::both(log.delete_below(start), log.truncate(Offset(20))).await;
         assert!(deleted.is_ok() && cut.is_err(), "{deleted:?} {cut:?}");
         assert_eq!((log.log_start(), log.log_end()), (start, end));
-        // In the opposite order, the offset to delete up to no longer exists.
+        // If the truncation starts first, the offset that `delete_below` is given no longer exists.
         let (cut, deleted) = runtime::both(log.truncate(Offset(40)), log.delete_below(end)).await;
         assert!(cut.is_ok() && deleted.is_err(), "{cut:?} {deleted:?}");
         assert_eq!(log.log_start(), start);
@@ -285,7 +287,8 @@ fn truncation_and_deletion_of_records_exclude_each_other() {
     });
 }
 
-/// A backup was copied over newer files, so two segments overlap.
+/// Simulates a backup that was copied over newer files, so that two segments hold the same offsets.
+/// Opening the log must report corruption.
 #[test]
 fn overlapping_segments_are_reported_as_corrupt() {
     simulate(&Disk::default(), async {
@@ -321,7 +324,8 @@ async fn opened() -> Rc<Log> {
     Log::open(&home(), id(), SETTINGS, &PartitionNotes::default()).await.unwrap().0
 }
 
-/// Opens the log, corrupts bytes of a batch, and lets a read detect that.
+/// Opens the log, overwrites `bytes` bytes at position `at` of `batch` on the disk, and reads the
+/// batch so that the log detects the corruption.
 async fn corrupted(disk: &Disk, batch: &[u8], at: u64, bytes: usize) -> Rc<Log> {
     let log = opened().await;
     let base = RecordBatch::split_first(batch).unwrap().0.base_offset();
@@ -379,8 +383,8 @@ fn repair_rejects_batches_that_do_not_match_the_log() {
         compacted[..8].copy_from_slice(&batches[3][..8]);
         compacted[12..16].copy_from_slice(&batches[3][12..16]);
         compacted.extend(batches[4..].concat());
-        // Batches with another offset, with another epoch, with corruption of their own, and of a
-        // shorter length.
+        // Each of these replacements for the corrupt batch must be rejected: it has another offset,
+        // another leader epoch, corrupt bytes, or a shorter length.
         for other in [batches[4..].concat(), changed(15), changed(500), compacted] {
             assert_eq!(log.refill(&other).await.unwrap(), Refilled::Mismatch);
         }

@@ -56,7 +56,8 @@ async fn reopened_log(dir: &Path, direct: bool) -> Rc<Log> {
     Log::open(&home, ID, SETTINGS, &PartitionNotes::default()).await.unwrap().0
 }
 
-/// Runs a test with such a log on a simulated machine.
+/// Runs a test on a simulated machine, with a reopened log of two segments of which nothing is in
+/// the tail cache.
 fn with_log(seed: u64, test: impl AsyncFnOnce(&Log, &Disk) + 'static) {
     let (mut world, disk, is_done) = (World::new(seed), Disk::default(), Rc::new(Cell::new(false)));
     let (machine, done) = (world.add_machine(IP.into(), disk.clone()), Rc::clone(&is_done));
@@ -68,12 +69,15 @@ fn with_log(seed: u64, test: impl AsyncFnOnce(&Log, &Disk) + 'static) {
     assert!(is_done.get(), "seed {seed} did not finish");
 }
 
-/// What a peer receives of a range, and whether the send succeeded.
+/// Sends a file range over a simulated connection. Returns the bytes that the peer received, and
+/// whether the send succeeded.
 async fn sent(range: &FileRange) -> (Vec<u8>, bool) {
     sent_on(SocketAddr::new(IP.into(), 9092), range, async || ()).await
 }
 
-/// The same on any address. `meanwhile` runs after the peer has received its first bytes.
+/// Sends a file range over a connection to a listener that it binds to `on`. Returns the bytes that
+/// the peer received, and whether the send succeeded. `meanwhile` runs after the peer has received
+/// its first bytes.
 async fn sent_on(
     on: SocketAddr,
     range: &FileRange,
@@ -142,7 +146,7 @@ fn first_segment(log: &Log) -> PathBuf {
 }
 
 #[test]
-fn every_start_and_end_gives_exactly_its_records_despite_evictions() {
+fn zero_copy_reads_return_exactly_the_requested_offsets_despite_page_cache_evictions() {
     for seed in 0..12 {
         with_log(seed, async move |log, disk| {
             disk.set_evictions(seed % 4 * 3);
@@ -159,13 +163,13 @@ fn every_start_and_end_gives_exactly_its_records_despite_evictions() {
 
 #[test]
 fn corruption_in_pages_that_were_verified_and_evicted_is_never_sent() {
-    // The last position is in the page that two spans share.
+    // The last position is in a page shared by two spans (the batches between two index entries).
     for position in [50, 100_000, 16 * 10_072 - 1] {
         with_log(1, async move |log, disk| {
             let range = range_at(log, 0).await;
             assert_eq!(range.len(), 16 * 10_072);
             disk.scribble(&first_segment(log), position, b"x");
-            // These reads load the page again, before the range that was verified earlier is sent.
+            // The reads below reload the corrupt page before `range`, verified earlier, is sent.
             range_at(log, 16).await;
             let intact = Vec::from_iter(0..position as i64 / 10_072);
             assert_eq!(consume(log, 0, BATCHES).await, intact);
@@ -176,8 +180,8 @@ fn corruption_in_pages_that_were_verified_and_evicted_is_never_sent() {
 }
 
 #[test]
-fn an_eviction_between_the_read_and_the_send_is_noticed() {
-    // The CRC covers neither of the first two positions: the offset and the leader epoch.
+fn zero_copy_send_fails_if_a_page_is_evicted_and_corrupted_after_the_read() {
+    // The first two positions are in a batch's base offset and leader epoch, which its CRC omits.
     for position in [10_072 + 7, 10_072 + 15, 30_000] {
         with_log(1, async move |log, disk| {
             let range = range_at(log, 0).await;
@@ -188,7 +192,7 @@ fn an_eviction_between_the_read_and_the_send_is_noticed() {
 }
 
 #[test]
-fn batches_that_follow_a_truncation_never_take_the_place_of_sent_ones() {
+fn file_range_read_before_a_truncation_never_sends_batches_appended_after_it() {
     with_log(1, async |log, _| {
         let range = range_at(log, 0).await;
         assert_eq!(log.truncate(Offset(5)).await.unwrap(), Offset(5));

@@ -28,12 +28,15 @@ use storage::{
 const DATA: &str = "/data";
 const LIVES: u64 = 6;
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 12_000, segment_ms: i64::MAX };
-/// The side file for the producer snapshot, as in the broker.
+/// The name of the file beside the log's segments that holds the producer state snapshot, as in the
+/// broker.
 const PRODUCERS: &str = "producers";
 const TRANSACTIONAL: i64 = 3;
-/// Each life has its own producers. Those of earlier lives stay idle.
+/// The number of producers in each run of the simulated process. The producers of earlier runs stay
+/// idle.
 const PRODUCERS_PER_LIFE: i64 = 6;
-/// The number of distinct keys, which is more than a small key map holds.
+/// The number of distinct record keys, which is more than compaction's key map holds at its smaller
+/// size.
 const KEYS: u64 = 110;
 /// `delete.retention.ms` in the runs that retain tombstones.
 const RETENTION_MS: i64 = 1_500;
@@ -555,7 +558,7 @@ async fn compact(machine: &Machine, opened: &Opened, random: &mut Random) {
         min_lag_ms: 0,
         delete_retention_ms: machine.retention_ms,
         grace_ms: 0,
-        // The small map often cannot hold all keys.
+        // The smaller of these two key map sizes often cannot hold all record keys.
         map_bytes: if random.one_in(2) { 64 * 24 } else { 100_000 },
         last_batches: opened.producers.borrow().last_batches().collect(),
         aborted,

@@ -70,19 +70,21 @@ struct Member {
     protocol: Protocol,
     instance: Option<String>,
     id: String,
-    /// Its member epoch or generation. 0 means that it must join.
+    /// The member epoch (consumer protocol) or the group generation (classic protocol). 0 means
+    /// that the member must join.
     epoch: i32,
-    /// The partitions that the coordinator has assigned to it.
+    /// The partitions that the coordinator has assigned to this member.
     assigned: BTreeSet<i32>,
-    /// The partitions that it consumes, with its position in each.
+    /// The partitions that this member consumes, with its position in each.
     positions: BTreeMap<i32, i64>,
-    /// The time at which its rebalance listener finishes revoking partitions.
+    /// The time at which the member's rebalance listener finishes revoking partitions.
     revokes_until: u64,
-    /// Whether its next heartbeat must have all fields, as on joining or after a lost response.
+    /// Whether the member's next heartbeat must have all fields, as on joining or after a lost
+    /// response.
     sends_full_heartbeat: bool,
     is_away: bool,
-    /// In the classic protocol, set between JoinGroup and SyncGroup. For the leader, it has the
-    /// member ids.
+    /// In the classic protocol, `Some` between the JoinGroup and SyncGroup responses. For the group
+    /// leader, it lists the ids of the members to which it must assign partitions.
     to_sync: Option<Vec<String>>,
     waits_for: Option<u64>,
     steps_at: u64,
@@ -130,7 +132,7 @@ struct Simulator {
     outcome: Outcome,
 }
 
-/// Runs one seed.
+/// Runs the consumer group simulation with one random seed, and returns its event counts.
 ///
 /// # Panics
 /// If a guarantee is violated.

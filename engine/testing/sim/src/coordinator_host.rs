@@ -1,7 +1,9 @@
-//! The broker around a group coordinator, for the simulations of both group protocols.
+//! A model of the broker that hosts a group coordinator, for the simulations of both group
+//! protocols.
 //!
-//! The host owns the simulated time, the event queue and the coordinator's log. It holds each
-//! response until the records before it are durable, and a crash loses a suffix of the others.
+//! The model owns the simulated time, the event queue and the coordinator's log. It holds each
+//! response until the records before it are durable. A crash loses a suffix of the records that are
+//! not durable.
 
 use coordinator::{
     ConsumerGroupConfig, CoordinatorConfig, DelayedResponse, GroupCoordinator, LogRecord, Now,
@@ -28,7 +30,8 @@ pub(crate) enum Next<E> {
 
 enum Queued<E> {
     Event(E),
-    /// The log with this `log_number` is durable up to `end`.
+    /// An fsync has made the first `end` records of the coordinator's log durable. It is ignored if
+    /// a crash or a compaction has changed `log_number` since.
     Durable {
         end: usize,
         log_number: u64,
@@ -40,7 +43,8 @@ pub(crate) struct CoordinatorHost<E, R> {
     /// The simulated time in milliseconds.
     pub(crate) now: u64,
     pub(crate) coordinator: GroupCoordinator,
-    /// Counts crashes. A request that was sent before the last one never arrives.
+    /// The number of coordinator crashes so far. A request that was sent before the latest crash
+    /// never arrives.
     pub(crate) life: u64,
     consumer_config: ConsumerGroupConfig,
     random: u64,
@@ -52,7 +56,8 @@ pub(crate) struct CoordinatorHost<E, R> {
     durable: usize,
     /// Counts crashes and compactions, after which earlier positions in `log` mean nothing.
     log_number: u64,
-    /// The log length that each response waits for, with its member and its request.
+    /// The responses that wait for the log to become durable, each as (required log length, member
+    /// index, request number, response).
     held: VecDeque<(usize, usize, u64, R)>,
 }
 
@@ -72,13 +77,15 @@ fn new_coordinator(consumer: &ConsumerGroupConfig, seed: u64) -> GroupCoordinato
     GroupCoordinator::new(config, seed)
 }
 
-/// The ticket under which the coordinator delays the response to a member's request.
+/// The `Ticket` (an opaque id) that identifies a member's request while the coordinator delays its
+/// response.
 pub(crate) fn ticket(member: usize, request: u64) -> Ticket {
     Ticket((member as u64) << REQUEST_BITS | request)
 }
 
 impl<E, R> CoordinatorHost<E, R> {
-    /// `salt` gives each simulation its own random numbers for the same seed.
+    /// Creates a coordinator with an empty log. `salt` gives each simulation its own random numbers
+    /// for the same seed.
     pub(crate) fn new(seed: u64, salt: u64, consumer_config: ConsumerGroupConfig) -> Self {
         Self {
             now: 0,
@@ -174,7 +181,9 @@ impl<E, R> CoordinatorHost<E, R> {
         true
     }
 
-    /// Appends the coordinator's new records, and holds its delayed responses and `direct`.
+    /// Appends the coordinator's new records to the log, and holds its responses until those
+    /// records are durable. `direct` is the immediate response to the current request, if there is
+    /// one.
     pub(crate) fn take_effects(
         &mut self,
         wrap: fn(DelayedResponse) -> R,

@@ -81,8 +81,9 @@ struct Member {
     waits_for: Option<u64>,
     beats_at: u64,
     steps_at: u64,
-    /// The arrival time of its last request. A member's requests stay in order. On two connections
-    /// they could be reordered, with Kafka too, and an older commit could then win.
+    /// The time at which the member's last request reaches the coordinator, which keeps its
+    /// requests in order. On two connections they could be reordered, with Kafka too, and an older
+    /// commit could then win.
     arrives_at: u64,
     /// The member sends nothing until this time, as in a long garbage collection pause.
     frozen_until: u64,
@@ -115,7 +116,8 @@ enum Event {
     Step(usize),
     /// A member's request times out.
     TimesOut { member: usize, request: u64 },
-    /// A request reaches the coordinator, unless that has crashed since the request was sent.
+    /// A request reaches the coordinator, unless the coordinator has crashed since the request was
+    /// sent.
     Arrives { member: usize, request: u64, life: u64, what: Request },
     /// A response reaches its member.
     Returns { member: usize, request: u64, response: Response },
@@ -127,7 +129,8 @@ struct Simulator {
     host: CoordinatorHost<Event, Response>,
     members: Vec<Member>,
     groups: usize,
-    /// The owner of each partition, by group, generation, partition and coordinator life.
+    /// The member that owns each partition, keyed by group, group generation, partition and the
+    /// number of coordinator crashes so far.
     owners: BTreeMap<(usize, i32, i32, u64), String>,
     /// The highest acknowledged offset commit of each group and partition.
     acknowledged: BTreeMap<(usize, i32), i64>,
@@ -144,7 +147,7 @@ fn group_name(group: usize) -> String {
     format!("group-{group}")
 }
 
-/// Runs one seed.
+/// Runs the classic group simulation with one random seed, and returns its event counts.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -435,7 +438,7 @@ impl Simulator {
                     self.step_later(at, number);
                 }
             }
-            // Only a response ends these phases.
+            // A member that waits for JoinGroup, SyncGroup or OffsetFetch does nothing.
             Phase::Joining | Phase::Syncing | Phase::Fetching => {}
         }
     }

@@ -33,9 +33,9 @@ use std::fmt;
 /// A topic partition, under any name that all clients use.
 pub type Partition = String;
 
-/// The outcome of a step, as far as its client knows. In a non-transactional step, acknowledged
-/// sends count as committed whatever the outcome. The other sends count as failed if it is
-/// `Aborted`, and otherwise as unknown.
+/// The outcome of a step (a transaction, or a group of non-transactional operations), as far as its
+/// client knows. In a non-transactional step, acknowledged sends count as committed whatever the
+/// outcome. The other sends count as failed if it is `Aborted`, and otherwise as unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
@@ -116,16 +116,18 @@ pub struct FinalRead {
 /// Everything that the clients observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// The steps of each process in order of completion. Processes may interleave in any way.
+    /// Each client's steps (transactions, or groups of non-transactional operations) in order of
+    /// completion. The steps of different clients may interleave in any way.
     pub steps: Vec<Step>,
-    /// The final reads, at most one per partition.
+    /// What a read_committed consumer read from each partition after the workload had ended. There
+    /// is at most one read per partition.
     pub finals: Vec<FinalRead>,
     /// Whether the consumers together polled all partitions to their ends, and all inputs were
     /// processed into outputs.
     pub drained: bool,
 }
 
-/// One line of a history.
+/// One JSON line of a file of recorded client operations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Line {
@@ -154,7 +156,8 @@ pub fn read_lines(text: &str) -> Result<History, String> {
     Ok(history)
 }
 
-/// The actor in an anomaly: a step, by its index in the history and its process, or the final read.
+/// The writer or reader that an anomaly names: a client's step (a transaction, or a group of
+/// non-transactional operations), or the final read of a partition after the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Party {
     Step { step: usize, process: u64 },
@@ -164,11 +167,12 @@ pub enum Party {
 /// A violation of a guarantee of the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Anomaly {
-    /// A committed record is absent from a final read that covers its offset, or was never read
-    /// although a consumer passed its offset without a jump. `read_by` is a reader that saw it
-    /// before it vanished.
+    /// A committed record is lost. Either it is absent from the final read of its partition after
+    /// the workload, or it was never read although a consumer passed its offset without a seek or a
+    /// reassignment. `read_by` is a reader that saw it before it vanished.
     LostWrite { record: Record, writer: Party, passed_by: Party, read_by: Option<Party> },
-    /// A committed record that is not lost was never polled, although the history is drained.
+    /// A committed record that is not lost was never polled, although the consumers polled all
+    /// partitions to their ends.
     Unseen { record: Record, writer: Party },
     /// A value was read at two offsets, or was acknowledged at one and read at another.
     Duplicate { record: Record, other: i64 },
@@ -179,33 +183,38 @@ pub enum Anomaly {
     PrecommittedRead { record: Record, writer: Party, reader: Party },
     /// A value was read that no client sent to this partition.
     UnsentRead { record: Record, reader: Party },
-    /// One offset has different values. Each is listed with its first reader there, or with none if
-    /// only its acknowledgement has that offset.
+    /// Different record values were observed at one offset. Each value is listed with its first
+    /// reader there, or with none if only its produce acknowledgement has that offset.
     InconsistentOffsets { partition: Partition, offset: i64, values: Vec<(u64, Option<Party>)> },
-    /// Between `from` and this record, a consumer skipped committed values that another read found
-    /// there. `skipped` has the first of them. `internal` means within one step.
+    /// Between offset `from` and this record, a consumer skipped committed records that another
+    /// read found there. `skipped` has the first few of them. `internal` means that both polls
+    /// belong to one `Step`, such as one transaction.
     PollSkip { internal: bool, record: Record, reader: Party, from: i64, skipped: Vec<(i64, u64)> },
     /// A consumer at offset `from` got this record, whose offset is not higher.
     NonmonotonicPoll { internal: bool, record: Record, reader: Party, from: i64 },
-    /// An acknowledged send does not have a higher offset than the process's previous one to that
-    /// partition.
+    /// An acknowledged record does not have a higher offset than the previous one that the same
+    /// client sent to that partition.
     NonmonotonicSend { internal: bool, record: Record, writer: Party, from: i64 },
-    /// Informational: other records lie between two sends of one step.
+    /// Other records lie between two records that one `Step`, such as a transaction, sent to a
+    /// partition. Kafka allows this, so only `check_strictly` reports it.
     SendSkip { record: Record, writer: Party, from: i64 },
-    /// The final reads have only some of a transaction's values, whether or not its client knew
-    /// that it committed.
+    /// The final reads after the workload have only some of a transaction's records, whether or not
+    /// its client knew that it committed.
     TornTransaction { writer: Party, outcome: Outcome, missing: Vec<Record> },
-    /// An input has no committed output, although a later input of its partition has one or the
-    /// history is drained. `tried` has the values of the attempted outputs.
+    /// In a consume-transform-produce workload, an input record has no committed output record,
+    /// although a later input of its partition has one or all inputs were processed. `tried` has
+    /// the values of the attempted outputs.
     MissingOutput { partition: Partition, offset: i64, tried: Vec<u64> },
-    /// An input has several outputs in the final reads.
+    /// In a consume-transform-produce workload, one input record has several output records in the
+    /// final reads after the workload.
     DuplicateOutput { partition: Partition, offset: i64, values: Vec<u64> },
-    /// A cycle in the order of steps (G1c). A transaction precedes each step that read one of its
-    /// values, and a step precedes the next one of its process.
+    /// A dependency cycle (G1c) among steps, which are transactions or groups of non-transactional
+    /// operations. A transaction precedes each step that read one of its values, and a step
+    /// precedes the next step of its client.
     ///
-    /// Informational cycles also order a transaction before the one with the next record of a
-    /// partition, or have only such links (G0). `links` has the first write-read links, or the
-    /// first write-write links if `writes_only` is set.
+    /// `check_strictly` also orders a transaction before the one with the next record of a
+    /// partition, and reports cycles that have only such write-write links (G0). `links` has the
+    /// first write-read links, or the first write-write links if `writes_only` is set.
     Cycle { writes_only: bool, links: Vec<(Party, Party)> },
 }
 
@@ -243,7 +252,8 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// Finds all anomalies of a history, in linear time apart from sorting.
+/// Finds all anomalies, such as lost or duplicated records, in the recorded client operations. It
+/// takes linear time apart from sorting.
 ///
 /// # Panics
 /// If a value was sent twice.
@@ -270,22 +280,25 @@ struct Place {
     value: u64,
 }
 
-/// A value at an offset, with the index of its send and of its first read there.
+/// A record's partition, offset and value, with the index of its send in `Checker::sends` and of
+/// its first read at that offset in `Checker::reads`.
 type Spot = (Place, u32, Option<u32>);
 
-/// A send, and its observed fate.
+/// A record that a client sent, and what later reads showed about it.
 #[derive(Clone, Copy, Default)]
 struct Sent {
     step: u32,
-    /// Where it was first read, or else where it was acknowledged. Otherwise the offset is -1.
+    /// The record's partition, offset and value. The offset is the one at which the record was
+    /// first read, or else the one in its acknowledgement, or else -1.
     place: Place,
     acknowledged: bool,
     state: Outcome,
     read: Option<u32>,
-    /// The step that passed its offset without a jump, although the value was never read.
+    /// If no consumer ever read this record: the index of the `Step` in which a consumer passed its
+    /// offset without a seek or a reassignment.
     passed: Option<u32>,
     polled: bool,
-    /// Whether the final read has it.
+    /// Whether the final read of the partition after the workload returned this record.
     kept: bool,
 }
 
@@ -298,12 +311,12 @@ struct ReadRecord {
     send: u32,
 }
 
-/// A process's position in a partition since that position last jumped.
+/// A consumer's position in a partition, tracked since its last seek or reassignment.
 #[derive(Clone, Copy)]
 struct Cursor {
     last: i64,
     step: u32,
-    /// The index in `Checker::log` of the first entry after `last`.
+    /// The index in `Checker::log` of the first record whose offset is above `last`.
     spot: usize,
 }
 
@@ -316,15 +329,17 @@ struct Checker<'a> {
     /// The partition names by partition number, which also indexes `finals`.
     names: Vec<&'a str>,
     finals: Vec<Option<&'a FinalRead>>,
-    /// The sends in history order. `reads` has the same order.
+    /// The records that were sent, in the order of the recorded client operations. `reads` has the
+    /// same order.
     sends: Vec<Sent>,
     reads: Vec<ReadRecord>,
-    /// The partition and offset of each input, with the send that was produced from it.
+    /// The partition and offset of each consumed input record, with the index in `sends` of the
+    /// output record that was produced from it.
     inputs: Vec<(u32, i64, u32)>,
     /// Every value with a known offset, sorted by partition and offset.
     log: Vec<Spot>,
-    /// The cursors by process and partition. `ends` has the offset and step of the last
-    /// acknowledged send under the same key.
+    /// Each consumer's position, by client and partition. Under the same key, `ends` has the offset
+    /// and the `Step` index of the client's last acknowledged send.
     cursors: BTreeMap<(u64, u32), Cursor>,
     ends: BTreeMap<(u64, u32), (i64, u32)>,
     found: Vec<Anomaly>,
@@ -471,7 +486,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Checks each send and read in history order.
+    /// Checks each send and read in the order in which the clients recorded them, and then the
+    /// final reads.
     fn walk(&mut self) {
         let (mut send, mut read) = (0, 0);
         for (number, step) in (0..).zip(self.steps) {
@@ -582,14 +598,15 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Whether the record is below the log start offset of the final read. An unknown offset counts
-    /// as 0.
+    /// Whether the record is below the log start offset that its partition had after the workload.
+    /// An unknown offset counts as 0.
     fn is_deleted(&self, place: Place) -> bool {
         self.finals[place.partition as usize].and_then(|one| one.log_start)
             > Some(place.offset.max(0))
     }
 
-    /// Whether a final read lacks this record although it covers its offset.
+    /// Whether the final read of the partition after the workload lacks this record, although the
+    /// record is not below the log start offset.
     fn is_missing(&self, sent: &Sent) -> bool {
         let is_read = self.finals[sent.place.partition as usize].is_some();
         is_read && !sent.kept && !self.is_deleted(sent.place)
@@ -626,7 +643,8 @@ impl<'a> Checker<'a> {
         self.found.extend(found);
     }
 
-    /// Checks that each input has exactly one output.
+    /// Checks that each input record of a consume-transform-produce workload has exactly one output
+    /// record.
     fn check_outputs(&mut self) {
         let mut inputs = std::mem::take(&mut self.inputs);
         inputs.sort_unstable();
@@ -659,8 +677,9 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Finds cycles in the links that certainly order steps. In strict mode, write-write links
-    /// count too.
+    /// Finds dependency cycles among the clients' steps (transactions, or groups of
+    /// non-transactional operations), using write-read links and each client's own order. In strict
+    /// mode, write-write links count too.
     fn check_cycles(&mut self) {
         let commits = |send: u32| {
             let sent = self.sends.get(send as usize)?;
@@ -672,8 +691,8 @@ impl<'a> Checker<'a> {
         let mut reads: Vec<_> =
             reads.filter_map(|got| Some((commits(got.send)?, got.step))).collect();
         reads.dedup();
-        // Process order is sound here: a read links from the commit of one step to a time when the
-        // other is in progress.
+        // Each client's own order is a sound link: a write-read link goes from the commit of one
+        // `Step` to a time when the reading `Step` is in progress.
         let (mut order, mut last) = (Vec::new(), BTreeMap::new());
         for (step, number) in self.steps.iter().zip(0..) {
             order.extend(last.insert(step.process, number).map(|before| (before, number)));
@@ -689,7 +708,8 @@ impl<'a> Checker<'a> {
         self.find_cycles(&reads, &order, false);
     }
 
-    /// Reports the cycles that have at least one of `links`, and possibly `others`.
+    /// Reports the cycles of the dependency graph that have at least one edge from `links`. Their
+    /// remaining edges may come from `others`.
     fn find_cycles(&mut self, links: &[(u32, u32)], others: &[(u32, u32)], writes_only: bool) {
         let mut to = vec![Vec::new(); self.steps.len()];
         for link in links.iter().chain(others) {
@@ -759,7 +779,7 @@ mod tests {
     }
 
     #[test]
-    fn each_planted_anomaly_is_reported_and_no_other() {
+    fn checker_reports_exactly_the_anomalies_injected_into_the_client_operations() {
         for (expected, text) in [
             ("lost-write", "1P +a0=1 +a1=2 +a2=3 | 2P -a0=1 | 2P -a2=3"),
             ("lost-write", "1P +a0=1 +a5=2 | 2P !a0 -a5=2"),
@@ -796,16 +816,16 @@ mod tests {
     }
 
     #[test]
-    fn allowed_behavior_is_reported_only_in_strict_mode() {
+    fn behavior_that_kafka_allows_is_reported_only_by_the_strict_checker() {
         for (strictly, text) in [
-            // Jumps after an assignment, and records below the log start offset.
+            // Position jumps after an assignment, and records below the log start offset, are fine.
             ("", "1P +a0=1 +a1=2 +a2=3 | Fa 0=1 1=2 2=3 | 2P -a0=1 | 2P !a -a2=3 !a -a1=2"),
             ("", "1P +a0=1 +a1=2 +a2=3 +b?=4 | Fa 2=3 ^2 | 2P -a0=1 -a2=3 | Fb ^1 | D"),
-            // A step with an unknown outcome may take effect completely or not at all.
+            // A transaction or send with an unknown outcome may take effect fully or not at all.
             ("", "1U +a0=1 +b0=2 | 1P ~a?=3 | 1C ~a?=4 +c0=5 | Fa  | Fb  | Fc 0=5"),
             ("", "1U +a0=1 +b0=2 | 1P ~a?=3 | 1C ~a?=4 | Fa 0=1 2=3 3=4 | Fb 0=2"),
-            // Aborted records and outputs. Uncommitted polls and non-transactional sends need no
-            // commit.
+            // Aborted records and aborted outputs are not anomalies. read_uncommitted polls and
+            // non-transactional sends need no commit.
             ("", "1A +a0=1 *a0=1 | 1P +a2=2 | 2P *a0=1 *a2=2 | 3P !a0 -a2=2 | Fa 2=2 | D"),
             ("", "1P +i0=1 +i1=2 | 2A +b0=3<i0 | 2C +b2=4<i0 | Fb 2=4 | Fi 0=1 1=2"),
             ("", "1P +a0=1 -b0=2 -a0=1 | 2P +b0=2 -a0=1"),
@@ -856,8 +876,9 @@ mod tests {
             offsets
         }
 
-        /// Processes 0 to 2 use transactions, 3 sends without them, 4 and 5 transform inputs into
-        /// outputs, and 6 and 7 only poll.
+        /// Performs one action of a simulated client. Clients 0 to 2 use transactions, 3 sends
+        /// without them, 4 and 5 transform input records into output records, and 6 and 7 only
+        /// poll.
         fn tick(&mut self, process: usize) {
             let of = self.below(4);
             if self.words[process].len() > 20 + self.below(90) {
@@ -895,7 +916,7 @@ mod tests {
     fn generated(seed: u64) -> History {
         let mut generator = Generator { random: seed, ..Generator::default() };
         for tick in 0..8_000 {
-            // The last ticks process the remaining inputs.
+            // The last 2,000 rounds run only clients 4 and 5, which transform the remaining inputs.
             let process = if tick < 6_000 { generator.below(8) } else { 4 + tick % 2 };
             generator.tick(process);
             if tick == 6_000 || tick == 7_999 {
@@ -912,11 +933,11 @@ mod tests {
     }
 
     #[test]
-    fn generated_histories_are_clean_until_one_anomaly_is_planted() {
+    fn generated_client_operations_pass_the_checker_until_an_anomaly_is_injected() {
         for seed in 1..20 {
             assert_eq!(check(&generated(seed)), [], "{seed}");
         }
-        // A long path is clean too. A recursive search would overflow the stack on it.
+        // A chain of a million steps has no anomaly. A recursive search would overflow the stack.
         let steps = vec![Step::default(); 1_000_000];
         assert_eq!(check(&History { steps, ..History::default() }), []);
         let clean = generated(20);
@@ -955,7 +976,7 @@ mod tests {
     }
 
     #[test]
-    fn json_lines_are_read_and_faults_are_located() {
+    fn json_lines_are_parsed_and_a_parse_error_names_its_line() {
         let lines = include_str!("history.rs").lines().filter_map(|line| line.strip_prefix("//! "));
         let lines: Vec<_> = lines.skip_while(|line| *line != "```json").skip(1).take(6).collect();
         let text = format!("{}\n\n{}\n{}", lines[..4].concat(), lines[4], lines[5]);

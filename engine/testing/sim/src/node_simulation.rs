@@ -49,25 +49,29 @@ struct Machine {
     outcome: RefCell<Outcome>,
     incarnation: Cell<u32>,
     journal_bytes: u64,
-    /// The size of the journals and the memory for reading them change from start to start.
+    /// Whether the size of the journals, and the memory limit for reading them, change from one
+    /// broker start to the next.
     is_resized: bool,
     segment_bytes: u32,
     names: Cell<u64>,
-    /// Set once a start with all directories has completed.
+    /// Set once the simulated broker has completed a start with all log directories present.
     all_known: Cell<bool>,
 }
 
-/// The conditions of one life.
+/// The conditions of one run of the simulated broker process, from its start until it stops or
+/// crashes.
 #[derive(Clone)]
 struct Life {
     machine: Rc<Machine>,
     seed: u64,
-    /// The directories of this start. Those that turn out to be unusable are removed.
+    /// The log directories that this run of the process uses. Those that turn out to be unusable
+    /// are removed.
     dirs: Rc<RefCell<Vec<PathBuf>>>,
     shards: usize,
-    /// Whether disk faults or a full disk are injected, which is enough reason for any refusal.
+    /// Whether disk faults or a full disk are injected, in which case any partition may be offline
+    /// and any operation may fail.
     has_faults: bool,
-    /// Whether a file is corrupt during this life.
+    /// Whether a file is corrupt during this run of the simulated process.
     is_corrupt: bool,
     /// The file that was corrupted, even if it has been restored since.
     corrupted_file: Option<PathBuf>,
@@ -91,7 +95,8 @@ fn shared_dir(dir: &DataDir, reserve: &Arc<Reserve>) -> SharedDir {
     SharedDir { path, id, health: Arc::new(Health::default()), reserve }
 }
 
-/// Frees the space of deleted partitions, and refills the reserve of each online directory.
+/// Frees the space of deleted partitions, and refills the reserved disk space of each online log
+/// directory.
 async fn take_reserves(manager: &LogManager) {
     manager.sweep();
     for home in manager.homes() {
@@ -105,7 +110,7 @@ fn owner(id: TopicPartition, shards: usize) -> usize {
     (id.topic_id.0[3] as usize + id.partition.0 as usize) % shards
 }
 
-/// Runs one seed.
+/// Runs the node storage simulation with one random seed, and returns its event counts.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -136,7 +141,8 @@ pub fn run(seed: u64) -> Outcome {
 }
 
 impl Machine {
-    /// The size of the journals in the start with this seed, and the memory for reading them.
+    /// The size of the journals, and the memory limit for reading them, for the broker start that
+    /// has this random seed.
     fn journal_sizes(&self, seed: u64) -> (u64, usize) {
         if !self.is_resized {
             return (self.journal_bytes, usize::MAX);
@@ -254,8 +260,9 @@ impl Machine {
         is_unsure
     }
 
-    /// Corrupts one file, starts, changes topics, and checks that no data is lost silently. Then
-    /// restores the file, and checks that the first start made nothing worse.
+    /// Corrupts one file, starts the simulated broker, changes topics, and checks that no data is
+    /// lost silently. Then restores the file, starts again, and checks that the start with the
+    /// corrupt file made nothing worse.
     fn corrupt_and_restore(self: &Rc<Self>, random: &mut Random) {
         let before = self.disk.files();
         let files: Vec<_> = before
@@ -264,8 +271,8 @@ impl Machine {
                 let name = path.to_string_lossy();
                 *len > 0 && ![".tmp", "/lock", "/reserve"].iter().any(|end| name.ends_with(end))
             })
-            // A start with another size changes a corrupt journal file, and the oracle then loses
-            // track of the corruption.
+            // A broker start with another journal size changes a corrupt journal file, and the
+            // test's model then loses track of the corruption.
             .filter(|(path, _)| !(self.is_resized && path.to_string_lossy().contains("/journal/")))
             .collect();
         // Without a journal, recovery cannot tell what a segment held.
@@ -314,8 +321,8 @@ impl Machine {
             let mut life = self.life(random, dirs, 2);
             life.is_corrupt = is_corrupt;
             life.corrupted_file = Some(path.clone());
-            // A partition that the first start refused may stay offline until a repair, because a
-            // journal may now record the loss.
+            // A partition that went offline at the start with the corrupt file may stay offline
+            // until a repair, because a journal may now record the loss.
             life.has_faults = true;
             let simulation = Simulation::new(self.disk.clone(), random.next_u64());
             let runtime = Runtime::new(Io::Simulated(simulation))
@@ -387,7 +394,7 @@ impl Life {
         };
         let on_failure =
             |number: usize, error: &StorageError| shared[number].health.set_offline(error);
-        // Sometimes repeat the call, as a broker does while any directory waits for space.
+        // Sometimes repeat `begin_journals`, as a broker does while a directory waits for space.
         for _ in 0..=self.seed % 3 {
             let states = begin_journals(&mut dirs, self.shards, on_shard, on_failure).await;
             for (number, state) in states.iter().enumerate() {
@@ -536,7 +543,7 @@ impl Life {
             let mut oracle = self.machine.oracle.borrow_mut();
             let expected = oracle.partitions.entry(id).or_default();
             expected.home = Some(log.home().path().to_owned());
-            // Once a start has served the partition, its directory is final.
+            // Once the broker has served the partition, its log directory is no longer uncertain.
             expected.moves = false;
             (expected.durable.max(expected.written), log.latest_epoch())
         };
@@ -641,7 +648,8 @@ impl Life {
         life.end(&node).await;
     }
 
-    /// Starts, changes topics and checks the logs, without any appends.
+    /// Starts the simulated broker's storage, changes topics and checks the logs, without any
+    /// appends.
     async fn start_and_check(self) {
         let node = match self.start().await {
             Ok(node) => node,

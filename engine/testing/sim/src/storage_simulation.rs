@@ -37,11 +37,11 @@ pub struct Outcome {
     pub verified: u64,
     /// The bits that were flipped on disk.
     pub flips: u64,
-    /// The reports of corruption.
+    /// The number of times that opening or reading a log reported corruption.
     pub reported: u64,
     /// The reads that returned wrong bytes.
     pub lies: u64,
-    /// The lives in which the disk failed.
+    /// The number of runs of the simulated process in which the disk failed.
     pub failures: u64,
     /// The records that were deleted.
     pub deleted: u64,
@@ -88,7 +88,7 @@ struct Expected {
     deleted: i64,
     /// The highest log start offset that was requested.
     deleting: i64,
-    /// A journal has reported corruption that no restart clears.
+    /// Whether a journal has recorded corruption of this partition, which no restart clears.
     lost: bool,
 }
 
@@ -128,7 +128,7 @@ fn batch(random: &mut Random, large: bool) -> Vec<u8> {
     builder.finish(Compression::None).to_vec()
 }
 
-/// Runs one seed.
+/// Runs the storage simulation with one random seed, and returns its event counts.
 ///
 /// # Panics
 /// If a guarantee is violated.
@@ -199,8 +199,9 @@ impl Machine {
         }
     }
 
-    /// Flips a bit, starts, and checks that the corruption is harmless or reported. Then flips it
-    /// back, and checks that the first start made nothing worse.
+    /// Flips a bit in a file, starts the storage, and checks that the corruption is harmless or
+    /// reported. Then flips the bit back, starts again, and checks that the start with the corrupt
+    /// file made nothing worse.
     fn corrupt_and_restore(self: &Rc<Self>, random: &mut Random) {
         let files = self.disk.files();
         let is_data = |path: &Path| !path.to_string_lossy().ends_with(".tmp");
@@ -377,7 +378,7 @@ impl Life {
         }
     }
 
-    /// Starts and checks the logs, without any appends.
+    /// Opens the storage as a starting broker does, and checks the logs without appending to them.
     async fn start_and_check(&self, may_be_corrupt: bool) {
         let opened = match self.open(may_be_corrupt).await {
             Ok(opened) => opened,
@@ -394,8 +395,8 @@ impl Life {
         }
     }
 
-    /// Runs one life. Returns true if all records are durable at its end, and the journal has
-    /// recorded that.
+    /// Simulates one run of the process, from recovery through appends to its end. Returns true if
+    /// all records are durable at the end, and the journal has recorded that.
     async fn run(self) -> bool {
         let opened = match self.open(false).await {
             Ok(opened) => opened,
@@ -460,7 +461,7 @@ impl Life {
             self.machine.outcome.borrow_mut().frames += journal.frames();
             return opened.dir.close_clean().await.is_ok();
         }
-        // Wait for the journal's delayed entries.
+        // Wait until the journal has written the entries that it delays.
         timer::sleep(Duration::from_millis(200)).await;
         self.machine.outcome.borrow_mut().frames += journal.frames();
         // On a full disk, the journal may still be waiting for room for its `Synced` entries.
@@ -469,8 +470,8 @@ impl Life {
             && self.everything_is_durable(&opened)
     }
 
-    /// A flipped bit may silently lose records that are only written, because nothing records them
-    /// as durable.
+    /// Whether every open log is durable up to its log end offset. Otherwise a flipped bit may
+    /// silently lose records that are only written, because nothing records them as durable.
     fn everything_is_durable(&self, opened: &Opened) -> bool {
         let logs = opened.logs.iter().flatten();
         logs.into_iter().all(|log| log.flushed().durable == log.log_end())
@@ -591,7 +592,7 @@ impl Life {
                 assert!(log.log_end().0 > base, "nothing was truncated");
                 true
             }
-            // The journal had no room for `Truncated`, so recovery finishes the truncation.
+            // The journal had no space for its `Truncated` entry; recovery finishes truncating.
             Err(StorageError::Offline) if log.is_offline() => false,
             Err(error) => {
                 assert!(
@@ -626,7 +627,7 @@ async fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Vec<Batch>, S
         out.clear();
         if log.read_cached(offset, 100_000, end, &mut out) == Read::Miss {
             let read = log.read_zero_copy(offset, 100_000, end, &mut out).await?;
-            // A read that fails here is repeated by the copying path, which reports the error.
+            // If the zero-copy read fails, `read_disk` repeats it and reports the error.
             if let Some(file) = read.file {
                 match file.range.read().await {
                     Ok(bytes) => out.push(bytes),

@@ -1,9 +1,9 @@
 //! Deterministic simulations of whole brokers. The real server handles real requests during process
 //! kills, power failures, network faults and restarts with another shard count.
 //!
-//! `history` checks what the clients observed. In addition, committed offsets never decrease,
-//! created topics exist, deleted topics never return, and every client finishes once the faults
-//! stop.
+//! The module `sim::history` checks what the clients observed for lost, duplicated or reordered
+//! records. In addition, committed offsets never decrease, created topics exist, deleted topics
+//! never return, and every client finishes once the faults stop.
 //!
 //! In: a seed. Out: what was checked, or a panic that names the seed. Never: real files, sockets or
 //! time.

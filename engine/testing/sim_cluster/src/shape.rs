@@ -4,13 +4,13 @@
 use crate::protocol::Protocol;
 use runtime::random::Random;
 
-/// Seeds below this use the default shape: busy clients, tiny records, and one segment per log.
+/// Seeds below this use the default workload: busy clients, tiny records, and one segment per log.
 pub const USUAL_SEEDS: u64 = 100;
 
 /// Settings of a topic.
 pub(crate) type TopicSettings = Vec<(&'static str, String)>;
 
-/// The way in which a short log removes records.
+/// The way in which records are removed from a test topic (a `ShortLog`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The log is compacted.
@@ -26,7 +26,8 @@ pub(crate) enum Kind {
 pub(crate) struct Shape {
     /// The factor by which the clients' pauses between records are multiplied.
     pub(crate) pace: u64,
-    /// The maximum padding after the number in a record's value.
+    /// The maximum number of padding bytes after the 8-byte number that identifies a record's
+    /// value.
     pub(crate) padding_bytes_max: u64,
     /// Whether an additional producer uses acks=1.
     pub(crate) has_acks_1_producer: bool,

@@ -1,4 +1,5 @@
-//! The state that the clients of a run share: the random generator, the history and the phase.
+//! The state that the clients of a simulation run share: the random generator, their recorded
+//! operations, and the run's phase (injecting faults, finishing, or reading back).
 
 use crate::shape::Shape;
 use model::ErrorCode;
@@ -10,13 +11,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The clients' topics: the workers' input, their output, and a topic for other records.
+/// The clients' topics: the input and the output of the consume-transform-produce workers, and a
+/// topic for other records.
 pub(crate) const IN: &str = "in";
 pub(crate) const OUT: &str = "out";
 pub(crate) const PLAIN: &str = "plain";
 /// The topics with their partition counts.
 pub(crate) const TOPICS: [(&str, i32); 3] = [(IN, 2), (OUT, 3), (PLAIN, 3)];
-/// The group whose offsets workers commit in transactions.
+/// The consumer group whose offsets the consume-transform-produce workers commit in transactions.
 pub(crate) const WORKERS: &str = "workers";
 
 /// The broker's IP address.
@@ -56,17 +58,19 @@ pub struct Outcome {
     pub assigned: u64,
     /// Share group acknowledgements that the broker confirmed.
     pub shared: u64,
-    /// Shadows that matched their source at the end.
+    /// The number of shadow brokers that had the same records as their source broker at the end of
+    /// the run.
     pub copied: u64,
     /// Partitions that moved to another log directory.
     pub moved: u64,
     /// Times that a follower restarted from its leader's log start offset.
     pub out_of_range: u64,
-    /// Records that the final reads legitimately missed because of compaction. `expired` counts
-    /// those that were deleted.
+    /// The number of committed records that compaction had legitimately removed by the end of the
+    /// run. `expired` counts those that retention or DeleteRecords removed.
     pub compacted: u64,
     pub expired: u64,
-    /// Objects that a head has named.
+    /// The number of data objects that a head object (a partition's manifest in the bucket) has
+    /// ever named.
     pub uploaded: u64,
     /// Times that a replica was found to have evicted segments.
     pub evicted: u64,
@@ -132,13 +136,15 @@ pub(crate) enum Phase {
     Faults,
     /// The faults have ended, and the producers finish their work.
     Ending,
-    /// No more inputs are produced, and the workers process the remaining ones.
+    /// No more input records are produced, and the consume-transform-produce workers process the
+    /// remaining ones.
     Draining,
     /// All producers have stopped, and the consumers read to the end.
     Reading,
 }
 
-/// The state that the clients of a run share: randomness, observations and progress.
+/// The state that the clients of a simulation run share: the random generator, their recorded
+/// operations, the statistics, the run's phase and the counts of unfinished clients.
 pub(crate) struct Shared {
     pub(crate) shape: Shape,
     pub(crate) random: RefCell<Random>,
@@ -148,7 +154,8 @@ pub(crate) struct Shared {
     /// The number of brokers in the cluster.
     pub(crate) brokers: Cell<i32>,
     values: Cell<u64>,
-    /// The number of unfinished clients of each kind.
+    /// The number of unfinished clients that send data. `workers` counts the unfinished
+    /// consume-transform-produce workers, and `others` the remaining clients, such as consumers.
     pub(crate) senders: Cell<usize>,
     pub(crate) workers: Cell<usize>,
     pub(crate) others: Cell<usize>,
@@ -185,13 +192,14 @@ impl Shared {
         self.random.borrow_mut().one_in(n)
     }
 
-    /// A new value that is unique in the run.
+    /// A new number, unique in the simulation run, for use as a record value or in an ID.
     pub(crate) fn next_value(&self) -> u64 {
         self.values.set(self.values.get() + 1);
         self.values.get()
     }
 
-    /// The record bytes for a value: the number, followed by padding according to the run's shape.
+    /// The bytes of a record's value: the 8-byte number `value`, followed by up to
+    /// `Shape::padding_bytes_max` bytes of padding.
     pub(crate) fn bytes_of(&self, value: u64) -> Vec<u8> {
         let padding = Random::new(value).below(self.shape.padding_bytes_max + 1);
         let mut bytes = value.to_be_bytes().to_vec();
@@ -217,7 +225,8 @@ impl Shared {
         self.doing.borrow_mut().insert(process, what.into());
     }
 
-    /// Pauses between two records for up to `ms` milliseconds times the run's pace.
+    /// Pauses a client between two records for a random time of up to `ms` milliseconds, multiplied
+    /// by the run's slowdown factor `Shape::pace`.
     pub(crate) async fn keep_pace(&self, ms: u64) {
         self.sleep_up_to(ms * self.shape.pace).await;
     }
@@ -229,12 +238,12 @@ impl Shared {
     }
 }
 
-/// The current time, as the history records it.
+/// The current simulated time in nanoseconds, as a timestamp for recorded client operations.
 pub(crate) fn tick() -> u64 {
     clock::now().0
 }
 
-/// The name of a partition in the history.
+/// The name (`topic-partition`) under which recorded client operations refer to a partition.
 pub(crate) fn name_of(topic: &str, partition: i32) -> String {
     format!("{topic}-{partition}")
 }

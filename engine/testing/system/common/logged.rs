@@ -14,9 +14,10 @@ pub(crate) fn temporary() -> TemporaryDir {
     TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap()
 }
 
-/// `weir serve` on `data`. `launcher` is a command that ends by executing its remaining arguments.
+/// Builds a `weir serve` command with `data` as its log directory. `launcher`, unless empty, is a
+/// wrapper command that ends by executing its remaining arguments.
 pub(crate) fn serve(launcher: &[&str], data: &Path, args: &[&str]) -> Command {
-    // Through its descriptor, another user can execute the binary wherever the checkout is.
+    // Run the binary through its open descriptor, which another user can do from any checkout.
     let program = if launcher.is_empty() { WEIR } else { "/proc/self/fd/0" };
     let line = [launcher, &[program, "serve"]].concat();
     let mut command = Command::new(line[0]);
@@ -26,7 +27,8 @@ pub(crate) fn serve(launcher: &[&str], data: &Path, args: &[&str]) -> Command {
     command
 }
 
-/// Asserts that `command` refuses to start with one line and without creating `data`. Returns it.
+/// Asserts that the broker `command` refuses to start: it exits with code 1, logs one line, and
+/// neither creates `data` nor changes its list of files. Returns the logged line.
 pub(crate) fn refusal(mut command: Command, data: &Path) -> String {
     let before = runtime::fs::list(data).ok();
     let Err((code, log)) = Logged::try_start(&mut command) else { panic!("the broker started") };
@@ -35,7 +37,8 @@ pub(crate) fn refusal(mut command: Command, data: &Path) -> String {
     log
 }
 
-/// Dropping it is kill -9.
+/// A broker process whose log goes to a file that the test can read. Dropping it kills the process
+/// with SIGKILL.
 pub(crate) struct Logged {
     pub(crate) child: Child,
     pub(crate) address: String,
@@ -49,7 +52,8 @@ impl Logged {
         Self::try_start(&mut command).unwrap_or_else(|ended| panic!("no start: {ended:?}"))
     }
 
-    /// The error is the exit code and the log.
+    /// Starts the broker and waits until it listens. If it exits instead, the error has its exit
+    /// code and its log.
     pub(crate) fn try_start(command: &mut Command) -> Result<Self, (Option<i32>, String)> {
         let dir = temporary();
         let log = dir.path().join("log");
@@ -72,7 +76,7 @@ impl Logged {
         self.page("/metrics")
     }
 
-    /// The whole response of a route of the metrics port.
+    /// The whole HTTP response to a GET of `path` on the broker's metrics port.
     pub(crate) fn page(&self, path: &str) -> String {
         let (mut stream, mut page) = (TcpStream::connect(&self.metrics).unwrap(), String::new());
         stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).unwrap();
@@ -85,12 +89,13 @@ impl Logged {
         self.terminate()
     }
 
-    /// What it has logged so far.
+    /// The text that the broker has logged so far.
     pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap()
     }
 
-    /// As `stop`, for a process that the test replaces afterwards.
+    /// Stops the broker with SIGTERM, asserts that it exits cleanly, and returns its log. Unlike
+    /// `stop`, it does not consume `self`, so the test can replace the process afterwards.
     pub(crate) fn terminate(&mut self) -> String {
         runtime::process::terminate(self.child.id());
         let status = self.child.wait().unwrap();

@@ -249,7 +249,7 @@ pub(crate) fn weir_with_open_files(files: u64, args: &[&str]) -> Command {
 
 fn serve(command: &mut Command, args: &[&str]) {
     command.arg("serve").args(args).args(["--weir.tail.cache.bytes", "4194304"]);
-    // A test that names a number of shards wants its light load on all of them.
+    // If a test sets the shard count, keep all shards active, even under its light load.
     if args.contains(&"--weir.shards") && !args.contains(&"--weir.shards.active.min") {
         command.args(["--weir.shards.active.min", "256"]);
     }

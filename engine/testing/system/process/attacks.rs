@@ -256,7 +256,7 @@ fn unread_stderr_pipe_does_not_block_broker() {
     }
     let mut client = Client::connect(&address);
     client.create("t", 1);
-    // The same applies to rejected batches.
+    // Rejected batches must not flood the log either.
     let mut corrupt = batch(1, 100);
     *corrupt.last_mut().unwrap() ^= 1;
     for _ in 0..3_000 {
@@ -392,7 +392,7 @@ fn join_group_fails_when_member_metadata_exceeds_group_limit() {
 }
 
 #[test]
-fn long_name_is_not_copied_per_partition() {
+fn long_topic_or_group_name_in_a_request_is_not_copied_in_memory_for_each_partition() {
     let broker = Broker::start(&["--weir.shards", "1"]);
     let mut client = broker.client();
     client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();

@@ -48,7 +48,7 @@ fn metric(broker: &Logged, name: &str) -> u64 {
 }
 
 #[test]
-fn every_kind_of_event_is_recorded_whatever_the_log_level() {
+fn every_kind_of_audit_event_is_recorded_whatever_the_log_level() {
     let dir = temporary();
     let file = dir.path().join("audit.log");
     let mut broker = Logged::start(command(dir.path(), &file, &SECURED));
@@ -74,7 +74,7 @@ fn every_kind_of_event_is_recorded_whatever_the_log_level() {
 }
 
 #[test]
-fn access_is_recorded_without_an_authorizer_and_a_renamed_file_is_replaced() {
+fn audit_log_records_access_without_an_authorizer_and_is_recreated_after_a_rename() {
     let dir = temporary();
     let (file, rotated) = (dir.path().join("audit.log"), dir.path().join("audit.log.1"));
     let broker = Logged::start(command(dir.path(), &file, &[]));
@@ -125,7 +125,7 @@ fn a_stalled_or_full_destination_drops_and_counts_events_but_delays_no_request()
 }
 
 #[test]
-fn a_destination_that_cannot_be_opened_stops_the_start() {
+fn broker_refuses_to_start_if_the_audit_log_file_cannot_be_opened() {
     let dir = temporary();
     std::fs::create_dir(dir.path().join("data")).unwrap();
     let command = command(dir.path(), &dir.path().join("missing/audit.log"), &[]);

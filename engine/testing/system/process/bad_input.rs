@@ -272,7 +272,7 @@ fn idle_connection_uses_less_than_64_kib() {
 }
 
 #[test]
-fn bad_directories_and_flags_are_explained() {
+fn bad_data_directory_or_flag_makes_the_broker_exit_with_an_explanation() {
     let broker = Broker::start(&[]);
     let dir = broker.dir.path().to_str().unwrap();
     let (code, text) = exit_code_and_stderr(&["--data-dir", dir, "--listen", "127.0.0.1:0"]);

@@ -498,7 +498,7 @@ fn controller_finds_metadata_log_after_log_dirs_are_reordered() {
 }
 
 #[test]
-fn interrupted_drain_is_completed_by_rerunning_command() {
+fn interrupted_move_of_all_replicas_off_a_broker_completes_when_balance_is_rerun() {
     let mut cluster = Cluster::new();
     cluster.start();
     cluster.wait_for_voters(&[1, 2, 3]);
@@ -668,7 +668,7 @@ fn a_controller_on_a_full_disk_waits_for_space() {
     BufReader::new(node.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let address = line.trim().strip_prefix("listening on ").unwrap().to_owned();
     let filler = small.0.path().join("filler");
-    // The reserve is used up too.
+    // Empty the file in which the controller reserves disk space, so that space is used up too.
     std::fs::write(small.0.path().join("__cluster_metadata-0/reserve"), "").unwrap();
     let written = std::fs::write(&filler, vec![1; 2 << 20]);
     assert!(written.is_err(), "the disk is full");

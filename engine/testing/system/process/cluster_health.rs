@@ -1,4 +1,5 @@
-//! The client commands while a cluster loses one node and then its quorum.
+//! Tests the client commands, such as `weir cluster health`, while a cluster loses one node and
+//! then its quorum.
 
 use crate::common::Broker;
 use crate::monitoring::get;
@@ -7,7 +8,7 @@ use crate::three_nodes::ThreeNodes;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 
-/// The exit code, and each check as `name=status`.
+/// Runs `weir cluster health`, and returns its exit code and each check as `name=status`.
 pub(crate) fn health(address: &str) -> (Option<i32>, String) {
     let output = Running::start(address, "cluster health --format json").finish(b"");
     let rows: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();

@@ -20,7 +20,7 @@ fn temporary() -> TemporaryDir {
 }
 
 #[test]
-fn errors_say_what_is_wrong_and_what_to_do() {
+fn invalid_arguments_and_config_files_fail_with_an_exit_code_and_an_explanation() {
     let dir = temporary();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     std::fs::write(at("kafka.toml"), "listeners=PLAINTEXT://:9092\n").unwrap();
@@ -132,7 +132,7 @@ fn broker_started_with_nohup_survives_sighup() {
         assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
     };
     signal("-HUP");
-    // A shutdown would take about a tenth of this time.
+    // The sleep is about ten times as long as a shutdown after SIGHUP would take.
     std::thread::sleep(std::time::Duration::from_secs(1));
     assert!(broker.try_wait().unwrap().is_none(), "the broker ignores SIGHUP");
     signal("-TERM");

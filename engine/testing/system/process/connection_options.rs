@@ -5,7 +5,7 @@ use runtime::fs::TemporaryDir;
 use std::net::TcpListener;
 use testkit::Command;
 
-/// `weir` with a configuration directory of its own.
+/// Builds a `weir` command that uses `home` as its configuration and working directory.
 fn weir(home: &TemporaryDir, arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
     command.args(arguments.split_whitespace()).current_dir(home.path());
@@ -13,7 +13,8 @@ fn weir(home: &TemporaryDir, arguments: &str) -> Command {
     command
 }
 
-/// Checks the exit code, and returns both output streams.
+/// Runs the command, asserts that it exits with `code`, and returns its stdout followed by its
+/// stderr.
 fn exits(code: i32, command: &mut Command) -> String {
     let output = command.output().unwrap();
     let message = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -26,7 +27,7 @@ fn home() -> TemporaryDir {
 }
 
 #[test]
-fn flags_variables_profiles_and_the_client_file_select_the_cluster_in_order() {
+fn flags_environment_profiles_and_command_config_select_the_cluster_by_precedence() {
     let (home, a, b) = (home(), Broker::start(&[]), Broker::start(&[]));
     let run = |arguments: &str| exits(0, &mut weir(&home, arguments));
     run(&format!("topic create in-a -b PLAINTEXT://{}", a.address));
@@ -56,7 +57,7 @@ fn flags_variables_profiles_and_the_client_file_select_the_cluster_in_order() {
 }
 
 #[test]
-fn a_hanging_broker_times_out_and_does_not_block_the_next_one() {
+fn a_hanging_bootstrap_server_times_out_and_does_not_block_the_next_bootstrap_server() {
     let (home, broker) = (home(), Broker::start(&[]));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let hanging = listener.local_addr().unwrap();
@@ -72,7 +73,7 @@ fn a_hanging_broker_times_out_and_does_not_block_the_next_one() {
 }
 
 #[test]
-fn settings_take_units_and_a_full_device_fails_every_command() {
+fn config_values_accept_units_and_commands_fail_when_stdout_is_a_full_device() {
     let (home, broker) = (home(), Broker::start(&[]));
     let on_broker = |arguments: &str| weir(&home, &format!("{arguments} -b {}", broker.address));
     exits(0, &mut on_broker("topic create t --config retention.ms=7d"));
@@ -92,7 +93,7 @@ fn settings_take_units_and_a_full_device_fails_every_command() {
 }
 
 #[test]
-fn the_resource_type_cluster_changes_the_defaults_of_all_brokers() {
+fn config_set_cluster_changes_the_default_settings_of_all_brokers() {
     let (home, broker) = (home(), Broker::start(&[]));
     let run = |code: i32, arguments: &str| {
         exits(code, &mut weir(&home, &format!("config {arguments} -b {}", broker.address)))

@@ -34,7 +34,8 @@ fn delete(admin: &mut Client, name: &str, hash: Hash) {
     alter(admin, &AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() });
 }
 
-/// Runs SCRAM up to the client's final message, which it returns.
+/// Connects and runs the SCRAM exchange up to the server's challenge. Returns the client and its
+/// final message, which is not sent yet.
 fn challenged(address: &str, user: &str, hash: Hash) -> (Client, SaslAuthenticateRequest) {
     let mut client = Client::connect(address).with_long_timeout();
     let handshake = SaslHandshakeRequest { mechanism: hash.mechanism().to_owned() };
@@ -58,7 +59,8 @@ fn authenticated(address: &str, user: &str, hash: Hash) -> Client {
     client
 }
 
-/// A broker with the topic `t` and three credentials, an admin client, and the SASL address.
+/// Starts a broker with the topic `t` and three SCRAM credentials. Returns the broker, an admin
+/// client and the address of the SASL listener.
 fn start(options: &[&str]) -> (Broker, Client, String) {
     let [open, sasl] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let is_cluster = options.iter().any(|option| option.starts_with("--process.roles"));
@@ -87,7 +89,8 @@ fn can_produce(client: &mut Client, partition: i32) -> bool {
     client.read_produce_response().is_some()
 }
 
-/// Distinguishes a closed connection from one that is merely silent.
+/// Whether the broker has closed or reset the client's connection. A read timeout does not count as
+/// closed.
 fn is_closed(client: &Client) -> bool {
     let is_reset = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionReset;
     client.stream.peek(&mut [0]).map_or_else(is_reset, |bytes| bytes == 0)
@@ -105,7 +108,7 @@ fn deleting_a_credential_closes_exactly_its_connections() {
         let (mut halfway, last) = challenged(&sasl, "a", Hash::Sha256);
         set_password(&mut admin, "b", Hash::Sha256, vec![1; 32]);
         delete(&mut admin, "a", Hash::Sha256);
-        // The connection that is halfway sees only that the user exists.
+        // Recreates user `a`, so the connection in mid-authentication finds that its user exists.
         set_password(&mut admin, "a", Hash::Sha256, vec![1; 32]);
         assert!(doomed.iter().all(|(client, _)| is_closed(client)), "{mode:?}");
         let frame = halfway.frame(wire::ApiKey::SaslAuthenticate, 2, |out| last.encode(out, 2));
@@ -116,7 +119,7 @@ fn deleting_a_credential_closes_exactly_its_connections() {
 }
 
 #[test]
-fn a_setting_leaves_the_connections_open_as_kafka_does() {
+fn connections_of_a_deleted_user_stay_open_as_in_kafka_when_closing_is_disabled() {
     let (_broker, mut admin, sasl) = start(&["--weir.close.connections.of.deleted.users=false"]);
     let mut client = authenticated(&sasl, "b", Hash::Sha256);
     delete(&mut admin, "b", Hash::Sha256);
@@ -124,7 +127,7 @@ fn a_setting_leaves_the_connections_open_as_kafka_does() {
 }
 
 #[test]
-fn a_new_password_closes_nothing_even_as_the_first_change_after_a_restart() {
+fn password_change_closes_no_connection_even_as_the_first_change_after_a_restart() {
     let (mut broker, _, sasl) = start(&[]);
     broker.kill_and_restart();
     let mut client = authenticated(&sasl, "b", Hash::Sha256);

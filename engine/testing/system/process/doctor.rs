@@ -1,4 +1,5 @@
-//! `weir doctor` finds what would stop or harm a node, changes nothing, and never hangs or leaks.
+//! Tests that `weir doctor` finds what would stop or harm a node, changes nothing, never hangs and
+//! reveals no secret.
 
 use crate::common::logged::{Logged, WEIR, serve, temporary};
 use crate::common::{Broker, free_port, retry_up_to_three_times};
@@ -25,7 +26,8 @@ impl Report {
         Self { code: output.status.code(), json }
     }
 
-    /// With a time limit that a stalled test machine does not reach.
+    /// Runs `weir doctor` for a node with the log directory `data`, with a 60 s timeout that even a
+    /// stalled test machine does not reach.
     fn of_node(data: &Path, args: &[&str]) -> Self {
         let node = ["--timeout", "60s", "--listeners", "127.0.0.1:0", "--log.dirs"];
         Self::of(&[&node[..], &[data.to_str().unwrap()], args].concat())
@@ -51,7 +53,7 @@ fn snapshot(dir: &Path) -> String {
 }
 
 #[test]
-fn a_new_a_running_and_a_stopped_node_pass_and_stay_unchanged() {
+fn doctor_passes_a_new_a_running_and_a_stopped_node_without_changing_files() {
     let dir = temporary();
     let data = dir.path().join("data");
     let listeners = format!("listeners=127.0.0.1:{}", free_port());
@@ -72,7 +74,7 @@ fn a_new_a_running_and_a_stopped_node_pass_and_stay_unchanged() {
 }
 
 #[test]
-fn the_object_store_is_probed_and_left_empty() {
+fn doctor_tests_the_object_store_and_leaves_no_object_behind() {
     let (fake, dir) = (FakeThread::start(), temporary());
     let flags = fake.settings("tests").into_iter().map(|(name, value)| format!("--{name}={value}"));
     let flags: Vec<String> = flags.collect();
@@ -89,7 +91,7 @@ fn the_object_store_is_probed_and_left_empty() {
 }
 
 #[test]
-fn each_fault_has_its_line_and_remedy() {
+fn doctor_reports_each_misconfiguration_with_a_remedy() {
     let dir = temporary();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     std::fs::create_dir(at("kafka")).unwrap();
@@ -100,7 +102,7 @@ fn each_fault_has_its_line_and_remedy() {
     std::fs::write(at("old.pem"), params.self_signed(&key).unwrap().pem() + &key.serialize_pem())
         .unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    // The resolver rejects a label this long without a query.
+    // The resolver rejects the 70-character host name below without sending a DNS query.
     let settings = [
         format!("listeners=SSL://{}", taken.local_addr().unwrap()),
         format!("advertised.listeners=SSL://{}:1", "x".repeat(70)),
@@ -125,7 +127,7 @@ fn each_fault_has_its_line_and_remedy() {
 }
 
 #[test]
-fn a_seccomp_filter_is_named_as_the_cause() {
+fn doctor_names_seccomp_as_the_cause_when_io_uring_is_denied() {
     let dir = temporary();
     for filter in [Filter::Docker, Filter::Systemd] {
         filter.apply_to(|| {
@@ -136,7 +138,7 @@ fn a_seccomp_filter_is_named_as_the_cause() {
 }
 
 #[test]
-fn a_cluster_and_a_file_that_hang_fail_within_five_seconds() {
+fn doctor_fails_within_five_seconds_when_the_broker_and_the_config_file_hang() {
     let (dir, silent) = (temporary(), TcpListener::bind("127.0.0.1:0").unwrap());
     let (pipe, address) = (dir.path().join("pipe"), silent.local_addr().unwrap().to_string());
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
@@ -154,7 +156,7 @@ fn a_cluster_and_a_file_that_hang_fail_within_five_seconds() {
 }
 
 #[test]
-fn a_cluster_reports_differing_settings_and_a_broker_that_hangs() {
+fn doctor_reports_settings_that_differ_between_brokers_and_a_broker_that_hangs() {
     let controller = format!("127.0.0.1:{}", free_port());
     let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
     let first = Broker::start(&["--process.roles", "broker,controller", "--listeners", &listeners]);
@@ -189,7 +191,7 @@ fn unpack(bundle: &str) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn the_bundle_has_the_report_settings_and_metrics_but_no_secret() {
+fn doctor_support_bundle_has_the_report_settings_and_metrics_but_no_secret() {
     let dir = temporary();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (port, metrics) = (free_port(), free_port());

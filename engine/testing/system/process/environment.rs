@@ -1,4 +1,5 @@
-//! `weir serve --from-env`, the cluster id, and the notification of systemd.
+//! Tests of `weir serve --from-env`, of the `CLUSTER_ID` environment variable, and of the readiness
+//! notification to systemd.
 
 use crate::common::free_port;
 use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
@@ -27,7 +28,7 @@ fn cluster_id(broker: &Logged) -> String {
 }
 
 #[test]
-fn variables_rank_between_the_file_and_the_flags_and_need_the_flag() {
+fn env_variables_need_from_env_and_override_the_config_file_but_not_flags() {
     let dir = temporary();
     let file = dir.path().join("server.properties");
     std::fs::write(&file, "num.partitions=2\nmax.connections=200\nmessage.max.bytes=2000\n")
@@ -49,11 +50,11 @@ fn variables_rank_between_the_file_and_the_flags_and_need_the_flag() {
 }
 
 #[test]
-fn the_cluster_id_names_a_new_cluster_and_refuses_the_data_of_another() {
+fn cluster_id_variable_sets_a_new_clusters_id_and_rejects_another_clusters_data() {
     let (dir, port) = (temporary(), free_port());
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}");
     let combined = ["--process.roles", "broker,controller", "--override", &listeners];
-    // The second start converts the standalone broker, and the third forms a cluster directly.
+    // Directory `a` starts standalone and is then converted to KRaft. `b` starts in KRaft mode.
     for (data, mode) in [("a", &[][..]), ("a", &combined), ("b", &combined)] {
         let data = dir.path().join(data);
         let broker = Logged::start(with_id(&data, "test-cluster", mode));
@@ -114,7 +115,7 @@ fn a_broker_and_a_controller_refuse_a_quorum_with_another_cluster_id() {
         panic!("the broker started")
     };
     assert!(code == Some(1) && log.contains("the controllers belong to cluster first"), "{log}");
-    // The refusal has not bound the broker's directory to either cluster.
+    // The failed start has not stored either cluster ID in the broker's log directory.
     assert_eq!(cluster_id(&Logged::start(broker("first"))), "first");
     drop(running);
     let output = controller("second").output().unwrap();

@@ -11,7 +11,8 @@ use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchPosition, put_request, read_response};
 
 const PARTITIONS: i32 = 6;
-/// Much longer than a fetch that completes immediately takes.
+/// The `max_wait_ms` of the test's Fetch requests. It is much longer than a fetch that completes
+/// immediately takes.
 const MAX_WAIT_MS: i32 = 8_000;
 const AT_ONCE: Duration = Duration::from_secs(4);
 

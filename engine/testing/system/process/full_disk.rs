@@ -8,7 +8,8 @@ use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Takes all free space, as another program on the volume would.
+/// Fills all free space of the volume at `disk` with a ballast file, as another program on the
+/// volume would.
 fn fill(disk: &Path) {
     let ballast = std::fs::File::options().create(true).append(true).open(disk.join("ballast"));
     let mut ballast = ballast.unwrap();

@@ -421,7 +421,7 @@ fn acknowledged_commit_survives_immediate_sigkill() {
 }
 
 #[test]
-fn a_full_disk_refuses_commits_and_loses_none() {
+fn offset_commits_fail_on_a_full_disk_and_no_acknowledged_commit_is_lost() {
     let Some(disk) = Mounted::tmpfs(64 << 20) else {
         println!("skipped: no tmpfs may be mounted here");
         return;
@@ -485,7 +485,7 @@ fn disconnect_during_create_topics_does_not_block_later_requests() {
         std::thread::sleep(Duration::from_micros(300 * round));
         drop(client);
     }
-    // Later requests succeed, whether or not the abandoned ones did.
+    // Later requests succeed, whether or not the disconnected clients' CreateTopics requests did.
     let mut client = broker.client().with_long_timeout();
     client.create("after", 3);
     let kept: OffsetCommitResponse = client.call(&commit_of("g", &[("after", 0, 1)]), 7);
@@ -630,7 +630,7 @@ fn incremental_fetch_returns_only_changed_partitions() {
     let (_, _, reported) = session_fetch(&mut client, id, 2, &[]);
     let shown: Vec<_> = reported.iter().map(|(index, (_, end, _))| (*index, *end)).collect();
     assert_eq!(shown, [(7, 5), (20, 2)]);
-    // The client advances in one partition. The other still has unread records.
+    // The client advances its fetch offset in partition 7. Partition 20 still has unread records.
     let moved = [FetchPosition { partition: 7, offset: 5 }];
     let (_, _, reported) = session_fetch(&mut client, id, 3, &moved);
     assert_eq!(reported.keys().copied().collect::<Vec<_>>(), [20]);

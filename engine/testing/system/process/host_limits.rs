@@ -22,7 +22,7 @@ fn affinities(pid: u32) -> Vec<(String, String)> {
 }
 
 #[test]
-fn a_broker_with_fewer_shards_than_cpus_is_pinned_only_on_request() {
+fn with_fewer_shards_than_cpus_threads_are_pinned_only_if_pin_threads_is_true() {
     let cpus = runtime::thread::cpus();
     if cpus.len() < 2 {
         return println!("skipped: this machine has one CPU");
@@ -43,7 +43,7 @@ fn a_broker_with_fewer_shards_than_cpus_is_pinned_only_on_request() {
 }
 
 #[test]
-fn a_shard_without_descriptors_is_an_error_with_advice() {
+fn startup_fails_with_advice_when_the_open_file_limit_is_too_low_for_the_shards() {
     for io in ["auto", "epoll"] {
         let top = temporary();
         let data = top.path().join("data");
@@ -54,9 +54,10 @@ fn a_shard_without_descriptors_is_an_error_with_advice() {
     }
 }
 
-/// A broker of a user that has no other processes, with a limit on that user's threads.
+/// Builds the command for a broker that runs as a user without other processes, with that user
+/// limited to `limit` threads.
 fn with_thread_limit(limit: usize, data: &Path, io: &str) -> Command {
-    // Each broker has its own user, because the kernel's threads of the last one end late.
+    // Each broker gets a new user ID, because the previous broker's kernel threads exit late.
     let user = 60_000 + (runtime::random::seed() % 5_000) as u32;
     std::os::unix::fs::chown(data, Some(user), Some(user)).unwrap();
     let ids = [format!("--nproc={limit}"), format!("--reuid={user}"), format!("--regid={user}")];
@@ -65,7 +66,7 @@ fn with_thread_limit(limit: usize, data: &Path, io: &str) -> Command {
 }
 
 #[test]
-fn a_limit_on_threads_is_named_and_takes_no_directory_offline() {
+fn reaching_the_thread_limit_is_reported_and_takes_no_log_dir_offline() {
     if !is_root() {
         return println!("skipped: only root can start a broker as another user");
     }
@@ -96,7 +97,7 @@ fn a_limit_on_threads_is_named_and_takes_no_directory_offline() {
 }
 
 #[test]
-fn an_unwritable_directory_is_refused_before_another_one_is_changed() {
+fn an_unwritable_log_dir_fails_startup_before_any_other_log_dir_is_changed() {
     let top = temporary();
     let [open, closed] = [("open", 0o777), ("closed", 0o555)].map(|(name, mode)| {
         let dir = top.path().join(name);
@@ -132,7 +133,7 @@ fn journal_bytes(data: &Path) -> u64 {
 }
 
 #[test]
-fn journals_take_a_tenth_of_the_volume_and_larger_ones_shrink() {
+fn journals_default_to_a_tenth_of_the_volume_and_oversized_ones_shrink_on_restart() {
     const VOLUME_BYTES: u64 = 256 << 20;
     let Some(volume) = Mounted::tmpfs(VOLUME_BYTES) else {
         return println!("skipped: no tmpfs may be mounted here");
@@ -144,7 +145,7 @@ fn journals_take_a_tenth_of_the_volume_and_larger_ones_shrink() {
     let fresh = volume.0.path().join("fresh");
     start(&fresh, &["--weir.shards", "16"]).stop();
     assert!((VOLUME_BYTES / 12..=VOLUME_BYTES / 10).contains(&journal_bytes(&fresh)));
-    // A release that did not size its journals left these.
+    // Round 0 creates oversized journals, like a release that did not size them to the volume.
     let old = volume.0.path().join("old");
     let bytes = batch(3, 500);
     for round in 0..4 {

@@ -8,7 +8,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-/// `user:hunter2` in base64.
+/// The HTTP header that the mock proxy requires, with `user:hunter2` in base64.
 const CREDENTIALS: &str = "proxy-authorization: Basic dXNlcjpodW50ZXIy";
 
 fn read_head(stream: &TcpStream) -> Vec<String> {
@@ -16,7 +16,8 @@ fn read_head(stream: &TcpStream) -> Vec<String> {
     lines.take_while(|line| !line.is_empty()).collect()
 }
 
-/// A proxy that forwards nothing. It reports each request line, and lets `respond` play the server.
+/// Starts a mock HTTP proxy that forwards nothing: `respond` acts as the target server. Returns the
+/// proxy's URL and a channel that receives each request line.
 fn proxy(respond: impl Fn(TcpStream) + Send + 'static) -> (String, Receiver<String>) {
     let (listener, (seen, lines)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
     let url = format!("http://user:hunter2@{}", listener.local_addr().unwrap());
@@ -55,7 +56,7 @@ fn next(lines: &Receiver<String>) -> String {
 }
 
 #[test]
-fn a_tunnel_carries_tls_to_the_provider_and_the_providers_name_is_verified() {
+fn https_to_the_oauth_provider_is_tunneled_through_the_proxy_and_verifies_the_host() {
     let (dir, key) = (temporary(), Key::new("k"));
     let certified = rcgen::generate_simple_self_signed(["idp.test".to_owned()]).unwrap();
     let ca = dir.path().join("ca.pem");
@@ -89,7 +90,7 @@ fn a_tunnel_carries_tls_to_the_provider_and_the_providers_name_is_verified() {
 }
 
 #[test]
-fn the_setting_applies_to_the_store_and_an_excepted_provider_is_reached_directly() {
+fn object_store_uses_the_http_proxy_and_an_oauth_provider_in_no_proxy_bypasses_it() {
     let provider = Provider::start();
     let (url, lines) = proxy(|mut stream| drop(stream.write_all(b"HTTP/1.1 503 -\r\n\r\n")));
     let flags = format!(

@@ -1,4 +1,5 @@
-//! Choosing the I/O back end: fallback, refusal, and what the log and the metrics report.
+//! Tests of the choice between io_uring and epoll (`weir.io`): the fallback to epoll, the startup
+//! failure if io_uring is required but denied, and what the log and the metrics report.
 
 use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
 use crate::common::{batch, fetch_all};
@@ -17,7 +18,7 @@ fn produces_and_fetches(broker: &Logged, batches_before: usize) {
 }
 
 #[test]
-fn auto_falls_back_under_every_filter_and_logs_the_cause_once() {
+fn auto_io_falls_back_to_epoll_under_every_seccomp_filter_and_logs_the_cause_once() {
     for filter in Filter::ALL {
         let data = temporary();
         let command = serve(&[], data.path(), &["--weir.shards", "2"]);
@@ -35,7 +36,7 @@ fn auto_falls_back_under_every_filter_and_logs_the_cause_once() {
 }
 
 #[test]
-fn uring_is_refused_where_it_is_denied() {
+fn startup_fails_if_io_uring_is_required_but_seccomp_denies_it() {
     for filter in Filter::ALL {
         let top = temporary();
         let data = top.path().join("data");
@@ -45,7 +46,7 @@ fn uring_is_refused_where_it_is_denied() {
 }
 
 #[test]
-fn a_directory_moves_between_the_back_ends_through_kill_9() {
+fn records_survive_kill_9_and_a_restart_that_switches_between_io_uring_and_epoll() {
     if let Err(why) = runtime::check_uring() {
         return println!("skipped: {why}");
     }
@@ -60,7 +61,7 @@ fn a_directory_moves_between_the_back_ends_through_kill_9() {
 }
 
 #[test]
-fn admin_commands_and_tools_work_under_a_filter_that_kills() {
+fn admin_commands_and_tools_work_when_seccomp_kills_processes_that_use_io_uring() {
     Filter::Systemd.apply_to(|| {
         let data = temporary();
         let broker = Logged::start(serve(&[], data.path(), &["--weir.io", "epoll"]));
@@ -78,7 +79,7 @@ fn admin_commands_and_tools_work_under_a_filter_that_kills() {
 }
 
 #[test]
-fn the_version_names_the_commit() {
+fn version_flag_prints_the_package_version_and_the_git_commit() {
     let printed = Command::new(WEIR).arg("--version").output().unwrap().stdout;
     let git = Command::new("git").args(["--git-dir=../../.git", "rev-parse", "HEAD"]).output();
     let Some(git) = git.ok().filter(|git| git.status.success()) else {

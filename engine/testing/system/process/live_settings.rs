@@ -12,7 +12,8 @@ const LOGGER: i8 = 8;
 const MODES: [&[&str]; 2] =
     [&["--weir.shards", "2"], &["--weir.shards", "2", "--process.roles", "broker,controller"]];
 
-/// Sets a value, or deletes it if there is none.
+/// Builds an IncrementalAlterConfigs resource that sets the config `name`, or deletes it if `value`
+/// is `None`.
 fn change(kind: i8, id: &str, name: &str, value: Option<&str>) -> IncrementalConfigsResource {
     let (config_operation, value) = (i8::from(value.is_none()), value.map(str::to_owned));
     let configs = vec![IncrementalConfig { name: name.to_owned(), config_operation, value }];
@@ -39,12 +40,12 @@ fn describe(client: &mut Client, resource_type: i8, name: &str) -> DescribeConfi
     response.results.remove(0).configs.remove(0)
 }
 
-/// The level with which the process logs.
+/// Returns the broker's current log level, as DescribeConfigs reports it for the root logger.
 fn level(client: &mut Client) -> String {
     describe(client, LOGGER, "root").value.unwrap()
 }
 
-/// A new connection that has sent a request.
+/// Opens a new connection and sends an ApiVersions request, without reading the response.
 fn knock(broker: &Broker) -> Client {
     let mut client = broker.client();
     let frame =
@@ -87,7 +88,7 @@ fn connection_limits_change_at_run_time_and_survive_a_restart() {
 }
 
 #[test]
-fn the_log_level_is_stored_and_the_root_logger_is_not() {
+fn weir_log_level_survives_a_restart_but_a_root_logger_change_does_not() {
     for mode in MODES {
         let mut broker = Broker::start(&[mode, &["--weir.log.level", "WARN"]].concat());
         let client = &mut broker.client().with_long_timeout();
@@ -125,7 +126,7 @@ fn the_log_level_is_stored_and_the_root_logger_is_not() {
 }
 
 #[test]
-fn the_log_follows_the_new_level() {
+fn changing_the_log_level_at_run_time_takes_effect_in_the_broker_log() {
     let dir = temporary();
     let broker = Logged::start(serve(&[], dir.path(), &["--weir.log.level", "error"]));
     set(&mut broker.client(), "1", "weir.log.level", Some("info"));

@@ -1,4 +1,5 @@
-//! The log lines and counters of refusals, admin changes and the controller's decisions.
+//! Tests the log lines and metrics for failed authentication, denied requests, admin changes and
+//! the controller's decisions.
 
 use crate::common::logged::{WEIR, temporary};
 use crate::common::{Client, batch, free_port, weir};
@@ -33,7 +34,8 @@ fn address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
-/// A node with an open listener and one for SASL/PLAIN. Dropping it is kill -9.
+/// A node process with one listener without authentication and one for SASL/PLAIN. Dropping it
+/// kills the process with SIGKILL.
 struct Node {
     child: Child,
     home: PathBuf,
@@ -88,7 +90,7 @@ impl Node {
         std::fs::read_to_string(self.home.join("log")).unwrap()
     }
 
-    /// Waits for a line that has all these parts.
+    /// Waits until one line of the node's log contains every string in `parts`.
     fn expect(&self, parts: &[&str]) {
         let is_logged = || self.log().lines().any(|line| parts.iter().all(|p| line.contains(p)));
         until(|| format!("{parts:?} in\n{}", self.log()), is_logged);
@@ -196,7 +198,7 @@ fn a_standalone_broker_logs_admin_changes_once() {
 }
 
 #[test]
-fn refusals_are_counted_and_logged_with_a_rate_limit() {
+fn failed_logins_and_denied_requests_are_counted_and_logged_with_a_rate_limit() {
     let dir = temporary();
     let mut node = Node::start(dir.path(), "", "");
     node.until_serving();
@@ -230,13 +232,13 @@ fn refusals_are_counted_and_logged_with_a_rate_limit() {
     let suppressed = |line: &&str| line.split_once("suppressed=")?.1.parse::<usize>().ok();
     let plain = denials.iter().filter(|line| suppressed(line).is_none()).count();
     let total = plain + denials.iter().filter_map(suppressed).sum::<usize>();
-    // On a stalled machine, the first line of a new interval may also carry the count.
+    // On a stalled machine, a new rate-limit interval's first line may also have `suppressed=`.
     assert!(denials.len() < 50 && (49..=50).contains(&total), "{log}");
     assert!(!log.contains("-secret") && !log.contains("Closed a connection"), "{log}");
 }
 
 #[test]
-fn a_tls_listener_reports_the_first_expiry_of_its_chain_and_failed_handshakes() {
+fn tls_listener_reports_the_earliest_certificate_expiry_and_failed_handshakes() {
     let dir = temporary();
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
     (params.is_ca, params.not_after) =
@@ -282,7 +284,7 @@ fn cluster(dir: &Path) -> ([Node; 3], String) {
 }
 
 #[test]
-fn the_controller_logs_forwarded_changes_and_the_refusals_of_its_listener() {
+fn controller_logs_forwarded_admin_changes_failed_logins_and_denied_requests() {
     let dir = temporary();
     let ([first, second, _third], controller) = cluster(dir.path());
     second.expect(&["The active controller changed. controller=1"]);

@@ -1,4 +1,5 @@
-//! `weir remote` on a bucket that has lost objects other than those with records.
+//! Tests `weir remote check`, `repair` and `restore` on a tiered storage bucket that has lost
+//! metadata objects, as opposed to objects with records.
 
 use crate::common::logged::temporary;
 use crate::restore::{
@@ -47,7 +48,7 @@ fn await_cut(home: &Path) {
 }
 
 #[test]
-fn every_lost_part_of_the_bucket_is_reported() {
+fn remote_check_reports_each_metadata_object_that_is_missing_from_the_bucket() {
     let mut broker = source(OFTEN);
     let (home, target) = (&broker.dir.path().to_owned(), temporary());
     let marker = transact(&mut broker);
@@ -81,7 +82,7 @@ fn every_lost_part_of_the_bucket_is_reported() {
 }
 
 #[test]
-fn a_rebuilt_head_keeps_its_start_and_the_end_that_a_restore_gave_it() {
+fn a_rebuilt_partition_manifest_keeps_its_start_offset_and_its_restored_end_offset() {
     let mut old = source(&format!("{OFTEN} weir.remote.delete.delay.ms=600000"));
     let (home, unused) = (&old.dir.path().to_owned(), temporary());
     let dry_run = || report("restore --dry-run", home, unused.path(), 0);
@@ -91,7 +92,7 @@ fn a_rebuilt_head_keeps_its_start_and_the_end_that_a_restore_gave_it() {
     until("the start", || dry_run()["partitions"][0]["start_offset"] == 25);
     transact(&mut old);
     await_cut(home);
-    // The cut of this moment is put back later, so the restore drops the next transactions.
+    // The current restore point is put back later, so the restore drops the next transactions.
     kill(&mut old);
     let cut = Vec::from_iter(
         files(&home.join("bucket"))

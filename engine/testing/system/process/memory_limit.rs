@@ -13,7 +13,8 @@ const PARTITIONS: i32 = 12;
 struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// Returns `None`, after printing the reason, where this user cannot create one.
+    /// Creates a cgroup with a memory limit of `mib` MiB. Returns `None`, after printing the
+    /// reason, if this user cannot create one.
     fn with_limit(mib: u64) -> Option<Self> {
         let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let create = |line: &str| {
@@ -90,14 +91,14 @@ fn consume(broker: &Logged, readers: i32) -> usize {
 }
 
 #[test]
-fn it_serves_many_producers_and_consumers_in_128_mib_and_recovers_there() {
+fn broker_limited_to_128_mib_serves_many_clients_and_recovers_after_a_kill() {
     let Some(group) = Cgroup::with_limit(128) else { return };
     for io in ["auto", "epoll"] {
         let data = temporary();
         let start = || Logged::start(group.serve(data.path(), &["--weir.io", io]));
         let broker = start();
         broker.client().create("t", PARTITIONS);
-        // About 350 MB in batches of 900 kB, then 100 MB in small ones beside the consumers.
+        // Produces about 350 MB in 900 kB batches, then 100 MB in small ones while consumers read.
         produce(&broker, 96, 4, &batch(9, 100_000));
         std::thread::scope(|scope| {
             scope.spawn(|| produce(&broker, 96, 64, &batch(16, 1_000)));
@@ -111,7 +112,7 @@ fn it_serves_many_producers_and_consumers_in_128_mib_and_recovers_there() {
 }
 
 #[test]
-fn a_directory_with_journals_larger_than_the_limit_opens_whole() {
+fn broker_recovers_all_records_from_journals_larger_than_its_memory_limit() {
     let Some(group) = Cgroup::with_limit(128) else { return };
     let data = temporary();
     let large = ["--weir.shards", "2", "--weir.journal.bytes", "100663296"];
@@ -124,7 +125,7 @@ fn a_directory_with_journals_larger_than_the_limit_opens_whole() {
 }
 
 #[test]
-fn a_limit_that_is_too_low_is_refused() {
+fn startup_fails_with_advice_when_the_cgroup_memory_limit_is_too_low() {
     let Some(group) = Cgroup::with_limit(24) else { return };
     let top = temporary();
     let data = top.path().join("data");

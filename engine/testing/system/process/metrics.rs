@@ -32,7 +32,8 @@ fn value(metrics: &str, name: &str) -> f64 {
     line.unwrap_or_else(|| panic!("no {name} in {metrics}")).parse().unwrap()
 }
 
-/// The messages between shards, apart from those that moved a connection to its shard.
+/// Reads from the metrics the number of messages sent between shards, excluding the messages that
+/// moved a connection to another shard.
 fn hops_of_requests(address: &str) -> f64 {
     let metrics = http_request(address, b"GET /metrics HTTP/1.1\r\n\r\n");
     value(&metrics, "weir_shard_hops_total") - value(&metrics, "weir_connections_moved_total")
@@ -222,7 +223,7 @@ fn fetch_next(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: 
 }
 
 #[test]
-fn only_a_consumer_that_keeps_up_with_busy_partitions_lingers() {
+fn fetch_linger_delays_only_a_consumer_that_keeps_up_with_busy_partitions() {
     let free = free_on("127.0.0.13");
     let broker = Broker::start(&[
         "--weir.metrics.listen",
@@ -242,8 +243,8 @@ fn only_a_consumer_that_keeps_up_with_busy_partitions_lingers() {
         producer.send(&frame);
         assert_eq!(producer.read_produce_response().unwrap()[0].1, 0);
     };
-    // The producer waits for this consumer. The broker tries lingering only after 4, 16 and 64
-    // quick responses.
+    // The producer waits for this consumer, so delaying fetches (`weir.fetch.linger.ms`) gains
+    // nothing. The broker tries the delay only after 4, 16 and 64 quick responses.
     let (mut reader, mut offsets) = (broker.client(), [0; 4]);
     for number in 0..80 {
         produce(number);
@@ -299,7 +300,7 @@ fn produce_makes_one_round_trip_to_another_shard() {
     let (mut client, records) = (broker.client(), batch(3, 300));
     client.create("t", 4);
     let batches = [0, 1, 2, 3].map(|partition| (partition, &records[..]));
-    // With acks=1, the writes of the other shard's two partitions may complete in different turns.
+    // With acks=1, the other shard's two writes may complete in different event loop iterations.
     for (acks, hops_max) in [(-1, 2.0), (1, 3.0), (-1, 2.0)] {
         let (frame, before) = (client.produce_frame("t", acks, &batches), hops());
         client.send(&frame);

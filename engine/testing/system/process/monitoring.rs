@@ -11,7 +11,8 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 use wire::messages::*;
 
-/// The status and body of a response, or `None` if the port is closed.
+/// Sends an HTTP GET to a local port. Returns the status and body of the response, or `None` if the
+/// port is closed.
 pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
     let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
     write!(stream, "GET {path} HTTP/1.1\r\n\r\n").ok()?;
@@ -20,7 +21,8 @@ pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
     Some((head[9..12].parse().unwrap(), body.to_owned()))
 }
 
-/// A page in which every series is declared, and none is repeated.
+/// Fetches a Prometheus metrics page, and asserts that every series follows its `# TYPE` line and
+/// that none is repeated.
 pub(crate) fn page(port: u16, path: &str) -> String {
     let (status, body) = get(port, path).unwrap();
     assert_eq!(status, 200, "{body}");
@@ -73,7 +75,7 @@ fn commit(client: &mut Client, group: &str, partitions: i32, offset: i64) -> Opt
     response.topics[0].partitions.iter().all(|one| one.error_code == 0).then_some(())
 }
 
-/// A node of a cluster. Dropping it is kill -9.
+/// A node process of a cluster. Dropping it kills the process with SIGKILL.
 struct Node {
     child: Child,
     port: u16,
@@ -129,7 +131,7 @@ fn traffic_errors_and_latency_are_counted_by_topic_and_api() {
     assert_eq!(client.try_create("t", 1), ErrorCode::TopicAlreadyExists);
     for _ in 0..5 {
         assert_eq!(client.produce("t", -1, &records).unwrap().0, 0);
-        // A scrape drains the shards' counts, which must lose none.
+        // Each metrics scrape drains the shards' counters, and must not lose any count.
         page(port, "/metrics");
     }
     assert_ne!(client.produce("t", -1, &batch(3, 1000)).unwrap().0, 0);
@@ -169,7 +171,7 @@ fn topics_beyond_the_first_thousand_share_one_series() {
     let topics = names.iter().map(topic).collect();
     let create = CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() };
     let _: CreateTopicsResponse = client.call(&create, 7);
-    // A rejected batch counts for its topic and needs no disk.
+    // A rejected batch still counts in its topic's metrics, and needs no disk write.
     names.iter().for_each(|name| assert_ne!(client.produce(name, 1, b"no batch").unwrap().0, 0));
     let metrics = page(port, "/metrics");
     assert_eq!(metrics.matches("\nweir_topic_bytes_in_total{").count(), 1001);
@@ -178,7 +180,7 @@ fn topics_beyond_the_first_thousand_share_one_series() {
 }
 
 #[test]
-fn idle_connections_do_not_block_the_port_and_group_names_stay_text() {
+fn idle_connections_do_not_block_the_metrics_port_and_group_labels_are_escaped() {
     let (broker, port) = standalone(&[]);
     let mut client = broker.client();
     client.create("t", 1);
@@ -194,7 +196,7 @@ fn idle_connections_do_not_block_the_port_and_group_names_stay_text() {
 }
 
 #[test]
-fn every_role_responds_before_it_is_ready() {
+fn metrics_port_responds_before_a_broker_is_ready_and_also_on_a_controller() {
     let controllers = [free_port()];
     let broker = Node::start(2, "broker", &controllers);
     broker.until_readyz(503, "waiting for the active controller");
@@ -216,7 +218,7 @@ fn every_role_responds_before_it_is_ready() {
 }
 
 #[test]
-fn lag_is_complete_in_a_cluster_and_a_lost_quorum_shows() {
+fn cluster_metrics_report_the_lag_of_every_partition_and_a_lost_quorum() {
     let controllers = [(); 3].map(|()| free_port());
     let mut nodes: Vec<_> =
         (1..=3).map(|id| Node::start(id, "broker,controller", &controllers)).collect();

@@ -12,7 +12,8 @@ use wire::messages::*;
 
 const SASL_AUTHENTICATION_FAILED: i16 = 58;
 
-/// The arguments of a node whose only listener requires a token from this key set.
+/// Writes the config file of a node whose only listener requires an OAuth token that the key set
+/// (JWKS) at `url` verifies. Returns the node's arguments.
 fn arguments(dir: &Path, url: &str, more: &str) -> Vec<String> {
     let text = format!(
         "log.dirs={}/data\nlisteners=SSO://127.0.0.1:0\nweir.metrics.listen=127.0.0.1:0\n\
@@ -71,7 +72,7 @@ fn invalid_tokens_get_kafkas_error_and_never_appear_in_any_output() {
         let result = authenticate(&mut broker.client(), token);
         assert_eq!(result, Err(SASL_AUTHENTICATION_FAILED), "{reason}");
     }
-    // After a handshake of version 0 the messages have no request around them, and no error code.
+    // After SaslHandshake v0, SASL messages are sent without a request header or an error code.
     let mut old = broker.client();
     handshake(&mut old, 0);
     assert!(exchange_unframed(&mut old, &bearer(&invalid[0].0)).unwrap().starts_with(b"{\"status"));
@@ -118,7 +119,7 @@ fn a_session_ends_with_its_token_unless_the_same_user_reauthenticates() {
     let mut longest_ms = 0;
     for client in &mut clients {
         let lifetime_ms = authenticate(client, &key.sign(json!({"exp": now_s() + 1.5}))).unwrap();
-        // On a stalled machine, only the clock skew admits the token.
+        // On a stalled machine, the token has expired and passes only by the allowed clock skew.
         assert!((1..=30_000).contains(&lifetime_ms), "{lifetime_ms}");
         longest_ms = longest_ms.max(lifetime_ms);
     }
@@ -140,7 +141,7 @@ fn a_session_ends_with_its_token_unless_the_same_user_reauthenticates() {
 }
 
 #[test]
-fn a_new_key_works_at_once_and_unknown_keys_do_not_flood_the_provider() {
+fn new_signing_key_is_accepted_at_once_and_unknown_key_ids_do_not_flood_the_provider() {
     let (dir, provider) = (temporary(), Provider::start());
     let broker = start(dir.path(), &format!("{}/keys", provider.url), "");
     assert!(accepts(&broker, &provider.key()));
@@ -161,7 +162,7 @@ fn a_new_key_works_at_once_and_unknown_keys_do_not_flood_the_provider() {
 }
 
 #[test]
-fn the_last_good_keys_outlast_an_outage_and_a_removed_key_stops_working() {
+fn cached_signing_keys_work_during_a_provider_outage_and_a_removed_key_is_rejected() {
     let (dir, provider) = (temporary(), Provider::start());
     provider.state().fault = Some((503, "starting"));
     let often = "sasl.oauthbearer.jwks.endpoint.refresh.ms=100\n\
@@ -193,7 +194,7 @@ fn the_last_good_keys_outlast_an_outage_and_a_removed_key_stops_working() {
 }
 
 #[test]
-fn a_subject_that_only_resembles_a_super_user_is_none_and_urls_lose_their_passwords() {
+fn lookalike_of_a_super_user_is_denied_and_describe_configs_hides_url_passwords() {
     let (dir, provider) = (temporary(), Provider::start());
     let more = "authorizer.class.name=StandardAuthorizer\nsuper.users=User:admin\n\
                 weir.http.no.proxy=*\nweir.http.proxy=u:hunter2@proxy.test:1\n\
@@ -224,7 +225,7 @@ fn a_subject_that_only_resembles_a_super_user_is_none_and_urls_lose_their_passwo
 }
 
 #[test]
-fn variables_configure_a_key_file_that_can_be_replaced() {
+fn env_variables_configure_a_jwks_file_that_can_be_replaced_at_run_time() {
     let (dir, old, new) = (temporary(), Key::new("old"), Key::new("new"));
     let file = dir.path().join("keys.json");
     std::fs::write(&file, key_set(std::slice::from_ref(&old))).unwrap();

@@ -52,7 +52,7 @@ fn start_cluster(dir: &Path, provider: &Provider, ports: &[[u16; 2]]) -> Vec<Log
 }
 
 #[test]
-fn a_cluster_outlives_its_tokens_a_key_rotation_and_an_outage_of_the_provider() {
+fn cluster_survives_oauth_token_expiry_key_rotation_and_a_provider_outage() {
     let (dir, provider) = (temporary(), Provider::start());
     provider.state().lifetime_s = 3.0;
     let ports = [(); 3].map(|()| [free_port(), free_port()]);

@@ -41,7 +41,8 @@ impl Key {
         Self { id: id.to_owned(), pair: Arc::new(pair) }
     }
 
-    /// A token of alice for an hour, with these claims changed.
+    /// Returns a signed JWT for the user alice that is valid for an hour. The claims in `changes`
+    /// override these defaults.
     pub(crate) fn sign(&self, changes: Value) -> String {
         let (issued, expires) = (now_s() - 1000.0, now_s() + 3600.0);
         let mut claims =
@@ -63,7 +64,7 @@ pub(crate) fn key_set(keys: &[Key]) -> String {
 }
 
 pub(crate) struct State {
-    /// The published keys. The last one signs.
+    /// The keys in the provider's published key set (JWKS). The last key signs new tokens.
     pub(crate) keys: Vec<Key>,
     /// A status and a body that replace every response.
     pub(crate) fault: Option<(u16, &'static str)>,
@@ -104,7 +105,8 @@ impl Provider {
         self.state().keys.last().unwrap().clone()
     }
 
-    /// Writes the properties of a client with this ID.
+    /// Writes a client properties file that gets tokens from this provider with the OAuth client ID
+    /// `id`, and returns its path.
     pub(crate) fn client_file(&self, dir: &Path, id: &str) -> PathBuf {
         let text = format!(
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
@@ -160,7 +162,8 @@ pub(crate) fn handshake(client: &mut Client, version: i16) {
     assert_eq!(response.error_code, 0);
 }
 
-/// The session's lifetime in milliseconds, or the error code that ends the exchange.
+/// Authenticates with OAUTHBEARER. Returns the session's lifetime in milliseconds, or the error
+/// code that ends the exchange.
 pub(crate) fn authenticate(client: &mut Client, token: &str) -> Result<i64, i16> {
     const STATUS: &str = "{\"status\":\"invalid_token\"}";
     handshake(client, 1);
@@ -187,7 +190,8 @@ pub(crate) fn run(args: &[&str]) -> (bool, String) {
     (output.status.success(), text.into_owned())
 }
 
-/// The header and the payload of these tokens start with `{"al` and `{"au`, or `eyJh` in base64.
+/// Asserts that `output` contains neither the client secret nor a test JWT. The header and the
+/// payload of a test JWT start with `{"al` and `{"au`, which are both `eyJh` in base64.
 #[track_caller]
 pub(crate) fn assert_has_no_secret(output: &str) {
     assert!(!output.contains("eyJh") && !output.contains(CLIENT_SECRET), "{output}");

@@ -11,7 +11,7 @@ fn committed(at: &str) -> Vec<i64> {
 }
 
 #[test]
-fn a_reset_whose_lookup_fails_in_the_object_store_commits_nothing() {
+fn offset_reset_commits_nothing_if_its_timestamp_lookup_fails_in_the_object_store() {
     let mut broker = TieredBroker::with_topic();
     let now = runtime::clock::unix_ms();
     (0..40).for_each(|batch| _ = broker.write_at(now - 400_000 + batch * 10_000));
@@ -28,7 +28,7 @@ fn a_reset_whose_lookup_fails_in_the_object_store_commits_nothing() {
 }
 
 #[test]
-fn a_partition_without_a_leader_fails_a_reset_and_is_named_by_a_description() {
+fn leaderless_partition_fails_an_offset_reset_and_is_named_by_group_describe() {
     let mut nodes = ThreeNodes::start(&["--offsets.topic.num.partitions=1"]);
     let at = &nodes.brokers[0].clone();
     text(at, "topic create spread -p 3 -r 1", "");
@@ -49,7 +49,7 @@ fn a_partition_without_a_leader_fails_a_reset_and_is_named_by_a_description() {
 }
 
 #[test]
-fn a_deletion_with_one_bad_name_deletes_nothing() {
+fn deleting_topics_or_groups_deletes_nothing_if_one_name_does_not_exist() {
     let broker = Broker::start(&[]);
     let at = &broker.address;
     text(at, "topic create t -p 1", "");

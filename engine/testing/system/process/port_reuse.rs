@@ -1,4 +1,5 @@
-//! A restart whose port the previous process still holds.
+//! Tests that a broker that restarts after a crash waits for its port while another process still
+//! holds it.
 
 use crate::common::logged::{Logged, temporary};
 use crate::common::{free_port, weir};

@@ -434,7 +434,7 @@ fn flush_settings_sync_written_records() {
         assert_eq!(response.topics[0].error_code, 0, "{response:?}");
         assert_eq!(client.produce(name, 1, &bytes), Some((0, 0)), "creates the files");
     };
-    // The last config is a control that causes no fsync.
+    // The last config, `segment.bytes`, causes no fsync and serves as the experiment's control.
     let settings = [
         ("flush.ms", "50"),
         ("flush.messages", "3"),
@@ -475,7 +475,9 @@ fn acknowledged_data_survives_a_power_cut_on_btrfs() {
     survives_power_cuts(&BTRFS, 4);
 }
 
-/// Checks `images` crash images, or the number in `WEIR_IMAGES` if that is set.
+/// Produces on the file system, then simulates power cuts and asserts that the disk image of each
+/// one has every batch acknowledged before the cut. Checks `images` images, or the number in
+/// `WEIR_IMAGES` if that is set.
 fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
     let number = |name: &str| std::env::var(name).ok().and_then(|n| n.parse().ok());
     let (images, seed) =

@@ -46,7 +46,8 @@ impl Drop for Running {
     }
 }
 
-/// The output of a command that must succeed.
+/// Runs a `weir` command with `input` as its stdin, asserts that it succeeds, and returns its
+/// stdout.
 pub(crate) fn bytes(address: &str, arguments: &str, input: &[u8]) -> Vec<u8> {
     let output = Running::start(address, arguments).finish(input);
     assert!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
@@ -103,7 +104,7 @@ fn every_codec_and_acks_setting_keeps_lines_in_order() {
 }
 
 #[test]
-fn json_copies_a_topic_exactly_and_a_pipe_gets_exact_bytes() {
+fn consume_and_produce_in_json_copy_a_topic_exactly_and_piped_output_is_unescaped() {
     let broker = Broker::start(&[]);
     let at = &broker.address;
     for topic in ["a", "b"] {
@@ -134,7 +135,7 @@ fn json_copies_a_topic_exactly_and_a_pipe_gets_exact_bytes() {
 }
 
 #[test]
-fn failed_records_are_named_and_the_others_are_written() {
+fn produce_command_reports_rejected_input_lines_and_writes_the_others() {
     let broker = Broker::start(&["--auto.create.topics.enable", "false"]);
     let at = &broker.address;
     text(at, "topic create t -p 1 -c max.message.bytes=1KiB", "");
@@ -153,7 +154,7 @@ fn failed_records_are_named_and_the_others_are_written() {
 }
 
 #[test]
-fn a_typed_line_is_sent_at_once_and_a_lost_broker_names_the_lines() {
+fn produce_command_sends_each_line_at_once_and_reports_unacknowledged_lines() {
     let mut broker = Broker::start(&[]);
     let mut producer = Running::start(&broker.address, "produce created --timeout 3s");
     producer.child().stdin.as_mut().unwrap().write_all(b"first\nsec").unwrap();
@@ -172,7 +173,7 @@ fn a_typed_line_is_sent_at_once_and_a_lost_broker_names_the_lines() {
 }
 
 #[test]
-fn a_group_resumes_after_what_it_printed_and_skips_deleted_records() {
+fn consume_with_a_group_resumes_after_the_last_printed_record_and_skips_deleted_ones() {
     let broker = Broker::start(&NO_REBALANCE_DELAY);
     let at = &broker.address;
     text(at, "produce t", &numbers(0..100));
@@ -187,7 +188,7 @@ fn a_group_resumes_after_what_it_printed_and_skips_deleted_records() {
 }
 
 #[test]
-fn two_members_share_the_partitions_and_commit_on_a_signal() {
+fn two_consume_commands_in_a_group_split_the_partitions_and_commit_on_sigterm() {
     let broker = Broker::start(&NO_REBALANCE_DELAY);
     let at = &broker.address;
     text(at, "topic create t -p 2", "");

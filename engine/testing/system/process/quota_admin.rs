@@ -1,4 +1,5 @@
-//! Changing quotas and the quota on mutations, on a standalone broker and through a controller.
+//! Tests AlterClientQuotas and the `controller_mutation_rate` quota, on a standalone broker and
+//! through a KRaft controller.
 
 use crate::common::logged::{Logged, serve, temporary};
 use crate::common::{Broker, Client, free_port};
@@ -11,7 +12,8 @@ const CLUSTER: &[&str] = &["--weir.shards=2", "--process.roles=broker,controller
 const PRODUCE: &str = "producer_byte_rate";
 const MUTATIONS: &str = "controller_mutation_rate";
 const THROTTLED: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
-/// With these windows, `RATE` gives a burst of 5 partitions, and refills one in 10,000 seconds.
+/// Settings for the windows of the controller mutation quota. With them, the quota `RATE` allows a
+/// burst of 5 partition mutations, and one more every 10,000 seconds.
 const WINDOWS: &[&str] =
     &["--controller.quota.window.num=5", "--controller.quota.window.size.seconds=10000"];
 const RATE: f64 = 0.0001;
@@ -51,12 +53,14 @@ fn described(broker: &Broker) -> Vec<String> {
     lines
 }
 
-/// A throttled connection is not read any more, so most requests here use a new one.
+/// Opens a new connection to the broker. Most requests in these tests use a new one, because the
+/// broker stops reading from a throttled connection.
 fn connect(broker: &Broker) -> Client {
     broker.client().with_long_timeout()
 }
 
-/// Returns the error, and the throttle time as the number of partitions that it refills.
+/// Sends CreateTopics. Returns the error, and the throttle time in units of `REFILL_MS`, which is
+/// the number of partitions by which the mutation quota is exceeded.
 fn create(mut client: Client, name: &str, partitions: i32, version: i16) -> (ErrorCode, i32) {
     let num_partitions = Some(partitions);
     let topics = vec![CreatableTopic { name: name.into(), num_partitions, ..Default::default() }];
@@ -101,7 +105,7 @@ fn quotas_are_validated_and_survive_a_kill() {
 }
 
 #[test]
-fn a_cluster_inherits_the_quotas_of_its_standalone_broker() {
+fn quotas_survive_converting_a_standalone_broker_to_a_kraft_cluster() {
     let mut broker = Broker::start(STANDALONE);
     set(&mut connect(&broker), ("client-id", "app"), PRODUCE, Some(1000.0));
     broker.kill_and_restart_with(CLUSTER);
@@ -111,7 +115,7 @@ fn a_cluster_inherits_the_quotas_of_its_standalone_broker() {
 }
 
 #[test]
-fn a_change_needs_alter_configs_and_a_mutation_is_charged_to_its_user() {
+fn altering_quotas_needs_alter_configs_and_topic_creation_is_charged_to_its_user() {
     for args in [STANDALONE, CLUSTER] {
         let (plain, sasl) = (free_port(), format!("127.0.0.1:{}", free_port()));
         let is_cluster = args == CLUSTER || crate::common::is_single_node_cluster();
@@ -159,7 +163,7 @@ fn a_change_needs_alter_configs_and_a_mutation_is_charged_to_its_user() {
 }
 
 #[test]
-fn mutations_above_the_quota_are_rejected_or_delayed() {
+fn topic_changes_above_the_controller_mutation_quota_are_rejected_or_delayed() {
     for args in [STANDALONE, CLUSTER] {
         let broker =
             &Broker::start(&[args, WINDOWS, &["--offsets.topic.num.partitions=2"]].concat());
@@ -187,7 +191,7 @@ fn mutations_above_the_quota_are_rejected_or_delayed() {
 }
 
 #[test]
-fn a_shadow_has_its_own_quotas_and_keeps_debts_when_its_controller_is_rebuilt() {
+fn shadow_has_its_own_quotas_and_keeps_quota_usage_when_controller_state_is_rebuilt() {
     let source = Broker::start(STANDALONE);
     set(&mut connect(&source), ("user", "alice"), PRODUCE, Some(1000.0));
     connect(&source).create("t", 1);
@@ -200,7 +204,7 @@ fn a_shadow_has_its_own_quotas_and_keeps_debts_when_its_controller_is_rebuilt() 
         std::thread::sleep(Duration::from_millis(50));
     }
     set(&mut shadow.client(), ("client-id", "test"), MUTATIONS, Some(RATE));
-    // A shadow rejects the decided topic, which discards the cached state of its controller.
+    // The shadow rejects a topic that its controller accepted, and drops the controller's cache.
     assert_eq!(create(shadow.client(), "a", 7, 7), (ErrorCode::PolicyViolation, 0));
     assert_eq!(create(shadow.client(), "a", 1, 7), (THROTTLED, 2));
     let log = shadow.stop();

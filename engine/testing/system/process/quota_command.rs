@@ -161,13 +161,15 @@ struct Intercepted<'a> {
 }
 
 impl Intercepted<'_> {
-    /// The broker's response, without its length.
+    /// Forwards the request to the broker, and returns the broker's response without its length
+    /// prefix.
     fn forward(&mut self) -> Vec<u8> {
         self.broker.send(&[&(self.payload.len() as u32).to_be_bytes(), self.payload].concat());
         self.broker.receive().unwrap_or_default()
     }
 
-    /// A response of the proxy's own, without its length.
+    /// Builds a response in the proxy, without contacting the broker. The result has no length
+    /// prefix.
     fn respond(&self, body: impl FnOnce(&mut Vec<u8>, i16)) -> Vec<u8> {
         let mut out = Vec::new();
         begin_response(&mut out, self.key, self.version, self.correlation_id);
@@ -176,8 +178,9 @@ impl Intercepted<'_> {
     }
 }
 
-/// Returns a response and its throttle time, or `None` to leave the request to the broker. The
-/// number counts the earlier requests of the same API.
+/// A proxy hook that returns a response and its throttle time in milliseconds, or `None` to forward
+/// the request to the broker. Its `usize` argument is the number of earlier requests of the same
+/// API.
 type Throttler = fn(&mut Intercepted<'_>, usize) -> Option<(Vec<u8>, i32)>;
 
 /// A broker that advertises a proxy, so that a test chooses exactly which responses are throttled.
@@ -227,7 +230,9 @@ fn proxied(throttler: Throttler) -> Proxied {
     Proxied { broker, address, early }
 }
 
-/// Rejects topic `a`. Of a deletion it reports the other topics as deleted, without deleting them.
+/// Responds to CreateTopics, CreatePartitions and DeleteTopics with THROTTLING_QUOTA_EXCEEDED for
+/// topic `a`. In a DeleteTopics response it reports the other topics as deleted, without deleting
+/// them.
 fn over_quota(request: &mut Intercepted<'_>, throttle_time_ms: i32) -> Option<(Vec<u8>, i32)> {
     let (name, error_code) = ("a".to_owned(), ErrorCode::ThrottlingQuotaExceeded.code());
     let response = match request.key {
@@ -284,7 +289,7 @@ fn a_throttle_time_beyond_the_timeout_fails_with_advice() {
 }
 
 #[test]
-fn an_accepted_change_does_not_wait_for_its_throttle_time() {
+fn topic_create_exits_without_waiting_for_the_throttle_time_of_a_successful_response() {
     let proxy = proxied(|request, _| {
         let mut response = (request.key == ApiKey::CreateTopics).then(|| request.forward())?;
         // The throttle time follows the correlation id and the empty tagged fields.

@@ -1,5 +1,5 @@
-//! The broker enforces client quotas. The windows are an hour long, so elapsed time decides
-//! nothing.
+//! Tests that the broker enforces client quotas. The quota windows are an hour long, so the results
+//! do not depend on elapsed time.
 
 use crate::common::logged::{Logged, serve, temporary};
 use crate::common::sharer::{ShareConsumer, set_group_config};
@@ -11,7 +11,8 @@ use wire::fetch::{self, FetchLimits, FetchPartition, FetchPosition, Replica};
 use wire::messages::*;
 use wire::{ApiKey, produce, throttle};
 
-/// With these windows, a quota of 1 per second allows a burst of 36,000.
+/// Broker flags for quota windows of one hour, with which a quota of 1 per second allows a burst of
+/// 36,000.
 const SLOW_WINDOWS: [&str; 4] = ["--weir.shards", "2", "--quota.window.size.seconds", "3600"];
 
 /// Sets a quota, or removes it if there is no value.
@@ -81,7 +82,7 @@ fn connections_on_all_shards_share_a_produce_quota() {
     assert!(metric(&page, &format!("weir_client_throttle_seconds_total{team}")) > 1000.0);
     assert!(metric(&page, &format!("weir_client_quota_usage_ratio{team}")) > 1.0);
 
-    // A user's quota takes precedence, and the change ends the throttle time.
+    // The new user quota overrides the client ID quota, and ends the connection's throttle time.
     set(&mut admin, ("user", Some("ANONYMOUS")), "producer_byte_rate", Some(1e9));
     assert_eq!(produced(&mut first), 0);
     set(&mut admin, ("user", Some("ANONYMOUS")), "producer_byte_rate", None);
@@ -91,7 +92,7 @@ fn connections_on_all_shards_share_a_produce_quota() {
 }
 
 #[test]
-fn a_pipeline_cannot_outrun_the_quota_and_loses_nothing() {
+fn a_pipeline_of_produce_requests_cannot_exceed_the_quota_and_loses_no_batch() {
     let mut broker = Broker::start(&SLOW_WINDOWS);
     broker.client().with_long_timeout().create("t", 1);
     set(&mut broker.client().with_long_timeout(), ("user", None), "producer_byte_rate", Some(1.0));
@@ -121,7 +122,8 @@ struct Consumer {
 }
 
 impl Consumer {
-    /// Returns the throttle time, and the number of partitions in the response.
+    /// Sends the next Fetch request of the session. Returns the throttle time in milliseconds, and
+    /// the number of partitions in the response.
     fn fetch(&mut self, partition_max_bytes: i32) -> (i32, usize) {
         let (session_id, session_epoch) = self.session;
         let session = Replica { id: -1, epoch: -1, session_id, session_epoch, forgotten: &[] };
@@ -183,7 +185,7 @@ fn a_fetch_over_the_quota_is_empty_and_its_session_continues() {
 }
 
 #[test]
-fn a_batch_above_the_whole_burst_reaches_consumers_and_share_groups() {
+fn batch_larger_than_the_quota_burst_still_reaches_consumers_and_share_groups() {
     let broker = Broker::start(&SLOW_WINDOWS);
     let mut admin = broker.client().with_long_timeout();
     admin.create("t", 1);
@@ -200,7 +202,7 @@ fn a_batch_above_the_whole_burst_reaches_consumers_and_share_groups() {
 }
 
 #[test]
-fn request_time_throttles_any_api_for_at_most_one_window() {
+fn request_percentage_quota_throttles_any_api_for_at_most_one_quota_window() {
     let broker = Broker::start(&["--weir.shards", "2", "--quota.window.size.seconds", "2"]);
     let mut admin = broker.client().with_long_timeout();
     admin.create("t", 1);
@@ -225,7 +227,7 @@ fn request_time_throttles_any_api_for_at_most_one_window() {
 }
 
 #[test]
-fn an_address_over_its_connection_rate_is_closed() {
+fn connections_from_an_ip_above_its_connection_creation_rate_quota_are_closed() {
     let broker = Broker::start(&["--quota.window.num", "3", "--quota.window.size.seconds", "3"]);
     let mut admin = broker.client().with_long_timeout();
     let is_served = || {
@@ -299,7 +301,7 @@ fn the_members_of_a_share_group_acquire_only_what_their_common_quota_has_left() 
 }
 
 #[test]
-fn a_muted_connection_is_closed_once_it_is_idle_and_similar_ids_keep_their_own_series() {
+fn idle_throttled_connection_is_closed_and_similar_client_ids_get_distinct_metrics() {
     let dir = temporary();
     let flags = [&SLOW_WINDOWS[..], &["--connections.max.idle.ms=1500"]].concat();
     let broker = Logged::start(serve(&[], dir.path(), &flags));

@@ -1,4 +1,5 @@
-//! Generates the reference pages from the tables that the broker itself uses.
+//! Tests that generate the reference pages of the documentation from the broker's own tables of
+//! settings, metrics and APIs, and check that the pages are up to date.
 
 use broker::observe::metrics::{KAFKA_ALIASES, METRICS, Metric};
 use config::kafka_settings::{Class, KAFKA_SETTINGS};
@@ -35,7 +36,7 @@ fn values(kind: &Kind) -> String {
 }
 
 #[test]
-fn broker_settings() {
+fn broker_settings_reference_page_is_up_to_date() {
     let mut text = "Each setting is a key of the [configuration file](../operations/configuration.md) and a flag of \
                     `weir serve`.\n`weir config set broker` changes a dynamic setting without a restart.\n\n".to_owned();
     for group in SETTINGS.chunk_by(|a, b| a.heading == b.heading) {
@@ -60,7 +61,7 @@ fn broker_settings() {
 }
 
 #[test]
-fn topic_and_group_settings() {
+fn topic_and_group_settings_reference_page_is_up_to_date() {
     let row = |one: &TopicSetting| {
         let broker = code(one.from_broker.unwrap_or_default());
         [code(one.name), code(one.default), broker, values(&one.kind), one.about.to_owned()]
@@ -76,7 +77,7 @@ fn topic_and_group_settings() {
 }
 
 #[test]
-fn kafka_settings() {
+fn reference_page_on_kafkas_broker_settings_is_up_to_date() {
     let mut text = String::new();
     for (class, heading, effect) in [
         (
@@ -100,7 +101,7 @@ fn kafka_settings() {
 }
 
 #[test]
-fn metrics() {
+fn metrics_reference_page_is_up_to_date() {
     let first_of_groups = METRICS.iter().position(|one| one.name == "weir_partition_end_offset");
     let (broker, groups) = METRICS.split_at(first_of_groups.unwrap());
     let row = |one: &Metric| [code(one.name), one.kind.into(), code(one.labels), one.help.into()];
@@ -121,7 +122,7 @@ fn metrics() {
 }
 
 #[test]
-fn apis() {
+fn supported_apis_reference_page_is_up_to_date() {
     let row = |api: &Api| {
         [
             (api.key as i16).to_string(),
@@ -140,7 +141,7 @@ fn apis() {
 }
 
 #[test]
-fn command_line() {
+fn command_line_reference_page_is_up_to_date() {
     let is_listed =
         |argument: &clap::Arg| !SETTINGS.iter().any(|one| argument.get_id() == one.name);
     let text = format!(
@@ -151,7 +152,7 @@ fn command_line() {
 }
 
 #[test]
-fn the_chart_refuses_every_secret_setting() {
+fn helm_chart_list_of_rejected_secret_settings_matches_the_brokers_list() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/weir/templates/_checks.tpl");
     let names = model::secret_settings::SECRET_SETTINGS.join("|").replace('.', "\\.");
     let (text, start) = (std::fs::read_to_string(path).unwrap(), "{{- $secret := ");

@@ -45,7 +45,8 @@ pub(crate) fn report(line: &str, home: &Path, target: &Path, expected_code: i32)
     serde_json::from_str(&out).unwrap()
 }
 
-/// The one line with which a restore refuses.
+/// Runs `weir remote restore` with these flags, asserts that it fails with exit code 1 and a
+/// one-line error, and returns that line.
 #[track_caller]
 pub(crate) fn refused(flags: &str, home: &Path, target: &Path) -> String {
     let (code, out, error) = remote(&format!("restore {flags}"), home, target);
@@ -53,7 +54,8 @@ pub(crate) fn refused(flags: &str, home: &Path, target: &Path) -> String {
     error
 }
 
-/// The names under one kind in a list of a restore's report.
+/// Returns the `names` of the element whose `kind` matches, in a list (such as `not_restored`) of
+/// the JSON report of `weir remote restore`. Returns null if there is no such element.
 pub(crate) fn names(report: &Value, list: &str, kind: &str) -> Value {
     let found = report[list].as_array().unwrap().iter().find(|loss| loss["kind"] == kind);
     found.map_or(Value::Null, |loss| loss["names"].clone())
@@ -75,7 +77,8 @@ pub(crate) fn source(more: &str) -> TieredBroker {
     broker
 }
 
-/// Restores the bucket in `home`, and starts the broker, which expects the records of `before`.
+/// Restores a new broker from the bucket in `home`, starts it, and returns it with the restore's
+/// report. The new broker's expected records are those of `before` below the restored end offset.
 pub(crate) fn restored(home: &Path, before: &TieredBroker, more: &str) -> (TieredBroker, Value) {
     let mut result = Value::Null;
     let mut broker = TieredBroker::start(|target| {
@@ -174,7 +177,7 @@ pub(crate) fn open_transaction(broker: &mut TieredBroker) -> Producer {
     producer
 }
 
-/// The cluster id, and the leader epoch of `t`.
+/// Returns the broker's cluster ID, and the leader epoch of partition 0 of topic `t`.
 fn identity(broker: &mut TieredBroker) -> (String, i32) {
     let request = MetadataRequest { topics: None, ..Default::default() };
     let response: MetadataResponse = broker.client.call(&request, 12);
@@ -184,7 +187,7 @@ fn identity(broker: &mut TieredBroker) -> (String, i32) {
 }
 
 #[test]
-fn a_restore_fences_the_running_broker_and_its_successor_continues() {
+fn a_restore_fences_the_old_running_broker_and_the_restored_broker_takes_over() {
     let mut old = source(&format!("{AUTHORIZER} log.retention.ms=-1"));
     let home = &old.dir.path().to_owned();
     old.write(10);
@@ -227,7 +230,7 @@ fn a_restore_fences_the_running_broker_and_its_successor_continues() {
     assert!(admin(&new, "config describe topic local --all --format json").contains("7654321"));
     assert!(admin(&new, "config describe group g --format json").contains("earliest"));
 
-    // The old broker changes neither the records nor the snapshots.
+    // The old broker is fenced, so it changes neither records nor state snapshots in the bucket.
     commit(&mut old, "zombie", "t", 1);
     admin(&old, "topic create zombie");
     old.write(10);
@@ -257,7 +260,7 @@ fn a_restore_fences_the_running_broker_and_its_successor_continues() {
 }
 
 #[test]
-fn a_cluster_is_restored_without_its_deleted_topics_and_forms_a_cluster_again() {
+fn restored_kraft_cluster_omits_deleted_topics_and_can_run_in_kraft_mode_again() {
     const ROLES: &str = "process.roles=broker,controller \
         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let mut old = source(ROLES);
@@ -301,7 +304,7 @@ fn a_cluster_is_restored_without_its_deleted_topics_and_forms_a_cluster_again() 
 }
 
 #[test]
-fn a_refused_restore_changes_nothing_and_an_interrupted_one_does_not_start() {
+fn a_refused_restore_changes_nothing_and_no_broker_starts_on_an_interrupted_restore() {
     let mut old = source("weir.cluster.id=first");
     let (home, target) = (&old.dir.path().to_owned(), temporary());
     let (target, data) = (target.path(), target.path().join("data"));
@@ -322,13 +325,13 @@ fn a_refused_restore_changes_nothing_and_an_interrupted_one_does_not_start() {
     assert!(refused("", home, target).contains("--skip-topic t"));
     assert_eq!(report("restore --dry-run --skip-topic t", home, target, 0)["topics"], 0);
     flip_bit(&head, |len| len / 2);
-    // An empty head in place of the lost one would turn the objects into garbage.
+    // An empty manifest (`head`) in place of the lost one would orphan the partition's objects.
     std::fs::rename(&head, home.join("head")).unwrap();
     assert!(refused("", home, target).contains("the head of partition t-0 is missing"));
     std::fs::rename(home.join("head"), &head).unwrap();
     assert!(bucket(home) == before && !data.exists());
 
-    // A file in the place of the new cluster's directory stops the restore after the fencing.
+    // A file at the new cluster's bucket path fails the restore after the old cluster is fenced.
     std::fs::write(home.join("bucket/second"), "").unwrap();
     assert!(refused("--weir.cluster.id second", home, target).contains("run the restore again"));
     assert!(refusal(command(target, &settings(home, "")), &data).contains("has not finished"));
@@ -344,7 +347,7 @@ fn a_refused_restore_changes_nothing_and_an_interrupted_one_does_not_start() {
 }
 
 #[test]
-fn a_broker_that_has_lost_its_disk_keeps_the_snapshot_of_its_predecessor() {
+fn a_broker_that_lost_its_disk_does_not_overwrite_its_old_snapshots_in_the_bucket() {
     const SAME_ID: &str = "weir.cluster.id=fixed";
     let mut old = source(SAME_ID);
     let home = &old.dir.path().to_owned();
@@ -363,7 +366,7 @@ fn a_broker_that_has_lost_its_disk_keeps_the_snapshot_of_its_predecessor() {
 }
 
 #[test]
-fn credentials_are_saved_only_on_request_and_unchanged_state_is_not_uploaded() {
+fn credentials_are_backed_up_only_on_request_and_unchanged_metadata_is_not_uploaded_again() {
     const USER: &str = "weir.initial.scram.users=SCRAM-SHA-256=[name=alice,password=hunter2]";
     let mut old = source(USER);
     let (home, target) = (&old.dir.path().to_owned(), temporary());
@@ -385,7 +388,7 @@ fn credentials_are_saved_only_on_request_and_unchanged_state_is_not_uploaded() {
 }
 
 #[test]
-fn check_names_each_faulty_object_and_only_warns_of_unreferenced_ones() {
+fn remote_check_names_each_corrupt_or_missing_object_and_only_warns_of_orphans() {
     let mut broker = source("");
     let home = &broker.dir.path().to_owned();
     while broker.objects().len() < 5 {

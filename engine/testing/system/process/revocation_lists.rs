@@ -1,4 +1,5 @@
-//! CRLs on listeners, and the restrictions on TLS in JVM options.
+//! Tests of certificate revocation lists (CRLs) on TLS listeners, and of TLS restrictions that are
+//! given as JVM options, such as in `KAFKA_OPTS`.
 
 use crate::audit_log::events;
 use crate::common::logged::{Logged, serve, temporary};
@@ -71,7 +72,8 @@ impl Pki {
         self.replace("crl.pem", &list.signed_by(&self.issuer).unwrap().pem().unwrap());
     }
 
-    /// A client keeps its configuration, so its later connections try to resume the session.
+    /// Builds a TLS client config with a new certificate that has this serial number. Later
+    /// connections that reuse the config try to resume the TLS session.
     fn client(&self, serial: u64, version: &str) -> Arc<ClientConfig> {
         let settings = [
             ("ssl.keystore.key", self.issue(serial)),
@@ -136,7 +138,7 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
 }
 
 #[test]
-fn an_open_connection_to_a_server_fails_once_the_crl_of_the_client_revokes_it() {
+fn open_client_connection_fails_once_the_clients_crl_revokes_the_server_certificate() {
     let pki = Pki::new();
     pki.publish(&[], 3000);
     let broker = Logged::start(pki.node(&[]));
@@ -180,7 +182,7 @@ fn an_expired_crl_admits_no_client_and_an_unreadable_one_stops_the_start() {
 }
 
 #[test]
-fn a_restriction_in_jvm_options_is_obeyed_or_stops_the_start() {
+fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
     let pki = Pki::new();
     for (variable, name) in [
         ("KAFKA_OPTS", "com.sun.net.ssl.checkRevocation"),

@@ -1,4 +1,5 @@
-//! The broker spreads a saturating load over its shards, and its budgets hold for all of them.
+//! Tests that the broker spreads a saturating load over its shards, and that its limit on request
+//! memory holds across all shards.
 
 use crate::common::{Broker, Client, batch, body, free_port, visit_all};
 use model::{ErrorCode, RecordBatch, TopicId};
@@ -88,7 +89,7 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
     let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
     broker.client().create("t", PARTITIONS);
     let (is_done, client) = (&AtomicBool::new(false), || broker.client().with_long_timeout());
-    // Half of the partitions move with each of the two doublings.
+    // The active shards double twice, and each time half of the partitions move to a new shard.
     let is_spread = || {
         metric(&metrics, "weir_shards_active") == 4.0
             && metric(&metrics, "weir_partition_handovers_total") >= f64::from(PARTITIONS * 3 / 4)
@@ -119,7 +120,7 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
 }
 
 #[test]
-fn a_backlog_of_slow_requests_and_an_offline_partition_do_not_keep_others_from_moving() {
+fn partitions_move_between_shards_despite_slow_requests_and_an_offline_partition() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
     let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
@@ -142,7 +143,7 @@ fn a_backlog_of_slow_requests_and_an_offline_partition_do_not_keep_others_from_m
     builder.begin(0);
     builder.push(0, None, Some(&value), &[]);
     let (records, is_done) = (builder.finish(model::Compression::None), &AtomicBool::new(false));
-    // With four active shards, at least three quarters of `t` have moved.
+    // With four active shards, at least 3/4 of the partitions of `t` have moved to another shard.
     let is_spread = || {
         metric(&metrics, "weir_shards_active") == 4.0
             && metric(&metrics, "weir_partition_handovers_total") >= f64::from(PRODUCERS * 3 / 4)
@@ -169,7 +170,7 @@ fn a_backlog_of_slow_requests_and_an_offline_partition_do_not_keep_others_from_m
 }
 
 #[test]
-fn large_waiting_fetches_stay_within_the_request_budgets() {
+fn large_waiting_fetch_requests_stay_within_the_request_memory_limits() {
     const FETCHES: usize = 100;
     let metrics = format!("127.0.0.1:{}", free_port());
     let budget = ["--queued.max.request.bytes", "67108864"];
@@ -189,7 +190,7 @@ fn large_waiting_fetches_stay_within_the_request_budgets() {
         peak = peak.max(resident_mib());
         std::thread::sleep(Duration::from_millis(50));
     }
-    // Two budgets, and the receive buffer of each connection.
+    // Growth is at most twice `queued.max.request.bytes`, plus each connection's receive buffer.
     let grown = peak.max(resident_mib()) - idle;
     assert!(grown <= 2 * 64 + FETCHES * 6 / 10, "{grown} MiB");
 }

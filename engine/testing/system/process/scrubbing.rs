@@ -1,4 +1,5 @@
-//! The scrubber finds a flipped bit that no client reads, and repairs it where another copy exists.
+//! Tests that the scrubber (the background check of stored data) finds a flipped bit that no client
+//! reads, and repairs it from another replica or from the object store.
 
 use crate::cluster_health::health;
 use crate::monitoring::{page, sum};
@@ -50,13 +51,13 @@ fn flip_record(broker: &TieredBroker) -> Flipped {
 }
 
 #[test]
-fn a_single_broker_reports_the_offsets_until_they_are_deleted() {
+fn standalone_broker_reports_corrupt_offsets_until_those_records_are_deleted() {
     let mut broker = TieredBroker::start(|_| OFTEN.to_owned());
     broker.create("t", "segment.bytes=8192").unwrap();
     broker.write(20);
     flip_record(&broker);
     until("the finding", || broker.metric("weir_scrub_corrupt_partitions") == 1.0);
-    // The finding is known after a restart without another pass.
+    // The corruption is still reported after a restart, without another scrub pass.
     until("the finding is stored", || {
         let stored = std::fs::read_to_string(broker.dir.path().join("data/scrub"));
         stored.is_ok_and(|text| text.contains("corrupt"))
@@ -110,7 +111,7 @@ fn repair_finds_a_flipped_leader_epoch_in_the_last_batch() {
 }
 
 #[test]
-fn a_local_segment_is_repaired_from_the_bucket() {
+fn scrubber_repairs_a_corrupt_local_segment_from_the_object_store() {
     let mut broker = TieredBroker::start(|dir| format!("{} {OFTEN}", directory_store(dir)));
     broker.create("t", "remote.storage.enable=true segment.bytes=8192").unwrap();
     broker.write(30);
@@ -123,7 +124,7 @@ fn a_local_segment_is_repaired_from_the_bucket() {
 }
 
 #[test]
-fn a_restarted_pass_resumes_where_it_stopped() {
+fn scrub_pass_resumes_where_it_stopped_after_a_broker_restart() {
     let mut broker = TieredBroker::start(|_| "weir.scrub.interval.ms=0".to_owned());
     broker.create("t", "segment.bytes=8192").unwrap();
     broker.write(600);

@@ -71,7 +71,7 @@ fn bytes_that_are_not_utf8_become_replacement_characters() {
         ErrorCode::UnknownTopicOrPartition.code()
     );
 
-    // Its replacement characters would not fit into a string of the protocol.
+    // The group ID's 20,000 invalid bytes would overflow a protocol string once replaced by U+FFFD.
     let frame = client.frame(ApiKey::Heartbeat, 0, |out| {
         out.extend(20_000i16.to_be_bytes().into_iter().chain([0xe9; 20_000]).chain([0; 6]));
     });

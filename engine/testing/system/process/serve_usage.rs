@@ -13,7 +13,7 @@ fn output(args: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn a_file_without_a_flag_and_kafkas_extreme_values_start_the_broker() {
+fn broker_starts_with_a_positional_config_file_and_kafkas_large_or_unlimited_values() {
     let dir = temporary();
     let file = dir.path().join("server.properties");
     let text = "message.max.bytes=104857600\nsocket.request.max.bytes=209715200\n\
@@ -29,7 +29,7 @@ fn a_file_without_a_flag_and_kafkas_extreme_values_start_the_broker() {
 }
 
 #[test]
-fn a_stray_argument_is_named_only_if_it_is_a_file() {
+fn error_for_a_stray_serve_argument_shows_it_only_if_it_looks_like_a_file_name() {
     let (code, message) = output(&["serve", "--ssl.key.password", "two", "planted-words"]);
     assert!(
         code == Some(2) && message.contains("quote") && !message.contains("planted"),
@@ -51,7 +51,7 @@ fn the_short_help_fits_a_screen() {
 }
 
 #[test]
-fn a_directory_of_kafka_points_to_the_migration_guide() {
+fn starting_on_a_kafka_log_dir_fails_with_a_pointer_to_the_migration_guide() {
     let dir = temporary();
     for name in ["cleaner-offset-checkpoint", "meta.properties"] {
         std::fs::write(dir.path().join(name), "").unwrap();

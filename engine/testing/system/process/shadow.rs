@@ -132,7 +132,7 @@ fn shadow_mirrors_batches_at_same_offsets_and_can_be_promoted() {
     let deleted: DeleteTopicsResponse = there.call(&request, 6);
     assert_eq!(deleted.responses[0].error_code, 0);
 
-    // The shadow rejects writes, and omitting its setting does not turn it into an ordinary broker.
+    // The shadow rejects writes, and cannot start as an ordinary broker without `weir.shadow.of`.
     let refused = ErrorCode::PolicyViolation.code();
     assert_eq!(shadow.client().produce("t", 1, &batch(1, 10)), Some((refused, -1)));
     let last = fetch_all(&mut there, 0, 100);

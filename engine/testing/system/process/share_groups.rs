@@ -354,7 +354,7 @@ fn released_record_removed_by_compaction_does_not_block_group() {
 }
 
 #[test]
-fn forgotten_partition_accepts_final_acks_and_acquires_nothing() {
+fn partition_removed_from_a_share_session_accepts_final_acks_and_acquires_nothing() {
     let broker = broker_with_ten_records(&[]);
     let mut sharer = ShareConsumer::join(broker.client(), "g", "a", "t");
     assert_eq!(sharer.fetch(vec![]).0, [acquired(0, 9, 1)]);

@@ -75,8 +75,8 @@ fn many_records(codec: Compression, count: i64) -> Vec<u8> {
     builder.finish(codec).to_vec()
 }
 
-/// Runs `work` and asserts that it caused no long turn. The work is retried up to three times and
-/// receives the attempt number.
+/// Runs `work` and asserts that no iteration of the broker's event loop took longer than
+/// `LONGEST_MS`. The work is attempted up to three times and receives the attempt number.
 fn assert_no_long_turn(metrics: &str, what: &str, mut work: impl FnMut(usize)) {
     let lengths_ms = [10, 50, LONGEST_MS];
     retry_up_to_three_times(|number| {
@@ -268,8 +268,8 @@ fn requests_with_many_entries_are_time_sliced() {
     });
 }
 
-/// With unknown topics, no partition is involved, so the handlers never wait and must yield
-/// explicitly.
+/// Requests that name only unknown topics touch no partition, so their handlers never wait and must
+/// yield to the event loop explicitly.
 #[test]
 fn requests_for_many_unknown_topics_are_time_sliced() {
     fn ask<Q: Message, A: Message>(client: &mut Client, metrics: &str, request: &Q, version: i16) {

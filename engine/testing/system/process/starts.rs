@@ -64,7 +64,7 @@ impl Broker {
 }
 
 impl Drop for Broker {
-    /// kill -9.
+    /// Kills the broker process with SIGKILL and waits for it to exit.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();

@@ -20,10 +20,12 @@ pub(crate) const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 pub(crate) const BATCH_RECORDS: i64 = 10;
 pub(crate) const VALUE_BYTES: usize = 200;
-/// A segment holds three batches, and only the active segment stays local.
+/// The configs of a tiered test topic. A segment holds three batches, and only the active segment
+/// stays on the local disk.
 pub(crate) const TIERED: &str =
     "remote.storage.enable=true segment.bytes=8192 local.retention.bytes=1";
-/// Some tests write records with timestamps from 1970, which must not expire.
+/// Broker settings with short task intervals and small internal topics. Retention by time is off,
+/// because some tests write records with timestamps from 1970.
 const QUICK: &str = "log.retention.hours=-1 \
     remote.log.manager.task.interval.ms=50 log.retention.check.interval.ms=50 \
     offsets.topic.num.partitions=1 transaction.state.log.num.partitions=1 weir.shards=2 \
@@ -57,12 +59,12 @@ pub(crate) fn command(dir: &Path, settings: &str) -> Command {
     serve(&[], &dir.join("data"), &args)
 }
 
-/// The settings of a store in the directory `bucket` of `dir`.
+/// Returns the broker settings for an object store that is the subdirectory `bucket` of `dir`.
 pub(crate) fn directory_store(dir: &Path) -> String {
     format!("weir.remote.storage.url=file://{}/bucket {SMALL_OBJECTS}", dir.display())
 }
 
-/// The settings of a fake S3 server.
+/// Returns the broker settings that use this fake S3 server as the object store.
 pub(crate) fn fake_store(fake: &object_store::fake::FakeThread) -> String {
     let pairs = fake.settings("tests").into_iter().map(|(name, value)| format!("{name}={value} "));
     pairs.collect::<String>() + SMALL_OBJECTS
@@ -190,7 +192,8 @@ impl TieredBroker {
         found.offset
     }
 
-    /// Waits until at most one segment's records are local, and returns the local start.
+    /// Waits until at most one segment's records are left on the local disk, and returns the local
+    /// log start offset.
     #[track_caller]
     pub(crate) fn await_eviction(&mut self) -> i64 {
         let end = self.offset(LATEST);
@@ -257,7 +260,8 @@ impl TieredBroker {
         objects
     }
 
-    /// The value of one series, which is 0 while the series is absent.
+    /// Returns the value of one series on the broker's metrics page, or 0 while the series is
+    /// absent.
     pub(crate) fn metric(&self, series: &str) -> f64 {
         let page = self.process.metrics();
         let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
@@ -265,7 +269,8 @@ impl TieredBroker {
     }
 }
 
-/// The message of an INVALID_CONFIG error, which is the only error that the tests expect.
+/// Converts an error code to `Ok`, or to `Err` with the message for INVALID_CONFIG. Panics on any
+/// other error, because the tests expect none.
 fn verdict(error_code: i16, message: &Option<String>) -> Result<(), String> {
     match ErrorCode::from_code(error_code) {
         ErrorCode::None => Ok(()),

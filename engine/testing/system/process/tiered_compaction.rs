@@ -11,10 +11,11 @@ use std::path::Path;
 use wire::ApiKey;
 use wire::fetch::{self, FetchLimits, FetchPosition, Fetched};
 
-/// Local retention keeps everything, so only compaction evicts.
+/// The configs of a compacted, tiered topic. Local retention keeps everything, so only compaction
+/// evicts local segments.
 const COMPACTED: &str = "remote.storage.enable=true cleanup.policy=compact segment.bytes=8192 \
     retention.ms=-1 min.cleanable.dirty.ratio=0";
-/// The key of the records that only fill segments.
+/// The key of filler records, which the tests write only to make segments roll.
 const FILLER: u32 = u32::MAX;
 
 /// A key, with a value unless the record is a tombstone.
@@ -23,7 +24,7 @@ type Pair = (u32, Option<u32>);
 /// What a read_committed consumer receives from the whole partition.
 #[derive(Default)]
 struct Scan {
-    /// The committed records without the fillers, by offset.
+    /// The committed records by offset, without the filler records that only make segments roll.
     records: BTreeMap<i64, Pair>,
     /// The number of aborted records, which the consumer skips.
     skipped: i32,
@@ -94,7 +95,7 @@ fn store_with(settings: &str) -> impl Fn(&Path) -> String {
     }
 }
 
-/// What these tests do with the topic `t`.
+/// Helpers that write, compact and read the compacted, tiered topic `t`.
 impl TieredBroker {
     fn compacted(broker_settings: &str, topic_settings: &str) -> Self {
         let mut broker = Self::start(store_with(broker_settings));
@@ -123,14 +124,16 @@ impl TieredBroker {
         producer.epoch = response.producer_epoch;
     }
 
-    /// Closes the segment of all records so far, and returns the offset after them.
+    /// Writes filler records until all earlier records are in closed segments, and returns the end
+    /// offset from before the filler records.
     fn roll(&mut self) -> i64 {
         let end = self.offset(LATEST);
         (0..3).for_each(|_| _ = self.put(&[(FILLER, Some(0)); 40]));
         end
     }
 
-    /// Waits until all records so far are compacted, which evicts them.
+    /// Waits until all records written so far are compacted in the object store, which also evicts
+    /// them from the local disk.
     fn compact(&mut self) {
         let end = self.roll();
         until("the compaction", || self.offset(EARLIEST_LOCAL) >= end);
@@ -164,7 +167,8 @@ impl TieredBroker {
         scan
     }
 
-    /// Waits for three uploads of fillers. Each round that uploads also compacts, if that is due.
+    /// Writes filler records and waits for their upload, three times. Each run of the broker's
+    /// upload task also compacts the topic, if compaction is due.
     fn await_rounds(&mut self) {
         for _ in 0..3 {
             let end = self.roll();
@@ -192,7 +196,7 @@ fn a_local_tombstone_deletes_a_remote_value_and_then_expires_without_writes() {
 }
 
 #[test]
-fn a_tombstone_stays_until_its_horizon_and_small_objects_merge() {
+fn tombstone_stays_until_delete_retention_ends_and_compaction_merges_small_objects() {
     let mut broker = TieredBroker::compacted("", "");
     broker.put(&[(1, Some(10))]);
     for _ in 0..4 {
@@ -205,7 +209,7 @@ fn a_tombstone_stays_until_its_horizon_and_small_objects_merge() {
 }
 
 #[test]
-fn an_object_that_does_not_change_is_not_rewritten() {
+fn compaction_does_not_rewrite_a_remote_object_that_loses_no_record() {
     let mut broker = TieredBroker::compacted("", "");
     for first in (0..600).step_by(30) {
         broker.put(&Vec::from_iter((first..first + 30).map(|key| (key, Some(key)))));
@@ -221,7 +225,7 @@ fn an_object_that_does_not_change_is_not_rewritten() {
 }
 
 #[test]
-fn aborted_records_replace_nothing_and_markers_outlive_their_records() {
+fn aborted_records_replace_no_value_and_txn_markers_stay_while_their_records_do() {
     let mut broker = TieredBroker::compacted("", "delete.retention.ms=0");
     let mut producer = broker.client.init(Some("x")).unwrap();
     // Each transaction spans several objects, which are too large to merge.
@@ -247,7 +251,7 @@ fn aborted_records_replace_nothing_and_markers_outlive_their_records() {
 }
 
 #[test]
-fn a_marker_stays_while_its_records_are_in_an_earlier_object() {
+fn a_marker_of_a_commit_survives_compaction_while_its_records_are_in_an_earlier_object() {
     let mut broker = TieredBroker::compacted("", "delete.retention.ms=0");
     let mut producer = broker.client.init(Some("x")).unwrap();
     broker.put_in_transaction(producer, 0, &[(0, Some(0))]);
@@ -260,7 +264,7 @@ fn a_marker_stays_while_its_records_are_in_an_earlier_object() {
 }
 
 #[test]
-fn the_last_batch_of_a_producer_stays_without_its_records() {
+fn the_last_batch_of_a_producer_survives_compaction_as_an_empty_batch_to_detect_retries() {
     let mut broker = TieredBroker::compacted("", "");
     let producer = broker.client.init(None).unwrap();
     let sent =
@@ -304,9 +308,10 @@ fn a_corrupt_object_stops_compaction_but_not_uploads() {
     assert_eq!((broker.scan().records.len(), broker.offset(EARLIEST_LOCAL)), (2, 0));
 }
 
-/// The key map holds 126 of the 400 keys, so most passes end inside an object.
+/// The cleaner's deduplication map holds only 126 of the 400 keys, so most compaction passes end in
+/// the middle of a remote object.
 #[test]
-fn random_writes_and_kills_leave_the_table_of_a_model() {
+fn random_writes_and_kills_leave_each_key_of_a_compacted_topic_with_its_latest_value() {
     const SMALL_MAP: &str = "log.cleaner.dedupe.buffer.size=4096";
     let (mut random, _) = runtime::random::for_fuzzing();
     let mut broker = TieredBroker::compacted(SMALL_MAP, "delete.retention.ms=0");

@@ -110,7 +110,7 @@ fn records_move_to_the_store_and_consumers_see_one_log_also_after_kill_9() {
 }
 
 #[test]
-fn kills_during_uploads_leave_no_gap_and_no_orphan() {
+fn kills_during_uploads_leave_no_offset_gap_and_no_orphaned_object() {
     let mut broker = TieredBroker::with_topic();
     for round in 0..5 {
         broker.write(15);
@@ -166,7 +166,7 @@ fn a_hanging_transaction_stops_uploads_until_it_ends() {
 }
 
 #[test]
-fn a_share_group_starts_in_the_store() {
+fn share_group_consumes_records_that_are_only_in_the_object_store() {
     let mut broker = TieredBroker::with_topic();
     broker.write(30);
     broker.await_eviction();
@@ -186,7 +186,7 @@ fn a_share_group_starts_in_the_store() {
 }
 
 #[test]
-fn lookups_by_time_and_by_epoch_reach_into_the_store() {
+fn offset_lookups_by_timestamp_and_leader_epoch_cover_records_in_the_object_store() {
     let mut broker = TieredBroker::with_topic();
     // The timestamps are unordered, and the largest one is in an evicted batch.
     let base_of = |batch: i64| 10_000 + batch * 17 % 41 * 100 + batch / 20 * 2_000;
@@ -226,7 +226,7 @@ fn retention_by_size_and_by_time_deletes_objects() {
     broker.write(60);
     broker.await_eviction();
     assert_eq!(broker.alter("retention.bytes=42000"), Ok(()));
-    // Twenty batches reach the limit, and an object has at most nine.
+    // Twenty batches add up to `retention.bytes`, and a remote object holds at most nine batches.
     until("retention by size", || broker.offset(EARLIEST) >= 310);
     await_another_topic(&mut broker);
     let start = broker.offset(EARLIEST);
@@ -248,7 +248,7 @@ fn retention_by_size_and_by_time_deletes_objects() {
 }
 
 #[test]
-fn records_that_were_deleted_inside_an_object_never_return() {
+fn delete_records_in_the_middle_of_a_remote_object_persists_across_restarts() {
     let mut broker = TieredBroker::with_topic();
     broker.write(40);
     broker.await_eviction();
@@ -269,7 +269,7 @@ fn records_that_were_deleted_inside_an_object_never_return() {
 }
 
 #[test]
-fn a_deleted_topic_leaves_only_its_head_and_a_marker() {
+fn deleted_topic_leaves_only_its_manifest_and_a_deletion_marker_in_the_bucket() {
     let directory_store =
         |dir: &std::path::Path| directory_store(dir) + " weir.remote.deleted.topic.retention.ms=0";
     let mut broker = TieredBroker::start(directory_store);
@@ -322,7 +322,7 @@ fn copying_can_be_paused_and_tiering_disabled_and_enabled_again() {
 }
 
 #[test]
-fn a_lag_and_a_throttle_delay_uploads_until_they_are_removed() {
+fn remote_copy_lag_and_copy_rate_limit_delay_uploads_until_they_are_unset() {
     let mut broker = TieredBroker::start(directory_store);
     let lagging = "remote.storage.enable=true segment.bytes=8192 remote.copy.lag.ms=3600000";
     assert_eq!(broker.create("t", lagging), Ok(()));
@@ -343,7 +343,7 @@ fn a_lag_and_a_throttle_delay_uploads_until_they_are_removed() {
 }
 
 #[test]
-fn a_corrupt_object_is_named_and_never_served() {
+fn corrupt_remote_object_is_named_in_the_log_and_never_served() {
     let mut broker = TieredBroker::with_topic();
     broker.write(40);
     broker.await_eviction();
@@ -416,7 +416,7 @@ fn nothing_is_lost_while_the_store_denies_access() {
 }
 
 #[test]
-fn a_store_that_ignores_conditions_is_refused_at_startup() {
+fn object_store_that_ignores_conditional_writes_is_refused_at_startup() {
     let (fake, dir) = (FakeThread::start(), temporary());
     fake.with(|store| store.set_faults(|_| Some(Fault::IgnoreConditions)));
     let Err((code, log)) = Logged::try_start(&mut command(dir.path(), &fake_store(&fake))) else {
@@ -467,7 +467,7 @@ fn a_shadow_keeps_a_tiered_topic_local_with_or_without_a_store() {
 }
 
 #[test]
-fn bad_topic_settings_are_refused_with_a_remedy() {
+fn invalid_tiered_storage_topic_configs_are_rejected_with_a_remedy() {
     for roles in
         ["", "process.roles=broker,controller listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0"]
     {
@@ -497,7 +497,7 @@ fn bad_topic_settings_are_refused_with_a_remedy() {
 }
 
 #[test]
-fn bad_broker_settings_stop_the_start_with_one_line() {
+fn invalid_tiered_storage_broker_settings_fail_startup_with_a_one_line_error() {
     let dir = temporary();
     let store = directory_store(dir.path());
     for (settings, remedy) in [

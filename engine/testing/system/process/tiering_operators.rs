@@ -1,4 +1,5 @@
-//! An operator's mistakes with the store of a standalone broker, and the commands that repair them.
+//! Tests of an operator's mistakes with the object store of a standalone broker, and of the
+//! commands that repair them.
 
 use crate::common::logged::{Logged, temporary};
 use crate::restore::{
@@ -12,7 +13,8 @@ use std::path::{Path, PathBuf};
 const MISMATCH: &str = "weir_remote_partitions_stalled{reason=\"mismatch\"}";
 const PAUSED: &str = "Tiered storage is paused";
 
-/// A broker with at least four objects, whose records are evicted.
+/// Starts a broker and writes until the object store has at least four data objects, whose records
+/// are evicted from the local disk. Returns the broker and its directory.
 fn evicted(more: &str) -> (TieredBroker, PathBuf) {
     let mut broker = source(more);
     while broker.objects().len() < 4 {
@@ -36,7 +38,7 @@ fn continues(broker: &mut TieredBroker) {
 }
 
 #[test]
-fn a_wrong_or_missing_location_pauses_tiering_with_one_message() {
+fn wrong_or_missing_object_store_location_pauses_tiering_with_one_warning() {
     let (mut broker, home) = evicted("");
     std::fs::create_dir(home.join("empty")).unwrap();
     for location in ["empty", "unmounted"] {
@@ -59,7 +61,7 @@ fn a_wrong_or_missing_location_pauses_tiering_with_one_message() {
 }
 
 #[test]
-fn an_emptied_store_is_used_again_only_after_the_logged_repair() {
+fn emptied_object_store_is_used_again_only_after_the_repair_command_from_the_log() {
     let mut broker = source("");
     let home = &broker.dir.path().to_owned();
     await_snapshot(home, "\"t\"");
@@ -75,7 +77,7 @@ fn an_emptied_store_is_used_again_only_after_the_logged_repair() {
 }
 
 #[test]
-fn a_bucket_without_an_identity_and_a_directory_without_its_small_files_lose_nothing() {
+fn a_bucket_without_its_id_object_and_a_log_dir_without_tiering_state_lose_no_record() {
     let (mut broker, home) = evicted("");
     for has_identity in [true, false] {
         kill(&mut broker);
@@ -92,7 +94,8 @@ fn a_bucket_without_an_identity_and_a_directory_without_its_small_files_lose_not
     }
 }
 
-/// Copies the log directory during a restart.
+/// Stops the broker, copies its log directory to a new temporary directory, and starts the broker
+/// again. Returns the directory with the copy.
 fn copy_of(broker: &mut TieredBroker, more: &str) -> runtime::fs::TemporaryDir {
     let (home, copy) = (broker.dir.path().to_owned(), temporary());
     broker.process.terminate();
@@ -105,7 +108,7 @@ fn copy_of(broker: &mut TieredBroker, more: &str) -> runtime::fs::TemporaryDir {
 }
 
 #[test]
-fn a_fenced_clone_marks_no_topic_as_deleted() {
+fn fenced_broker_on_a_cloned_log_dir_marks_no_topic_as_deleted_in_the_bucket() {
     const AT_ONCE: &str = "weir.remote.deleted.topic.retention.ms=0";
     let (mut broker, home) = evicted(AT_ONCE);
     let copy = copy_of(&mut broker, AT_ONCE);
@@ -124,7 +127,7 @@ fn a_fenced_clone_marks_no_topic_as_deleted() {
 }
 
 #[test]
-fn a_clone_with_a_shorter_retention_deletes_nothing_from_an_idle_broker() {
+fn a_clone_with_shorter_retention_deletes_no_remote_object_of_the_idle_original_broker() {
     let (mut broker, home) = evicted("");
     let copy = copy_of(&mut broker, "remote.log.manager.task.interval.ms=500");
     broker.assert_reads_from(0);
@@ -135,7 +138,7 @@ fn a_clone_with_a_shorter_retention_deletes_nothing_from_an_idle_broker() {
 }
 
 #[test]
-fn an_unmounted_volume_gets_no_objects_and_the_snapshot_catches_up() {
+fn unmounted_store_volume_gets_no_objects_and_metadata_backup_resumes_on_remount() {
     let (mut broker, home) = evicted("");
     let (volume, away) = (home.join("bucket"), home.join("away"));
     std::fs::rename(&volume, &away).unwrap();
@@ -152,7 +155,7 @@ fn an_unmounted_volume_gets_no_objects_and_the_snapshot_catches_up() {
 }
 
 #[test]
-fn a_rehearsal_brings_a_deleted_topic_back_and_changes_nothing() {
+fn restore_rehearsal_recovers_a_deleted_topic_without_changing_the_bucket() {
     let (mut old, home) = evicted("weir.remote.upload.interval.ms=100");
     let last = old.offset(LATEST) - 1;
     await_upload(&mut old, last);
@@ -179,7 +182,7 @@ fn a_rehearsal_brings_a_deleted_topic_back_and_changes_nothing() {
 }
 
 #[test]
-fn a_repair_rebuilds_the_head_and_skips_lost_offsets_only_on_request() {
+fn remote_repair_rebuilds_a_lost_manifest_and_skips_lost_offsets_only_on_request() {
     let (mut broker, home) = evicted("");
     let repair =
         |flags: &str, code| report(&format!("repair {flags}"), &home, &home, code)["steps"].clone();
@@ -199,14 +202,14 @@ fn a_repair_rebuilds_the_head_and_skips_lost_offsets_only_on_request() {
     assert_eq!(repair("--execute", 3)[0]["refused"], true);
     assert_eq!(repair("--execute --skip-lost --deep --topic t", 0).as_array().unwrap().len(), 2);
     report("check --deep", &home, &home, 0);
-    // A chunk holds one batch, so the rest of the corrupt object stays.
+    // Each chunk of an object holds one batch, so only the corrupt object's first batch is lost.
     broker.written.retain(|(at, _)| !lost.contains(at) && !(corrupt..corrupt + 10).contains(at));
     let read = admin(&broker, "consume t --from-beginning");
     assert!(read.lines().map(str::as_bytes).eq(broker.written.iter().map(|(_, value)| &value[..])));
 }
 
 #[test]
-fn a_truncated_log_continues_at_the_end_of_the_bucket() {
+fn log_truncated_by_repair_continues_at_the_end_offset_of_its_uploaded_records() {
     let mut broker = source("weir.remote.upload.interval.ms=100");
     let home = &broker.dir.path().to_owned();
     assert_eq!(broker.alter("local.retention.bytes=-2"), Ok(()));

@@ -24,7 +24,7 @@ use wire::primitives::put_string;
 use wire::produce;
 
 fn batch(producer: Producer, sequence: i32, records: u8, transactional: bool) -> Vec<u8> {
-    // An old timestamp would make the marker roll the segment.
+    // Uses the current time, because an old timestamp would make a transaction marker roll the log.
     let (mut builder, now) = (BatchBuilder::default(), runtime::clock::unix_ms());
     builder.begin(now);
     builder.set_producer(producer, sequence, transactional);
@@ -235,7 +235,7 @@ fn transactions_survive_conversion_from_standalone_to_cluster() {
     }
     assert_eq!((client.visible(0), client.end_offset(0, true)), (6, 12));
     assert!(client.init(None).unwrap().id > plain.id, "producer IDs are not reused");
-    // On the second start, there is nothing left to import.
+    // On the second start as a cluster, no transaction state of the standalone broker is imported.
     broker.kill_and_restart();
     let mut client = broker.client();
     // The broker accepts requests shortly before it becomes the partition's leader.

@@ -16,12 +16,13 @@ fn lines() -> String {
     (0..12_000).map(|number| format!("{number:01000}\n")).collect()
 }
 
-/// The bytes that the broker splices and copies for a second consumer of 12 MB.
+/// Produces 12 MB and consumes it twice. Returns the bytes that the broker splices (zero-copy) and
+/// the bytes that it copies during the second read.
 fn second_read(settings: &str) -> [f64; 2] {
     let mut broker = TieredBroker::start(|_| format!("{SMALL_CACHE} {settings}"));
     broker.create("t", "segment.bytes=3000000").unwrap();
     let lines = lines();
-    // The size of the batches that `weir produce` forms depends on the timing.
+    // Builds the batches here, because the batch size of `weir produce` depends on timing.
     for values in Vec::from_iter(lines.lines()).chunks(100) {
         let mut builder = BatchBuilder::default();
         let now = runtime::clock::unix_ms();
@@ -37,13 +38,13 @@ fn second_read(settings: &str) -> [f64; 2] {
 }
 
 #[test]
-fn a_second_consumer_gets_its_records_without_a_copy() {
+fn second_consumer_of_older_records_is_served_from_the_page_cache_with_zero_copy() {
     let [spliced, copied] = second_read("");
     assert!(spliced > 8e6 && copied < 1.5e6, "{spliced} bytes were spliced, and {copied} copied");
 }
 
 #[test]
-fn a_seccomp_filter_that_kills_for_mincore_only_costs_the_copies() {
+fn fetches_copy_instead_of_splicing_when_seccomp_would_kill_the_broker_for_mincore() {
     let [spliced, copied] = Filter::Systemd.apply_to(|| second_read(""));
     assert!(spliced == 0.0 && copied > 8e6, "{spliced} bytes were spliced, and {copied} copied");
 }

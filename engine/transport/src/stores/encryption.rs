@@ -11,7 +11,8 @@ use sha1::Sha1;
 use x509_cert::der::{AnyRef, Decode as _, Encode as _};
 use x509_cert::spki::AlgorithmIdentifierOwned;
 
-/// This limit keeps a corrupt iteration count from stalling the process.
+/// The maximum iteration count for deriving a key from a keystore password. The limit keeps a
+/// corrupt count from stalling the process.
 pub(super) const ITERATIONS_MAX: u32 = 5_000_000;
 /// The limit on the product of scrypt's N, r and p, which allows 256 MiB of memory.
 const SCRYPT_COST_MAX: u64 = 1 << 21;
@@ -75,7 +76,8 @@ pub(super) fn decrypt(
     }
 }
 
-/// One wrong password in 256 yields valid padding, so the plaintext must also be DER.
+/// Returns the decrypted bytes only if they are one valid DER value. This detects a wrong password,
+/// of which one in 256 yields valid padding.
 fn if_der(plaintext: Vec<u8>) -> Option<Vec<u8>> {
     AnyRef::from_der(&plaintext).is_ok().then_some(plaintext)
 }

@@ -77,7 +77,8 @@ pub(super) fn read(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, String> 
     Ok(store)
 }
 
-/// Decrypts a salt, a key under a SHA-1 key stream, and a digest of the key.
+/// Decrypts a JKS private key entry. Its data is a salt, the key XORed with a SHA-1 key stream, and
+/// a digest of the key that verifies the password.
 fn decrypt_key(der: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {
     let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| CORRUPT)?;
     let (salt, rest) =

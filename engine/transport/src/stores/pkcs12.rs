@@ -61,7 +61,7 @@ pub(super) fn read(bytes: &[u8], purpose: Purpose<'_>) -> Result<Store, String> 
             pkcs12::PKCS_12_KEY_BAG_OID => PrivateKeyDer::Pkcs8(value.to_vec().into()),
             _ => decrypt_key(value, purpose.key_password())?,
         };
-        // An older certificate of the same key must not take the place of the linked one.
+        // Put the certificate with this key's `localKeyId` first, ahead of older ones for the key.
         certificates.sort_by_key(|(bag, _)| {
             attribute(bag, LOCAL_KEY_ID) != attribute(key_bag, LOCAL_KEY_ID)
         });

@@ -2,7 +2,7 @@
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// The role of a store, with the passwords that the role needs.
+/// Whether a file is read as a keystore or as a truststore, with the passwords needed for that.
 #[derive(Clone, Copy)]
 pub(crate) enum Purpose<'p> {
     Keystore {

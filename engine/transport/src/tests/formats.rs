@@ -36,7 +36,7 @@ fn inline_pem_may_have_any_line_separator() {
 }
 
 #[test]
-fn errors_name_the_setting_and_hold_no_key() {
+fn tls_setting_errors_name_the_setting_and_contain_no_private_key_text() {
     let ca = Party::ca("ca");
     let broker = ca.issue("broker");
     let (key, certificate) = (broker.key.serialize_pem(), broker.pem());

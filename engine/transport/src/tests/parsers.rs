@@ -14,7 +14,8 @@ use x509_cert::spki::AlgorithmIdentifierOwned;
 const PASSWORD: &str = "secretä";
 const CHECKED: Purpose<'_> =
     Purpose::Keystore { store_password: Some(PASSWORD), key_password: None };
-/// Without a store password, mutated input gets past the integrity check.
+/// Reads a keystore without a store password, which skips the integrity check, so that mutated
+/// input reaches the rest of the parser.
 const UNCHECKED: Purpose<'_> =
     Purpose::Keystore { store_password: None, key_password: Some(PASSWORD) };
 

@@ -19,7 +19,7 @@ fn add_extension(params: &mut CertificateParams, id: &[u64], der: &[u8]) {
 }
 
 #[test]
-fn the_usages_of_a_leaf_count_as_in_java() {
+fn key_usage_extensions_of_a_client_certificate_are_enforced_as_in_java() {
     let ca = Party::ca("ca");
     let with_leaf =
         |edit: fn(&mut CertificateParams)| admit(&Party::new("a", Some(&ca), edit), &ca, &[]);
@@ -35,7 +35,7 @@ fn the_usages_of_a_leaf_count_as_in_java() {
 }
 
 #[test]
-fn name_constraints_bind_the_subject_and_a_common_name_without_alternative_names() {
+fn ca_name_constraints_apply_to_the_subject_and_to_the_cn_of_a_certificate_without_sans() {
     let (root, mut corp) = (Party::ca("root"), DistinguishedName::new());
     corp.push(DnType::OrganizationName, "Corp");
     let team = Party::new("team", Some(&root), |params| {
@@ -87,7 +87,7 @@ fn path_lengths_and_explicit_policies_are_enforced() {
 }
 
 #[test]
-fn a_chain_of_many_certificates_with_one_name_exhausts_the_budget() {
+fn chain_of_many_certificates_with_the_same_subject_is_rejected_as_too_complex() {
     let mut issuer = Party::ca("same");
     for _ in 0..30 {
         issuer = Party::new("same", Some(&issuer), as_ca);
@@ -115,7 +115,7 @@ fn crl(ca: &Party, serials: &[u64], until_year: i32) -> String {
 }
 
 #[test]
-fn a_listener_needs_a_current_crl_of_the_issuer_and_obeys_those_above_it() {
+fn listener_requires_a_current_crl_of_the_client_issuer_and_applies_crls_of_parent_cas() {
     let files = Files::new("crls");
     let (root, path) = (&files.ca, files.path("crl"));
     let team = Party::new("team", Some(root), |params| {

@@ -6,7 +6,7 @@ use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, dat
 use rustls::CipherSuite::*;
 
 #[test]
-fn cipher_suites_and_versions_restrict_both_sides() {
+fn cipher_suite_and_tls_version_settings_restrict_both_listeners_and_clients() {
     let ca = Party::ca("ca");
     let open = ca.issue("broker").trusting(&ca);
     let only = |list| with(&open, &[("ssl.cipher.suites", list)]);
@@ -31,7 +31,7 @@ fn cipher_suites_and_versions_restrict_both_sides() {
 }
 
 #[test]
-fn unsupported_values_are_refused_by_name() {
+fn unsupported_ssl_setting_value_is_rejected_with_an_error_that_names_the_setting() {
     let ca = Party::ca("ca");
     let base = with(
         &ca.issue("broker").trusting(&ca),

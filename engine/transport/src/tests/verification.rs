@@ -11,7 +11,8 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConnection, ServerConnection};
 use std::sync::Arc;
 
-/// Whether the peer is accepted. The result must be equal for both roles and both TLS versions.
+/// Whether a TLS endpoint that trusts `trusted` accepts the certificate of `peer`. The result must
+/// be the same whether the peer is the client or the server, and in TLS 1.2 and 1.3.
 #[track_caller]
 fn is_accepted(peer: &Party, trusted: &Party) -> bool {
     let verifier = Party::new("verifier", None, |_| ());
@@ -39,7 +40,7 @@ fn without_alt_names(params: &mut CertificateParams) {
 }
 
 #[test]
-fn a_pinned_certificate_cannot_sign_others() {
+fn non_ca_certificate_in_the_truststore_is_accepted_but_certificates_it_signs_are_not() {
     let ca = Party::ca("ca");
     for pinned in [
         Party::new("alice", None, |params| params.is_ca = IsCa::ExplicitNoCa),
@@ -86,7 +87,8 @@ fn a_leaf_may_have_the_ca_flag() {
     ));
 }
 
-/// Connects as a client whose certificate and key have passed no check.
+/// Performs a handshake as a client that presents the certificate `der` and signs with the key of
+/// `key_of`, bypassing the checks that loading a keystore makes.
 fn present(
     server: &Settings,
     client: &Settings,
@@ -102,7 +104,7 @@ fn present(
 }
 
 #[test]
-fn an_unusual_leaf_needs_its_key_and_all_of_its_bytes() {
+fn v1_or_ca_flagged_client_certificate_is_rejected_with_a_wrong_key_or_a_flipped_bit() {
     let ca = Party::ca("ca");
     let server = ca.issue("broker").trusting(&ca);
     for alice in
@@ -125,7 +127,7 @@ fn an_unusual_leaf_needs_its_key_and_all_of_its_bytes() {
 }
 
 #[test]
-fn the_common_name_counts_only_without_dns_names() {
+fn host_name_verification_uses_the_common_name_only_if_the_certificate_has_no_dns_san() {
     let ca = Party::ca("ca");
     let connect =
         |broker: Party, host| handshake_with_host(&broker.keystore(), &ca.truststore(), host);

@@ -12,7 +12,8 @@ pub(super) const BASIC_CONSTRAINTS: [u8; 3] = extension_id(19);
 pub(super) const DIGITAL_SIGNATURE: u8 = 0x80;
 const KEY_CERT_SIGN: u8 = 0x04;
 pub(super) const CRL_SIGN: u8 = 0x02;
-/// The tags of the forms of a general name.
+/// The DER tag of an email address in an X.509 GeneralName, as in subjectAltName. The next four
+/// constants are the tags of the other supported name forms.
 pub(super) const EMAIL: u8 = 0x81;
 pub(super) const DNS: u8 = 0x82;
 pub(super) const DIRECTORY: u8 = 0xa4;

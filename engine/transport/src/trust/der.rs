@@ -30,7 +30,8 @@ pub(crate) struct Value<'d> {
 pub(crate) struct Values<'d>(pub(crate) &'d [u8]);
 
 impl<'d> Values<'d> {
-    /// The elements of the sequence that is all of `der`.
+    /// A reader of the elements of a DER SEQUENCE. Returns `None` unless `der` is exactly one
+    /// SEQUENCE.
     pub(crate) fn of_sequence(der: &'d [u8]) -> Option<Self> {
         only(der, SEQUENCE).map(Self)
     }
@@ -72,13 +73,14 @@ impl<'d> Values<'d> {
     }
 }
 
-/// The content of the value with this tag that is all of `der`.
+/// The content of a DER value. Returns `None` unless `der` is exactly one value with this tag.
 pub(crate) fn only(der: &[u8], tag: u8) -> Option<&[u8]> {
     let mut values = Values(der);
     values.take(tag).filter(|_| values.is_empty())
 }
 
-/// The content of a non-negative integer. A large value saturates.
+/// Decodes the content bytes of a DER INTEGER as a count. Returns `None` if it is negative, and
+/// saturates if it is large.
 pub(crate) fn count(content: &[u8]) -> Option<usize> {
     content.first().filter(|first| **first < 0x80)?;
     let append = |count: usize, byte: &u8| count.saturating_mul(256) | usize::from(*byte);

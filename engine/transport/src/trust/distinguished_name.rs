@@ -35,8 +35,10 @@ impl Attribute {
         characters.collect::<Result<_, _>>().ok()
     }
 
-    /// Strings compare without regard to their type, their case and repeated spaces. A name in
-    /// another string type could otherwise evade an excluded subtree and keep its principal.
+    /// The attribute's identifier and its value in a normalized form for comparison. Strings
+    /// compare without regard to their ASN.1 type, their case and repeated spaces. A name in
+    /// another string type could otherwise evade a CA's name constraints and still map to the same
+    /// principal.
     fn comparable(&self) -> (Vec<u8>, Vec<u8>) {
         let folded = self.text().map(|text| {
             let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).collect();

@@ -14,7 +14,7 @@ pub(super) fn verify(verified: &Verified, host: &ServerName<'_>) -> Result<(), r
     let of_form = |tag| alt_names.iter().filter(move |one| one.0 == tag).map(|one| one.1);
     let dns_names: Vec<_> = of_form(DNS).map(String::from_utf8_lossy).collect();
     let addresses: Vec<_> = of_form(IP_ADDRESS).filter_map(address_of).collect();
-    // Name constraints apply only to a CN of the usual form, so any other would evade them.
+    // Under name constraints, use only a CN that has DNS syntax; any other CN would evade them.
     let common_name = verified.leaf.subject.texts(COMMON_NAME).last().filter(|name| {
         dns_names.is_empty() && (!verified.has_name_constraints || is_dns_name(name))
     });
@@ -47,7 +47,8 @@ fn address_of(bytes: &[u8]) -> Option<IpAddr> {
     version_4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// A wildcard stands for exactly one label, the first.
+/// Whether a DNS name from a certificate matches `host`, ignoring case. A wildcard stands for
+/// exactly one label, the first.
 fn matches_host(name: &str, host: &str) -> bool {
     let host = host.strip_suffix('.').unwrap_or(host);
     match (name.strip_prefix("*."), host.split_once('.')) {

@@ -7,10 +7,12 @@ use super::rejection::Rejection;
 use std::net::IpAddr;
 
 pub(super) const NAME_CONSTRAINTS: [u8; 3] = extension_id(30);
-/// Bounds the work that the holder of a constrained CA's key can cause with one handshake.
+/// The maximum number of comparisons between a certificate's names and a CA's name constraints. It
+/// bounds the work that the holder of a constrained CA's key can cause with one handshake.
 const COMPARISONS_MAX: usize = 100_000;
 
-/// A general name, or the base of a subtree. Texts are in lower case.
+/// An X.509 GeneralName: a name that a certificate claims, or the base name of a subtree that a
+/// CA's name constraints permit or exclude. Texts are in lower case.
 enum Name {
     Text(u8, String),
     Directory(DistinguishedName),
@@ -35,7 +37,9 @@ impl Name {
         }
     }
 
-    /// Compares with a subtree of the same form. `None` means that the answer is not defined.
+    /// Whether this name lies within `subtree`, a name constraint of the same form (DNS, email,
+    /// URI, IP address or directory name). `None` means that the comparison is not defined for
+    /// these names.
     fn is_within(&self, subtree: &Self) -> Option<bool> {
         Some(match (self, subtree) {
             (Self::Directory(name), Self::Directory(base)) => name.is_within(base),
@@ -57,7 +61,8 @@ impl Name {
         })
     }
 
-    /// Whether this is a wildcard name that also stands for the base of the subtree.
+    /// Whether this is a wildcard DNS name that matches the base name of the name constraint
+    /// `subtree`, as `*.example.com` matches `a.example.com`.
     fn covers(&self, subtree: &Self) -> bool {
         let (Self::Text(DNS, name), Self::Text(DNS, base)) = (self, subtree) else { return false };
         let parent = base.split_once('.').filter(|(label, _)| !label.is_empty());
@@ -65,7 +70,8 @@ impl Name {
     }
 }
 
-/// A base with a leading dot stands for the hosts below it, and any other base for one host.
+/// Whether `host` satisfies a name constraint with this base name. A base with a leading dot stands
+/// for the hosts below it, and any other base for exactly one host.
 fn is_host_within(host: &str, base: &str) -> bool {
     if base.starts_with('.') { host.ends_with(base) } else { host == base }
 }
@@ -102,7 +108,8 @@ fn names_of(certificate: &Certificate) -> Result<Vec<Name>, Rejection> {
     Ok(names)
 }
 
-/// The permitted and the excluded subtrees. As in Java, a minimum or a maximum is an error.
+/// Parses a CA's name constraints extension into its permitted and its excluded subtrees. As in
+/// Java, a subtree with a nonzero `minimum` or with a `maximum` field is an error.
 fn subtrees(der: &[u8]) -> Option<[Vec<Name>; 2]> {
     let mut fields = Values::of_sequence(der)?;
     let [permitted, excluded] = [0xa0, 0xa1].map(|tag| {

@@ -9,12 +9,14 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 
 /// Java's limit on the certificates of a path, without the anchor.
 const CERTIFICATES_MAX: usize = 10;
-/// The peer chooses the certificates, so the search has a budget. Following an issuer's name costs
-/// one unit.
+/// The limit on the work of searching for a certification path, because the peer chooses the
+/// certificates. Trying one intermediate certificate as an issuer costs one unit, and checking a
+/// signature costs `SIGNATURE_COST`.
 const BUDGET: usize = 1000;
 const SIGNATURE_COST: usize = 20;
 
-/// The search for one peer's path. A path is a list that starts with its anchor.
+/// The search for a valid certification path from one peer's certificate to a trusted CA. A path is
+/// a list of certificates that starts with the trust anchor.
 pub(super) struct Search<'c> {
     anchors: &'c [Certificate],
     intermediates: &'c [Certificate],
@@ -43,7 +45,8 @@ impl<'c> Search<'c> {
         self.extend(&[leaf], accept)?.ok_or(self.rejection)
     }
 
-    /// Tries each issuer of the first certificate of `tail`. An error ends the whole search.
+    /// Extends the partial certificate chain `tail` toward a trust anchor, by trying each possible
+    /// issuer of its first certificate. An error ends the whole search.
     fn extend<T>(
         &mut self,
         tail: &[&'c Certificate],
@@ -83,7 +86,8 @@ impl<'c> Search<'c> {
         Ok(())
     }
 
-    /// Starts at the anchor, so that no key is used before a trusted CA has vouched for it.
+    /// Verifies the signature of each certificate of a path. It starts at the trust anchor, so that
+    /// no key is used before a trusted CA has vouched for it.
     fn check_signatures(&mut self, path: &[&Certificate]) -> Result<(), Rejection> {
         for pair in path.windows(2) {
             self.spend(SIGNATURE_COST)?;

@@ -16,10 +16,11 @@ const INHIBIT_ANY_POLICY: [u8; 3] = extension_id(54);
 pub(super) const EXTENSIONS: [[u8; 3]; 4] = [POLICIES, MAPPINGS, CONSTRAINTS, INHIBIT_ANY_POLICY];
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
 
-/// The state between two certificates. A counter is the number of certificates until its
-/// restriction applies.
+/// The state of RFC 5280's certificate policy validation between two certificates of a path. Each
+/// `until_*` counter is the number of certificates that may follow before its restriction applies.
 struct State<'c> {
-    /// The policies that the next certificate may continue.
+    /// The OIDs of the certificate policies that are still valid for the path, and that the next
+    /// certificate may assert.
     expected: BTreeSet<&'c [u8]>,
     until_explicit: usize,
     until_no_mapping: usize,
@@ -70,11 +71,11 @@ impl<'c> State<'c> {
         ] {
             *counter = counter.saturating_sub(usize::from(is_counted)).min(limit);
         }
-        // An empty set stays empty and a counter never rises, so the leaf decides for the path.
+        // No valid policy can reappear and no counter rises, so checking at the leaf is enough.
         (!is_leaf || self.until_explicit > 0 || !self.expected.is_empty()).then_some(())
     }
 
-    /// Keeps the policies that the certificate continues.
+    /// Narrows the set of valid certificate policies to those that this certificate also asserts.
     fn intersect(&mut self, certificate: &'c Certificate, allows_any_policy: bool) -> Option<()> {
         let is_critical = certificate.extensions.critical().any(|id| id == POLICIES);
         let mut valid = BTreeSet::new();
@@ -82,7 +83,7 @@ impl<'c> State<'c> {
             match fields.take(OID)? {
                 ANY_POLICY if allows_any_policy => valid.extend(&self.expected),
                 ANY_POLICY => {}
-                // A critical qualifier is a notice that no user would read, so Java rejects it.
+                // Like Java, reject a critical policy qualifier: it is a notice no user would read.
                 _ if is_critical && !fields.is_empty() && !self.expected.is_empty() => return None,
                 id if self.expected.contains(id) || self.expected.contains(ANY_POLICY) => {
                     valid.insert(id);

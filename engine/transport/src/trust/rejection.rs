@@ -12,7 +12,8 @@ use std::{fmt, io};
 pub(super) const REISSUE: &str = "openssl x509 -x509toreq -in OLD.crt -key OLD.key -copy_extensions copy | \
     openssl x509 -req -CA CA.crt -CAkey CA.key -days 365 -out NEW.crt -copy_extensions";
 const EXAMINE: &str = "examine it: openssl verify -CAfile CA.crt -untrusted CHAIN.crt CHAIN.crt";
-/// The cryptographic library reports a short key as a wrong signature.
+/// The error message for a handshake signature that does not verify. It also mentions short RSA
+/// keys, because the cryptographic library reports a short key as a wrong signature.
 pub(super) const WRONG_KEY: &str = "the peer's key does not match its certificate, or is an RSA key \
     of fewer than 2048 bits; create a new key and have it signed: \
     openssl req -new -newkey rsa:2048 -keyout NEW.key -out NEW.csr";
@@ -34,7 +35,8 @@ pub(crate) enum Rejection {
     Policy,
     TooComplex,
     Revoked,
-    /// It has the time at which the issuer's newest CRL expired, if that is the cause.
+    /// There is no current CRL from a certificate's issuer. The value is the time at which the
+    /// issuer's newest CRL expired, if that is the cause.
     NoCurrentCrl(Option<u64>),
 }
 
@@ -93,7 +95,8 @@ impl fmt::Display for Rejection {
 }
 
 impl From<Rejection> for Error {
-    /// A rejection that has a TLS alert of its own keeps its type.
+    /// Converts the reason for rejecting a certificate chain to a rustls error. A reason that has
+    /// its own TLS alert becomes the matching `CertificateError`, and any other becomes a text.
     fn from(rejection: Rejection) -> Self {
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         Self::from(match rejection {

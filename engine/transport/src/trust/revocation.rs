@@ -13,7 +13,8 @@ use std::sync::OnceLock;
 const DELTA_INDICATOR: [u8; 3] = extension_id(27);
 const ISSUING_DISTRIBUTION_POINT: [u8; 3] = extension_id(28);
 const DISTRIBUTION_POINTS: [u8; 3] = extension_id(31);
-/// A CRL counts this long before its date of issue, because the CA's clock may be ahead.
+/// A CRL is treated as valid from this many seconds before its date of issue, because the CA's
+/// clock may be ahead.
 const CLOCK_SKEW_S: u64 = 15 * 60;
 const MALFORMED: &str =
     "the file is not a CRL in PEM or DER; create one: openssl ca -gencrl -out NEW.crl";
@@ -25,10 +26,11 @@ const WRONG_SIGNATURE: &str = "a CRL names a CA of the truststore, but another k
     use the CRL of that CA, or add the CA that signed it to the truststore";
 const NOT_VALID_YET: &str = "a CRL is not valid yet; check the clocks of the CA and of this host";
 
-/// What identifies a certificate of a verified path on a CRL.
+/// The issuer and serial number by which a CRL would list one certificate of a verified chain.
 #[derive(Debug)]
 pub(crate) struct Issued {
     issuer: DistinguishedName,
+    /// The issuer's public key, which must have signed a CRL that revokes this certificate. It is
     /// `None` for a certificate of the truststore, whose issuer may be unknown.
     issuer_key: Option<PublicKey>,
     serial: Vec<u8>,
@@ -53,17 +55,20 @@ struct List {
     issuer: DistinguishedName,
     this_update: u64,
     next_update: u64,
-    /// Sorted.
+    /// The serial numbers of the revoked certificates, sorted for binary search.
     serials: Vec<Box<[u8]>>,
     scope: Scope,
-    /// The key that has verified the signature. Hashing a large CRL for each handshake is slow.
+    /// The public key with which the CRL's signature was verified. It is cached, because hashing a
+    /// large CRL for each handshake is slow.
     signer: OnceLock<PublicKey>,
 }
 
-/// The certificates for which a CRL is complete.
+/// Which of its issuer's certificates a CRL covers, according to its issuing distribution point
+/// extension.
 #[derive(Debug, Default)]
 struct Scope {
-    /// The encoded names of its distribution point. Without names it covers every point.
+    /// The encoded names of the CRL's distribution point. If there are none, the CRL covers the
+    /// certificates of every distribution point.
     points: Vec<Vec<u8>>,
     only_leaves: bool,
     only_cas: bool,
@@ -153,7 +158,7 @@ impl RevocationLists {
     pub(crate) fn parse(mut bytes: &[u8]) -> Result<Self, String> {
         let mut lists = Vec::new();
         while !bytes.is_empty() {
-            // The header of a long sequence is not valid UTF-8, so it cannot be part of the text.
+            // Find the next DER CRL. Its header is invalid UTF-8, so it cannot occur in PEM text.
             let der_at = bytes.windows(2).position(|pair| matches!(pair, [SEQUENCE, 0x81..=0x84]));
             let (text, der) = bytes.split_at(der_at.unwrap_or(bytes.len()));
             for block in pem::blocks(text)?.iter().filter(|one| one.label == "X509CRL") {
@@ -168,8 +173,9 @@ impl RevocationLists {
         Some(lists).filter(|lists| !lists.is_empty()).map(Self).ok_or_else(|| MALFORMED.to_owned())
     }
 
-    /// Fails if the file has CRLs of an issuer and none of them can count, because every
-    /// certificate of that issuer would be rejected. Only an anchor's signature can be checked yet.
+    /// Fails if all of the file's CRLs from some issuer are unusable (unsupported algorithm, not
+    /// valid yet, or wrong signature), because every certificate of that issuer would be rejected.
+    /// At load time, only signatures by CAs of the truststore can be checked.
     pub(super) fn check_usable(
         &self,
         anchors: &[Certificate],
@@ -203,8 +209,9 @@ impl RevocationLists {
         path.iter().any(|one| self.0.iter().any(|list| revokes(list, one)))
     }
 
-    /// Checks a valid path that starts with its anchor. The leaf's issuer must have a current CRL.
-    /// Any other issuer must have a current one if the file has one of that issuer at all.
+    /// Checks a validated certificate chain, which starts with its trust anchor, against the CRLs.
+    /// No certificate may be revoked, and the leaf's issuer must have a current CRL. Any other
+    /// issuer must have a current CRL only if the file has some CRL of that issuer.
     pub(super) fn check(
         &self,
         path: &[&Certificate],

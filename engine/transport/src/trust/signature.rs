@@ -8,7 +8,8 @@ use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
 
 /// The algorithm identifier of an RSA key that is restricted to PSS, without its parameters.
 const RSA_PSS: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a";
-/// The TLS schemes of such keys, each with the scheme of an ordinary RSA key that signs alike.
+/// The TLS signature schemes of RSA keys that are restricted to PSS, each paired with the scheme of
+/// an ordinary RSA key that produces the same kind of signature.
 pub(super) const PSS_KEY_SCHEMES: [(SignatureScheme, SignatureScheme); 3] = [
     (SignatureScheme::Unknown(0x0809), SignatureScheme::RSA_PSS_SHA256),
     (SignatureScheme::Unknown(0x080a), SignatureScheme::RSA_PSS_SHA384),
@@ -21,7 +22,8 @@ const PKCS1_SCHEMES: [SignatureScheme; 3] = [
     SignatureScheme::RSA_PKCS1_SHA512,
 ];
 
-/// The envelope of a certificate or a CRL.
+/// The outer structure of a certificate or a CRL: the signed body, the signature algorithm and the
+/// signature.
 #[derive(Debug)]
 pub(super) struct Signed {
     /// The bytes that the issuer signed.
@@ -79,7 +81,7 @@ impl PublicKey {
 
     fn fits(&self, algorithm: &dyn SignatureVerificationAlgorithm) -> bool {
         if self.is_for_pss() {
-            // A key with parameters signs only with those.
+            // An RSA-PSS key that specifies PSS parameters may sign only with those parameters.
             let is_rsa = algorithm.public_key_alg_id() == alg_id::RSA_ENCRYPTION;
             return is_rsa && algorithm.signature_alg_id().starts_with(&self.algorithm);
         }

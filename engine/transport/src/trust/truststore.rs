@@ -1,4 +1,5 @@
-//! The truststore: CA certificates that sign for peers, and pinned certificates that are peers.
+//! The truststore: the CA certificates that may sign peers' certificates, and the pinned
+//! certificates that are trusted directly when a peer presents them.
 
 use super::certificate::Certificate;
 use super::name_constraints::NAME_CONSTRAINTS;
@@ -27,7 +28,9 @@ pub(crate) struct Truststore {
     pub(crate) revocation_lists: Option<RevocationLists>,
     /// The subjects of all certificates. A client selects its certificate by them.
     pub(super) subjects: Vec<DistinguishedName>,
-    /// Public CAs confine an intermediate by its extended key usage, which Java ignores.
+    /// Whether this is the system's store of public CAs. Then the extended key usage of
+    /// intermediate CAs is enforced too, which Java ignores, because public CAs use it to restrict
+    /// an intermediate.
     is_public: bool,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }

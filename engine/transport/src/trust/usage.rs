@@ -16,7 +16,8 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// Whether the extended key usage is absent, or includes this role.
+    /// Whether the certificate's extended key usage is absent, or permits this side of a TLS
+    /// connection (clientAuth or serverAuth).
     pub(super) fn is_purpose_of(self, certificate: &Certificate) -> bool {
         let purpose: &[u8] = match self {
             Self::Server => b"\x2b\x06\x01\x05\x05\x07\x03\x01",
@@ -28,7 +29,9 @@ impl Role {
         })
     }
 
-    /// Every key exchange that Weir offers needs a signature of the peer.
+    /// Checks that the key usage extensions of the peer's certificate permit this side of a TLS
+    /// connection. They must permit digital signatures, because every key exchange that Weir offers
+    /// needs a signature of the peer.
     pub(super) fn check(self, leaf: &Certificate) -> Result<(), Rejection> {
         let netscape_bit = match self {
             Self::Client => 0x80,

@@ -1,4 +1,5 @@
-//! Fetches metrics for the bundle, and packs its files into a gzip-compressed tar archive.
+//! Fetches metrics for the support bundle of `weir doctor --bundle`, and packs the bundle's files
+//! into a gzip-compressed tar archive.
 
 use super::check::{Check, Findings};
 use super::job::time_until;
@@ -17,7 +18,7 @@ use std::path::Path;
 const TOP: &str = "weir-doctor";
 const METRICS: &str = "bundle.metrics";
 
-/// Adds the metrics of the node that runs with these settings.
+/// Adds to the support bundle the metrics of the local node that runs with these settings.
 pub(super) async fn local_metrics(config: &Config, deadline: Nanos, findings: &Findings) {
     let Some(mut address) = config.metrics_listen.filter(|address| address.port() > 0) else {
         let value = "the bundle has no metrics of this node, which has no fixed metrics port";
@@ -37,7 +38,8 @@ pub(super) async fn local_metrics(config: &Config, deadline: Nanos, findings: &F
     failure.into_iter().for_each(|check| findings.add(check));
 }
 
-/// Adds the metrics at HOST:PORT as files in `folder`. Returns a warning if that fails.
+/// Adds the metrics pages at `address` (HOST:PORT) to the support bundle, as files in `folder`.
+/// Returns a warning if that fails.
 pub(super) async fn metrics(
     address: &str,
     folder: &str,

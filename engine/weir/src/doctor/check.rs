@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::Sender;
 
-/// A volume with less free space gets a warning.
+/// `weir doctor` warns about a volume that has less than this percentage of its space free.
 pub(super) const FREE_PERCENT_MIN: u64 = 15;
 
 /// The verdict of a check.
@@ -62,19 +62,21 @@ impl Check {
     }
 }
 
-/// What a group of checks delivers.
+/// One result that a thread of `weir doctor` checks sends to the report: the outcome of a check, or
+/// a file for the support bundle.
 pub(super) enum Finding {
     Check(Check),
-    /// The name and content of a file for the bundle.
+    /// The name and content of a file for the support bundle.
     File(String, String),
 }
 
-/// Takes each finding as soon as it is known, so that a later timeout does not discard it.
+/// The channel on which checks send each result to the report as soon as it is known, so that a
+/// later timeout does not discard it.
 pub(super) struct Findings(pub(super) Sender<Finding>);
 
 impl Findings {
     pub(super) fn add(&self, check: Check) {
-        // After the deadline there is no receiver.
+        // A send error is ignored, because the receiver is dropped once the deadline has passed.
         let _ = self.0.send(Finding::Check(check));
     }
 

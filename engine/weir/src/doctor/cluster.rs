@@ -23,10 +23,12 @@ const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
 const BROKER: &str = "cluster.broker";
 
-/// One run of the checks of a cluster.
+/// The client settings, deadlines and result channel for one run of the cluster checks of `weir
+/// doctor`.
 pub(super) struct Probe<'f> {
     pub(super) settings: Settings,
-    /// The deadline for the bootstrap brokers, which leaves time for the brokers that they list.
+    /// The deadline for a response from the bootstrap brokers. It is earlier than `finish_by`, to
+    /// leave time to query the brokers that they list.
     pub(super) bootstrap_by: Nanos,
     pub(super) finish_by: Nanos,
     pub(super) wants_metrics: bool,
@@ -174,7 +176,7 @@ impl Probe<'_> {
         (checks, Some(BrokerSettings { id, values }))
     }
 
-    /// Adds a broker's metrics to the bundle. Only the host that the broker advertises is
+    /// Adds a broker's metrics to the support bundle. Only the host that the broker advertises is
     /// contacted.
     async fn metrics(&self, id: i32, host: &str, listen: Option<&String>) -> Option<Check> {
         let is_loopback = |host: &str| {
@@ -251,7 +253,8 @@ fn describe_configs(
     }
 }
 
-/// Brokers do not mark every secret as sensitive, for example the credentials in a URL.
+/// Returns the name and value of a config entry, with secrets redacted. It also redacts secrets
+/// that brokers do not mark as sensitive, for example the credentials in a URL.
 fn without_secret(entry: DescribeConfigsEntry) -> (String, String) {
     let value = match entry.is_sensitive || is_secret_name(&entry.name) {
         true => REDACTED.to_owned(),

@@ -11,7 +11,8 @@ use wire::messages::{
 
 /// A voter that has not caught up with the active controller for this long counts as lagging.
 const VOTER_LAG_MS_MAX: i64 = 5000;
-/// The prefixes of the settings that change what a client gets, depending on the broker it reaches.
+/// The name prefixes of the settings that should be equal on all brokers, because otherwise what a
+/// client gets depends on the broker that it reaches.
 const SHARED_SETTINGS: &str = "allow.everyone.if.no.acl.found authorizer.class.name \
     auto.create.topics.enable broker.session.timeout.ms compression.type \
     default.replication.factor delete.topic.enable group. log.cleanup.policy log.message. \
@@ -78,7 +79,8 @@ pub(super) fn quorum(response: Result<DescribeQuorumResponse, ClientError>) -> C
     Check::warn(NAME, value, "start them before another controller fails")
 }
 
-/// Without an active controller, the metadata can show healthy partitions that are not.
+/// Turns each passed partition check into a warning if the quorum check failed. Without an active
+/// controller, the metadata may be stale and show unhealthy partitions as healthy.
 pub(super) fn unless_stale(quorum: &Check, mut partitions: Vec<Check>) -> Vec<Check> {
     let is_stale = matches!(quorum.status, Status::Fail);
     for check in partitions.iter_mut().filter(|one| is_stale && matches!(one.status, Status::Ok)) {
@@ -92,7 +94,9 @@ pub(super) fn lacks_replicas(partition: &MetadataPartition) -> bool {
     partition.replica_nodes.iter().any(|id| !partition.isr_nodes.contains(id))
 }
 
-/// One line for each kind of unhealthy partition. Each partition counts under its worst kind.
+/// Returns one report line for each kind of unhealthy partition: leaderless, under
+/// `min.insync.replicas` and under-replicated. Each partition counts only under the worst kind that
+/// applies.
 pub(super) fn partitions(
     metadata: &MetadataResponse,
     min_isr: &BTreeMap<String, usize>,
@@ -166,7 +170,7 @@ pub(super) fn directories(
     }
 }
 
-/// A warning for each shared setting on which the brokers differ.
+/// Returns a warning for each setting in `SHARED_SETTINGS` whose value differs between brokers.
 pub(super) fn agreement(brokers: &[BrokerSettings]) -> Vec<Check> {
     const NAME: &str = "cluster.settings";
     let is_shared = |name: &&String| SHARED_SETTINGS.split(' ').any(|one| name.starts_with(one));
@@ -202,7 +206,7 @@ mod tests {
     use wire::messages::MetadataTopic;
 
     #[test]
-    fn a_partition_counts_under_its_worst_state() {
+    fn unhealthy_partition_is_reported_only_under_its_worst_state() {
         let partition = |partition_index, leader_id, isr: &[i32]| MetadataPartition {
             partition_index,
             leader_id,

@@ -15,7 +15,8 @@ use storage::directory::reserve::Reserve;
 
 /// The files that a running broker or controller keeps locked.
 const LOCKS: [&str; 2] = ["lock", "__cluster_metadata-0/lock"];
-/// Every write with acks=all waits for a sync, so a slower one dominates its latency.
+/// A disk sync that takes longer than this gets a warning. Every write with acks=all waits for a
+/// sync, so a slower sync dominates the write's latency.
 const SLOW_SYNC: Duration = Duration::from_millis(20);
 
 /// The directories in which the node stores records or the metadata log.
@@ -29,7 +30,7 @@ pub(super) fn all(config: &Config) -> Vec<PathBuf> {
     dirs
 }
 
-/// The process of the node that is running in a directory.
+/// Returns the process ID of the node that holds the lock of this log directory, if one is running.
 pub(super) fn running_node(dir: &Path) -> Option<u32> {
     LOCKS.iter().find_map(|lock| procfs::lock_holder(&dir.join(lock)))
 }
@@ -132,7 +133,7 @@ fn missing_journal_bytes(config: &Config, dir: &Path) -> u64 {
     if runtime::fs::list(&dir.join("journal")).is_ok_and(|names| !names.is_empty()) {
         return 0;
     }
-    // Another directory that hangs must not delay this one.
+    // Sizes the journals for this directory alone, so that another one that hangs cannot block it.
     let alone = Config { data_dirs: vec![dir.to_owned()], controller: None, ..config.clone() };
     HostPlan::of(&alone).map_or(0, |plan| plan.journal_bytes)
 }
@@ -146,7 +147,7 @@ fn space(dir: &Path, existing: &Path, journal_bytes: u64) -> Check {
             return Check::fail("disk.space", format!("{name}: {error}"), "check the mount");
         }
     };
-    // The broker holds its reserve only while twice that much is free.
+    // The broker keeps its reserve of space for a full disk only while twice that much is free.
     let needed = 2 * reserve + journal_bytes;
     let value = format!(
         "{name}: {} of {} is free, and {} {}",

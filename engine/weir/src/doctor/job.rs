@@ -10,7 +10,7 @@ use std::time::Duration;
 /// A running thread that delivers results of type `T`.
 pub(super) struct Job<T> {
     results: Result<Receiver<T>, String>,
-    /// The result if the deadline passes first.
+    /// The failed check that is reported if the thread has not ended by the deadline.
     on_timeout: Check,
 }
 
@@ -22,7 +22,8 @@ impl<T: Send + 'static> Job<T> {
         Self { results, on_timeout }
     }
 
-    /// The results until the thread ends or `deadline` passes, and a failure if it did not end.
+    /// Collects the thread's results until it ends or `deadline` passes. Also returns a failed
+    /// check if the thread did not start or did not end in time.
     pub(super) fn finish(self, deadline: Nanos) -> (Vec<T>, Option<Check>) {
         let mut results = Vec::new();
         let receiver = match self.results {

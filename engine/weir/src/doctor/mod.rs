@@ -34,15 +34,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The default of `--timeout`. The rest of 5 s is for starting the program and printing.
+/// The default of `--timeout`. It is 300 ms below the documented 5 s, to leave time for starting
+/// the program and printing the report.
 const TIME_LIMIT: Duration = Duration::from_millis(4700);
 
-/// The stages of one run, each as the time at which it must have ended.
+/// The deadline of each stage of one `weir doctor` run.
 #[derive(Clone, Copy)]
 struct Deadlines {
-    /// The settings are read, and a bootstrap broker has responded.
+    /// The deadline for reading the settings, and for a response from a bootstrap broker.
     start: Nanos,
-    /// All requests are complete. The checks then still have time to report which ones were not.
+    /// The deadline for all network requests. It is earlier than `checks`, so that the checks still
+    /// have time to report which requests timed out.
     requests: Nanos,
     checks: Nanos,
     bundle: Nanos,
@@ -127,7 +129,8 @@ fn add_results(report: &mut Report, job: Job<Finding>, deadline: Nanos) {
     findings.into_iter().chain(failure.map(Finding::Check)).for_each(|one| report.add(one));
 }
 
-/// Reading the settings opens files and resolves the listeners' hosts, so it can hang, too.
+/// Reads the node's settings on a separate thread, and fails at `deadline`. Reading them opens
+/// files and resolves the listeners' hosts, either of which can hang.
 fn read_settings(args: ArgMatches, deadline: Nanos) -> Result<Config, Check> {
     let on_timeout = Check::fail(
         "settings",

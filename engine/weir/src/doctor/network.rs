@@ -36,7 +36,8 @@ pub(super) fn check_ports(config: &Config, findings: &Findings) {
     }
 }
 
-/// The process that runs in this node's directories, unless it is known not to listen on `port`.
+/// Returns the process ID of the node that runs in the configured log directories, unless that
+/// process is known not to listen on `port`.
 pub(super) fn node_on_port(config: &Config, port: u16) -> Option<u32> {
     let pid = directories::all(config).iter().find_map(|dir| directories::running_node(dir))?;
     procfs::listens_on(pid, port).unwrap_or(true).then_some(pid)
@@ -132,7 +133,7 @@ mod tests {
     use crate::doctor::check::Status;
 
     #[test]
-    fn a_certificate_gets_a_warning_a_month_before_it_fails() {
+    fn certificate_check_warns_30_days_before_expiry_and_fails_after_it() {
         let status = |days: i64| certificate("A", Some(days * DAY_MS), 100 * DAY_MS).status;
         assert_eq!([131, 129, 99].map(status), [Status::Ok, Status::Warn, Status::Fail]);
     }

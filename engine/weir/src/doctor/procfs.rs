@@ -10,7 +10,9 @@ pub(super) fn file_system(path: &Path) -> Option<String> {
     mounted_type(&mounts, &path.canonicalize().ok()?).map(str::to_owned)
 }
 
-/// The deepest mount above `path` counts, and among equal ones the last.
+/// Returns the file system type of the mount that holds `path`, given the text of
+/// /proc/self/mountinfo. That is the deepest mount point above `path`, and among equal ones the
+/// last.
 fn mounted_type<'m>(mounts: &'m str, path: &Path) -> Option<&'m str> {
     let above = mounts.lines().filter_map(|line| {
         let (fields, source) = line.split_once(" - ")?;
@@ -20,11 +22,11 @@ fn mounted_type<'m>(mounts: &'m str, path: &Path) -> Option<&'m str> {
     above.max_by_key(|(depth, _)| *depth).map(|(_, kind)| kind)
 }
 
-/// The process that holds a lock on a file. Trying the lock instead could make a starting broker
-/// fail.
+/// Returns the ID of the process that holds a lock on a file, from /proc/locks. Trying to take the
+/// lock instead could make a starting broker fail.
 pub(super) fn lock_holder(file: &Path) -> Option<u32> {
     let inode = fs::metadata(file).ok()?.ino();
-    // On btrfs and overlayfs the device in /proc/locks differs from the one that stat(2) reports.
+    // Matches only the inode: on btrfs and overlayfs, /proc/locks and stat(2) differ in the device.
     let holder = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [_, "FLOCK", _, "WRITE", pid, locked, ..] = fields[..] else { return None };
@@ -55,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_deepest_and_latest_mount_holds_a_path() {
+    fn file_system_type_of_a_path_comes_from_its_deepest_and_latest_mount() {
         let mounts = "1 0 8:1 / / rw - ext4 /dev/sda rw\n\
                       2 1 0:2 / /my\\040data rw shared:1 - xfs /dev/sdb rw\n\
                       3 2 0:3 / /my\\040data rw - tmpfs none rw\n";

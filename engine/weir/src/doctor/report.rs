@@ -52,7 +52,8 @@ impl Report {
         format!("{document:#}\n")
     }
 
-    /// The names and contents of the bundle's files.
+    /// Takes the names and contents of the support bundle's files: the report as text and as JSON,
+    /// and the files that the checks attached.
     pub(super) fn take_files(&mut self) -> Vec<(String, String)> {
         let mut files =
             vec![("report.txt".to_owned(), self.text()), ("report.json".to_owned(), self.json())];
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_stays_on_its_line_and_loses_its_secrets() {
+    fn report_escapes_control_characters_and_redacts_secrets_in_a_checks_value() {
         let mut report = Report::new(Secrets::of(["--ssl.key.password", "hunter2-hunter2"]));
         report.add(Finding::Check(Check::warn("a", "x\nok \x1b[2J hunter2-hunter2", "act")));
         assert_eq!(report.text(), "warn  a  x\\nok \\u{1b}[2J *** -> act\n");

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn each_unsafe_choice_gets_one_warning_and_safe_ones_get_none() {
+    fn each_unsafe_setting_gets_one_warning_and_safe_settings_get_none() {
         let cluster = "process.roles=broker,controller controller.quorum.voters=1@a:1,2@b:1,3@c:1 \
                        listeners=127.0.0.1:2,CONTROLLER://127.0.0.1:1 default.replication.factor=3 \
                        min.insync.replicas=2";

@@ -6,7 +6,8 @@ use object_store::{Bucket, ErrorKind, Store, StoreConfig};
 pub(super) const NAME: &str = "remote.store";
 pub(super) const REMEDY: &str =
     "check weir.remote.storage.url and weir.remote.storage.endpoint, and that the store is running";
-/// A starting broker probes under the same prefix, and so needs the same permissions.
+/// The key prefix of the objects with which `weir doctor` tests the object store. A starting broker
+/// runs its test under the same prefix, so both need the same permissions.
 const PROBE_PREFIX: &str = "probe/";
 
 pub(super) async fn probe(config: StoreConfig) -> Check {

@@ -1,4 +1,5 @@
-//! Decides for each run option whether a plan applies it.
+//! Decides which options of a single loadgen run `loadgen plan` applies, ignores with a warning, or
+//! rejects.
 
 use super::args::PlanArgs;
 use super::measured::Measured;
@@ -13,12 +14,15 @@ use std::mem::{replace, take};
 
 /// Partitions of the measured topics, unless `--partitions` is set.
 const MEASURED_PARTITIONS: i32 = 12;
-/// The first rate of the ladder if `--rate` gives none.
+/// The first of the rising rates that `loadgen plan` measures, in records per second, if `--rate`
+/// is `max`.
 const FIRST_RATE: f64 = 10_000.0;
-/// Run options that need no measurement.
+/// The run options that do not affect a measurement, so that they also apply when `--from` reuses
+/// stored measurements.
 const ALWAYS_APPLIED: [&str; 7] =
     ["scenario", "workload", "driver", "output", "tag", "dry-run", "quiet"];
-/// Run options that `--from` applies, each with the plan's own option for the same input.
+/// The run options that change the planned workload when `--from` reuses stored measurements, each
+/// with the option of `loadgen plan` that sets the same input.
 const WHAT_IF: [(&str, &str); 6] = [
     ("producers", "target-producers"),
     ("record-size", "target-record-size"),
@@ -28,7 +32,8 @@ const WHAT_IF: [(&str, &str); 6] = [
     ("replication-factor", "copies"),
 ];
 
-/// The flags that `--from` took from a plan.json. They yield to any input that is set now.
+/// The flags that `--from` read from a stored plan.json. An option that the user sets in this
+/// invocation overrides them.
 #[derive(Default)]
 pub(super) struct StoredFlags(pub(super) Vec<String>);
 
@@ -45,7 +50,8 @@ impl StoredFlags {
     }
 }
 
-/// Checks the options of a plan that measures, and derives the plan's defaults from them.
+/// Checks the options of `loadgen plan` without `--from`, drops the run options that its
+/// measurements cannot use, and derives the plan's defaults from the rest.
 pub(super) fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
     let run = &mut args.run;
     if run.consumer_count() == 0 || run.without_timing {
@@ -90,8 +96,9 @@ pub(super) fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
     Ok(())
 }
 
-/// Applies the what-if options to a stored plan. Warns of every other run option, unless the
-/// measurement already used its value.
+/// With `--from`, applies the run options in `WHAT_IF`, such as `--producers`, to the planned
+/// workload. Warns that the run options that would need a new measurement are ignored, unless the
+/// stored measurement used the same value.
 pub(super) fn for_stored(
     args: &mut PlanArgs,
     measured: &Measured,

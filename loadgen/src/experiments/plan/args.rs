@@ -204,7 +204,8 @@ pub(super) struct TieringArgs {
 }
 
 impl TieringArgs {
-    /// The inputs as flags. Without `--local-retention`, only the segment size applies.
+    /// Returns the tiered storage options as command-line flags. Without `--local-retention`, it
+    /// returns only `--segment-size`.
     fn flags(&self) -> Vec<String> {
         let inputs = [
             ("local-retention", self.local_retention, "s"),
@@ -228,7 +229,8 @@ impl TieringArgs {
 }
 
 impl PlanArgs {
-    /// The inputs as flags. `--from` puts them in front of its own command line.
+    /// Returns the plan's inputs as command-line flags, which are stored in plan.json. A later
+    /// `--from` inserts them in front of its own flags.
     pub(crate) fn asked(&self) -> Vec<String> {
         let mut flags = vec![
             format!("--target-rate={}", self.target_rate),
@@ -271,7 +273,8 @@ impl PlanArgs {
         flags
     }
 
-    /// The planned producers and the consumers of a group. The measured ones are the default.
+    /// Returns the planned number of producers, and of consumers per group. Each defaults to the
+    /// number that was measured.
     pub(super) fn clients(&self, measured: Fleet) -> (f64, f64) {
         let producers = self.target_producers.map_or(measured.producers, f64::from);
         (producers, self.consumer_parallelism.map_or(measured.consumers, f64::from))
@@ -345,7 +348,8 @@ fn timeout_s(text: &str) -> Result<f64, String> {
     duration_s(&if text.parse::<f64>().is_ok() { format!("{text}s") } else { text.to_owned() })
 }
 
-/// Accepts days, and more seconds than a run can last, because retention can be years.
+/// Parses a duration with a unit, such as `7d` or `24h`, into seconds. It accepts days, and more
+/// seconds than a run can last, because retention can be years.
 fn duration_s(text: &str) -> Result<f64, String> {
     require_unit(text, &format!("{text}d, {text}h or {text}s"))?;
     let in_unit = |unit, factor: f64| Some(number(text.strip_suffix(unit)?)? * factor);
@@ -369,7 +373,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn stored_inputs_parse_to_the_same_inputs() {
+    fn plan_inputs_survive_a_round_trip_through_their_stored_flags() {
         let flags = "--target-rate 4MB..5MB..8MB --retention 365d --zones 3 --follower-fetching \
                  --read-fanout 2.5 --price-core-hour 0 --growth -2 --consumer-parallelism 9 \
                  --local-retention 90m --price-million-puts 4";

@@ -13,14 +13,16 @@ const DISK_BYTES_MAX: f64 = 16e12;
 const STEPS: i32 = 4;
 const ASSUMED_LOCAL_RETENTION_S: f64 = 3600.0;
 
-/// A design, and the inputs that give it.
+/// The cheapest cluster design that the search found, and the plan options that produce it.
 pub(super) struct Cheapest {
     args: PlanArgs,
     design: Design,
     is_weir: bool,
 }
 
-/// The plan's inputs with each combination of the choices that the workload allows.
+/// Returns the variants of the plan's options to price: each disk size, with and without tiered
+/// storage. Follower fetching and rack-aware producers are enabled wherever the workload allows
+/// them.
 fn choices(planner: &Planner<'_>) -> Vec<PlanArgs> {
     let (given, mut all) = (planner.args, Vec::new());
     let has_zones = given.zones > 1;
@@ -31,7 +33,7 @@ fn choices(planner: &Planner<'_>) -> Vec<PlanArgs> {
         [None, tiered].into_iter().flat_map(|one| (0..=6 * STEPS).map(move |step| (one, step)))
     {
         let mut args = given.clone();
-        // Neither adds a broker, so each is at least as cheap as its alternative.
+        // Follower fetching and rack-aware producers never add a broker, so they never cost more.
         args.follower_fetching |=
             has_zones && given.replicas > 1.0 && planner.load(0.0).fanout > 0.0;
         args.has_local_producers |= has_zones && !planner.measured.has_keys();
@@ -55,7 +57,8 @@ impl Cheapest {
         cheapest.expect("there is a choice")
     }
 
-    /// The settings that the design needs, each with its place.
+    /// Describes the Kafka settings that the cheapest design needs, and whether each belongs on the
+    /// brokers, the topics or the clients.
     fn settings(&self) -> Vec<String> {
         let (args, mut settings) = (&self.args, Vec::new());
         if args.follower_fetching && args.zones > 1 {
@@ -83,7 +86,8 @@ impl Cheapest {
         settings
     }
 
-    /// The result for the first screen, against the monthly cost of the plan as it was asked for.
+    /// Describes the cheapest design for the report's summary, with its saving relative to
+    /// `asked_per_month`, the monthly cost of the plan with the user's own options.
     pub(super) fn sentence(&self, asked_per_month: f64) -> String {
         let (design, settings) = (&self.design, self.settings());
         let using = match settings.is_empty() {

@@ -25,7 +25,8 @@ pub(super) fn total(items: &[CostItem]) -> f64 {
     items.iter().map(|item| item.per_month).sum()
 }
 
-/// Prices `units`, which `text` derives, at the given price or else at the assumed one.
+/// Returns the cost line for a quantity of `units`, at the user's `given` price or else at the
+/// `assumed` one. `text` explains how the quantity was calculated.
 pub(super) fn item(
     item: &'static str,
     units: f64,
@@ -59,7 +60,8 @@ impl Planner<'_> {
         self.load(sizing.rates.mean).mb_per_s() * MONTH_HOURS * 3600.0 / 1e3
     }
 
-    /// Assumes that clients, leaders and replicas are spread evenly over the zones.
+    /// Returns the monthly cost of produce, replication and fetch traffic between availability
+    /// zones. It assumes that clients, leaders and replicas are spread evenly over the zones.
     pub(super) fn cross_zone_costs(&self, sizing: &Sizing) -> Vec<CostItem> {
         let (args, zones) = (self.args, f64::from(self.args.zones));
         if args.zones == 1 {
@@ -94,7 +96,8 @@ impl Planner<'_> {
 }
 
 impl Instance {
-    /// The plan's inputs with brokers of this type.
+    /// Returns the plan's options with the per-broker cores, memory, disk and network of this
+    /// instance type.
     pub(super) fn as_node(&self, args: &PlanArgs) -> PlanArgs {
         PlanArgs {
             node_cores: self.cores,

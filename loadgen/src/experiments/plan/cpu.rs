@@ -24,7 +24,7 @@ pub(super) struct Load {
     pub(super) fanout: f64,
     pub(super) replicas: f64,
     pub(super) producers: f64,
-    /// The consumers of one group.
+    /// The number of consumers in each consumer group.
     pub(super) consumers: f64,
 }
 
@@ -45,7 +45,8 @@ impl Load {
         self.records_per_s * self.wire_bytes / 1e6
     }
 
-    /// The rate of the measured workload that has at least as many records and as many bytes.
+    /// The rate, in records of the measured size per second, that has at least as many records and
+    /// as many bytes per second as this load.
     pub(super) fn equivalent_rate(&self, measured_wire_bytes: f64) -> f64 {
         self.records_per_s * (self.wire_bytes / measured_wire_bytes).max(1.0)
     }
@@ -59,7 +60,8 @@ pub(super) struct Batching {
 }
 
 impl Batching {
-    /// Fits pairs of records/s and requests/s by their relative error.
+    /// Fits the records per request to measured pairs of records/s and requests/s, minimizing the
+    /// relative error. With too few pairs, it uses the constant `fallback`.
     fn fit(points: impl Iterator<Item = (f64, f64)>, fallback: f64) -> Self {
         let points = points.filter(|(records, requests)| *records > 0.0 && *requests > 0.0);
         let rows: Vec<Vec<f64>> =
@@ -92,7 +94,8 @@ fn dot(costs_s: &[f64], work: &[f64]) -> f64 {
     costs_s.iter().zip(work).map(|(cost_s, quantity)| cost_s * quantity).sum()
 }
 
-/// Weights each run by its relative error, so that light loads fit as well as heavy ones.
+/// Fits the CPU seconds per unit of each term of the model to the runs. Each run is weighted by its
+/// relative error, so that light loads fit as well as heavy ones.
 fn fit_costs(runs: &[&Observed]) -> Vec<f64> {
     let row = |run: &&Observed| run.work().map(|quantity| quantity / run.cores.max(1e-3)).to_vec();
     let rows: Vec<Vec<f64>> = runs.iter().map(row).collect();
@@ -105,11 +108,12 @@ fn fitted_runs(measured: &Measured) -> Vec<&Observed> {
 }
 
 impl CpuModel {
-    /// Fits the model. Of the validation it uses only the rate, never the CPU time.
+    /// Fits the CPU model to the measured runs. From the runs that validate the model, it uses only
+    /// their rate, never their CPU time.
     pub(super) fn of(measured: &Measured) -> Self {
         let (runs, shape) = (fitted_runs(measured), &measured.shape);
         let baseline = || runs.iter().filter(|run| run.is_baseline());
-        // Without measured CPU time, calibration scales a cost that follows the traffic.
+        // If no CPU time was measured, assume a cost per MB in and out, which --calibrate scales.
         let costs_s =
             if measured.has_cpu() { fit_costs(&runs) } else { vec![0.0, 1.0, 0.0, 0.0, 1.0, 0.0] };
         let factor = measured.anchor * measured.calibration.unwrap_or(1.0);
@@ -131,7 +135,8 @@ impl CpuModel {
         }
     }
 
-    /// The factor that matches this model to the baseline runs at the highest fitted rate.
+    /// Returns the factor that scales the model's prediction to the CPU time observed in the runs
+    /// of the unchanged workload at the highest fitted rate.
     pub(super) fn anchor(&self, measured: &Measured) -> f64 {
         let mut runs = fitted_runs(measured);
         runs.retain(|run| run.is_baseline() && run.records > 0.75 * measured.highest_fitted_rate());
@@ -140,9 +145,10 @@ impl CpuModel {
         if predicted > 0.0 && observed > 0.0 { observed / predicted } else { 1.0 }
     }
 
-    /// The work per second of a load. A load above the reference rate counts as several independent
-    /// loads at that rate, because more traffic comes from more producers. So does a load with more
-    /// clients than were measured, because each of them fills its own requests.
+    /// Returns the amount per second of each of the model's [`TERMS`] for a load. A load above
+    /// `reference_rate`, the highest rate that was checked, counts as several independent loads at
+    /// that rate, because more traffic comes from more producers. So does a load with more clients
+    /// than were measured, because each client fills its own requests.
     pub(super) fn work(&self, load: &Load) -> [f64; 6] {
         let rate = load.equivalent_rate(self.measured.wire_bytes);
         let parts = (rate / self.reference_rate).max(1.0);
@@ -211,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_concave_cost_is_extrapolated_to_three_times_the_fitted_rate() {
+    fn cpu_model_predicts_sublinear_cost_within_2_percent_at_three_times_the_fitted_rate() {
         let mut runs =
             Vec::from([8e3, 16e3, 32e3].map(|rate| observed("baseline", rate, 1e3, 1.0, 1e-3)));
         for (size, groups, linger_s) in [

@@ -29,7 +29,7 @@ pub(super) fn milliseconds(value: Option<f64>) -> String {
 }
 
 #[test]
-fn inputs_are_printed_as_they_were_given() {
+fn numbers_print_without_trailing_zeros_and_durations_in_their_largest_unit() {
     let printed = [1.5, 100.0, 0.05, 69_045.5, 5.801_23, 0.0].map(figure);
     assert_eq!(printed, ["1.5", "100", "0.05", "69,046", "5.801", "0"]);
     assert_eq!([3600.0, 129_600.0, 30.0].map(duration), ["1 hour", "1.5 days", "30 seconds"]);

@@ -71,7 +71,7 @@ impl Instance {
 }
 
 #[test]
-fn the_shipped_catalog_states_every_limit() {
+fn shipped_instance_catalog_gives_disk_and_network_throughput_for_every_type() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../benches/instances.toml");
     for instance in path.parse::<Catalogue>().unwrap().instance {
         assert!(instance.disk_mb_per_s.and(instance.network_mb_per_s).is_some());

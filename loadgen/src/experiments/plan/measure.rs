@@ -1,4 +1,6 @@
-//! The measurement procedure: warm-up, latency ladder, fitted runs, validation and replication.
+//! The runs that `loadgen plan` measures: a warm-up, a search for the highest rate that meets the
+//! latency objective (the latency ladder), runs to fit the CPU model, runs to validate it, and a
+//! run without replication.
 
 use super::args::PlanArgs;
 use super::cpu::{CpuModel, Load};
@@ -18,18 +20,21 @@ use crate::report::output::Output;
 use crate::session::Session;
 use crate::verdict::result::RunResult;
 
-/// The cluster is warm when the CPU time per record of two consecutive runs differs by this share.
+/// The cluster counts as warmed up when the CPU time per record of two consecutive runs differs by
+/// at most this fraction.
 const LEVEL_TOLERANCE: f64 = 0.05;
 const LADDER_RATES_MAX: usize = 12;
 const LADDER_RATE_MIN: f64 = 50.0;
 /// The validation rate as a share of the highest rate that met the objective.
 const VALIDATION_SHARE: f64 = 0.75;
-/// The validation rate divided by the highest fitted rate. The excess over 3 absorbs rate jitter.
+/// The rate at which the CPU model is validated, divided by the highest rate that it is fitted to.
+/// Validation requires at least 3, and the excess absorbs jitter in the achieved rates.
 const EXTRAPOLATION: f64 = 3.125;
 const VALIDATION_RUNS: usize = 2;
 
-/// The fitted runs: name, share of the highest fitted rate, and the change to the workload. The
-/// baseline runs come first and last, so that drift of the machine averages out.
+/// The runs that the CPU model is fitted to: each one's name, its share of the highest fitted rate,
+/// and its change to the workload. Runs of the unchanged (baseline) workload come first and last,
+/// so that drift of the machine averages out.
 const DESIGN: [(&str, f64, fn(&mut Args)); 10] = [
     ("baseline high", 1.0, unchanged),
     ("baseline low", 0.25, unchanged),
@@ -52,7 +57,8 @@ const DESIGN: [(&str, f64, fn(&mut Args)); 10] = [
 
 fn unchanged(_: &mut Args) {}
 
-/// Stays above the size that verification needs, and below the default `max.message.bytes`.
+/// Returns the mean record size multiplied by `factor`, but kept above the size that record
+/// verification needs, and below the default `max.message.bytes`.
 fn scaled_size(run: &Args, factor: f64) -> Sizes {
     let size = run.record_size.mean();
     let scaled = (size * factor).clamp(size.min(100.0), size.max(500_000.0));
@@ -155,7 +161,8 @@ pub(super) fn no_rate_meets(args: &PlanArgs, steps: &[Step]) -> Failure {
     Failure { status: ExitStatus::ObjectiveMissed, message: why }
 }
 
-/// Loads an external cluster until its CPU time per record is level, and returns whether it is.
+/// Repeats warm-up runs on an external cluster until its CPU time per record stops changing.
+/// Returns false if that was measured and did not happen within `--warmup-runs`.
 async fn warm_up(runner: &Runner<'_>, args: &PlanArgs) -> Result<bool, Failure> {
     let rate = first_rate(args);
     let mut previous: Option<f64> = None;
@@ -196,7 +203,9 @@ fn step_of(rate: f64, result: &RunResult) -> Step {
     }
 }
 
-/// Doubles or halves the rate until the objective is bracketed, and then bisects once.
+/// Searches for the highest rate that meets the latency objective, and returns every run. It
+/// doubles or halves the rate until one rate has passed and one has failed, and then tries one rate
+/// between them.
 async fn ladder(runner: &Runner<'_>, args: &PlanArgs) -> Result<Vec<Step>, Failure> {
     let max_rate = args.max_rate.unwrap_or(f64::INFINITY);
     let (mut steps, mut rate) = (Vec::new(), first_rate(args));
@@ -224,7 +233,8 @@ async fn ladder(runner: &Runner<'_>, args: &PlanArgs) -> Result<Vec<Step>, Failu
     Ok(steps)
 }
 
-/// Returns the fitted runs, and the result of the last one, which is a baseline run.
+/// Performs the runs in `DESIGN`, to which the CPU model is fitted. Returns their observations, and
+/// the full result of the last run, which uses the unchanged workload.
 async fn fitted_runs(
     runner: &Runner<'_>,
     rate: f64,
@@ -277,7 +287,7 @@ async fn validate(
             objective_kept: steps.iter().all(|step| step.meets(objective_ms)),
         });
     }
-    // Small writes are padded to blocks, so the factor at the highest rate is the relevant one.
+    // Take write amplification from these high-rate runs: block padding inflates small writes.
     let replicas = f64::from(measured.cluster.replication_factor);
     let amplification = mean(&valid, |run| run.disk_bytes / (run.bytes * replicas));
     measured.shape.disk_bytes_per_byte =

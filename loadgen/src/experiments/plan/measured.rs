@@ -8,13 +8,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::Path;
 
-/// The validation rate must be at least this multiple of the highest fitted rate.
+/// The CPU model counts as validated only if it was tested at a rate of at least this multiple of
+/// the highest rate that it was fitted to.
 pub(super) const VALIDATION_RATIO_MIN: f64 = 3.0;
 /// The largest relative error of a validated prediction.
 pub(super) const VALIDATION_ERROR_MAX: f64 = 0.20;
 /// Names of the fitted runs that use the workload unchanged begin with one of these.
 const BASELINE_NAMES: [&str; 4] = ["baseline", "light", "half", "three quarters"];
-/// A run counts if it reached this share of its rate. Generator delay does not distort CPU time.
+/// A run is valid for the CPU model if it reached this share of its target rate. loadgen's own
+/// delays are ignored, because they do not distort the brokers' CPU time.
 const RATE_REACHED: f64 = 0.97;
 
 /// The work per second and the resource usage of all brokers in one run.
@@ -74,7 +76,7 @@ pub(super) fn mean<T>(items: &[T], of: impl Fn(&T) -> f64) -> f64 {
     items.iter().map(of).sum::<f64>() / items.len().max(1) as f64
 }
 
-/// One run of a latency ladder.
+/// One run in the search for the highest rate that meets the latency objective.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Step {
     pub(super) rate: f64,
@@ -117,7 +119,7 @@ pub(super) struct Shape {
     pub(super) record_bytes: Option<f64>,
 }
 
-/// The partitions and clients of a load.
+/// The number of partitions, producers and consumers per group of a load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Fleet {
     pub(super) partitions: f64,
@@ -126,7 +128,8 @@ pub(super) struct Fleet {
     pub(super) consumers: f64,
 }
 
-/// A run with the rate per partition and per connection of the recommended cluster.
+/// A scaled-down run that has the same rate per partition and per connection as the recommended
+/// cluster, and the costs that it measured.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ScaleModel {
     /// What was planned, at this peak in records per second of the measured size.
@@ -256,7 +259,7 @@ impl Measured {
         Ok((measured, Vec::deserialize(&plan["asked"]).unwrap_or_default()))
     }
 
-    /// Fills in what an earlier release did not store.
+    /// Fills in the measurement fields that a plan.json from an earlier release lacks.
     fn upgrade(&mut self, plan: &Value) {
         // A derived plan listed the options of its own command line, not those of the measurement.
         let mut words = plan["command"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -274,7 +277,7 @@ impl Measured {
         let machine = self.about.iter().find(|(name, _)| name == "machine");
         self.cluster.machine_cores =
             machine.and_then(|(_, text)| text.split(' ').next()?.parse().ok());
-        // Calibration was folded into `anchor`, and marked by replicas that cost nothing.
+        // Earlier releases put the calibration into `anchor` and set the replica CPU share to 0.
         if self.shape.replica_cpu_share == Some(0.0)
             && self.about.iter().any(|(name, _)| name == "production")
         {
@@ -287,7 +290,9 @@ impl Measured {
         self.cluster.software.as_deref().unwrap_or(unknown)
     }
 
-    /// Earlier releases stored only the options, in which a default count is null.
+    /// Returns the partition, producer and consumer counts of the measurement. For a plan.json from
+    /// an earlier release they are derived from the stored run options, in which a default count is
+    /// null.
     pub(super) fn fleet(&self) -> Fleet {
         self.fleet.unwrap_or_else(|| {
             let count = |name: &str| self.options[name].as_f64().filter(|count| *count > 0.0);

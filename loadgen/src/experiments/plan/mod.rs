@@ -35,7 +35,8 @@ use model::text::redacted;
 use runtime::clock;
 use sizing::{CONFIDENCE, Planner};
 
-/// A larger result indicates a mistake in the inputs.
+/// The largest broker count that a plan may recommend. A larger result indicates a mistake in the
+/// inputs.
 const BROKERS_MAX: f64 = 1e6;
 
 /// Applies or refuses every option, and reads the stored plan if there is one.
@@ -54,7 +55,7 @@ fn prepare(args: &mut PlanArgs) -> Result<(Option<Measured>, StoredFlags), Strin
 
 pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<ExitStatus, Failure> {
     let (measured, stored) = prepare(&mut args).map_err(Failure::usage)?;
-    // Prometheus comes first, so that a wrong selector does not waste a measurement.
+    // Query Prometheus before measuring, so that a wrong label selector fails early.
     let production = production::query(&args, clock::unix_ms() / 1000).await;
     let production = production.map_err(Failure::unreachable)?;
     let output = Output::create(args.run.output.as_deref(), "plan")?;

@@ -16,11 +16,13 @@ use std::time::Duration;
 
 /// The number of points that a query asks for.
 const POINTS: f64 = 1000.0;
-/// A rate needs several scrapes, which are often a minute apart.
+/// The minimum step of a Prometheus query, in seconds. A rate needs several scrapes, which are
+/// often a minute apart.
 const STEP_MIN_S: f64 = 300.0;
 /// The quantile of the rate that counts as its peak.
 const PEAK: f64 = 0.999;
-/// The names in the JMX exporter's example for Kafka. The totals of all topics have no topic label.
+/// The metric of incoming records. This name and the next two follow the JMX exporter's example
+/// configuration for Kafka, in which the totals of all topics have no topic label.
 const RECORDS_IN: &str = "kafka_server_brokertopicmetrics_messagesin_total";
 const BYTES_IN: &str = "kafka_server_brokertopicmetrics_bytesin_total";
 const BYTES_OUT: &str = "kafka_server_brokertopicmetrics_bytesout_total";
@@ -152,7 +154,8 @@ impl Production {
         measured.production_warnings.clone_from(&self.warnings);
     }
 
-    /// Calibrates the model if `--calibrate` is set, and describes the comparison.
+    /// Returns a text that compares the `cores` that the production brokers use with the CPU
+    /// model's prediction. With `--calibrate`, it also scales the model to match them.
     fn compare_cpu(&self, cores: f64, args: &PlanArgs, measured: &mut Measured) -> String {
         let Self { records_per_s, wire_bytes, fanout, .. } = *self;
         let (producers, consumers) = args.clients(measured.fleet());
@@ -179,7 +182,7 @@ impl Production {
 }
 
 #[test]
-fn a_response_yields_its_values_warnings_and_errors() {
+fn prometheus_response_parses_into_finite_values_and_unique_warnings_or_its_error() {
     let mut warnings = Vec::new();
     let response = r#"{"status":"success","warnings":["a","a"],
         "data":{"result":[{"values":[[1,"100"],[2,"300"],[3,"NaN"]]}]}}"#;

@@ -13,15 +13,18 @@ use crate::exit::Failure;
 use crate::options::args::Args;
 use std::collections::BTreeMap;
 
-/// A model covers a plan whose partitions and clients per record are within this factor of its own.
+/// A scaled-down run is valid for a plan if the plan's partitions, producers and consumers, each
+/// relative to its rate, are within this factor of those that the run modeled.
 const COVERED_FACTOR: f64 = 2.0;
-/// The costs of a model can change the recommendation, which is then measured too.
+/// The maximum number of scaled-down runs of the recommended cluster. The costs that one run
+/// measures can change the recommendation, which is then measured too.
 const ROUNDS: usize = 2;
 const PARTITIONS_MAX: f64 = 2000.0;
 const CLIENTS_MAX: f64 = 200.0;
 
 impl Planner<'_> {
-    /// The recommended partitions and clients, and the peak in records of the measured size.
+    /// Returns the recommended partition and client counts, and the peak rate converted to records
+    /// of the measured size per second.
     pub(super) fn fleet(&self, sizing: &Sizing) -> (Fleet, f64) {
         let (peak, measured) = (self.load(sizing.rates.peak), self.measured.fleet());
         let rate = peak.equivalent_rate(self.measured.shape.wire_bytes);
@@ -33,7 +36,8 @@ impl Planner<'_> {
         (Fleet { partitions, producers, consumers }, rate)
     }
 
-    /// Whether the scale model has measured a shape like that of this sizing.
+    /// Whether a scaled-down run was measured with about the same rate per partition, producer and
+    /// consumer as this sizing has.
     pub(super) fn is_shape_measured(&self, sizing: &Sizing) -> bool {
         let (fleet, rate) = self.fleet(sizing);
         self.measured.scale_model.as_ref().is_some_and(|model| {
@@ -48,8 +52,8 @@ impl Planner<'_> {
     }
 }
 
-/// The fleet for `share` of the planned rate. A producer spreads its records over all brokers, so
-/// the number of producers follows the rate per broker.
+/// Scales the planned partition and client counts down to `share` of the planned rate. A producer
+/// spreads its records over all brokers, so the number of producers follows the rate per broker.
 fn scaled(planned: Fleet, share: f64, [measured_brokers, brokers]: [f64; 2]) -> Fleet {
     let part = |count: f64, share: f64, most: f64| (count * share.min(1.0)).ceil().clamp(1.0, most);
     Fleet {
@@ -81,7 +85,8 @@ fn mean_write_bytes(before: &BTreeMap<String, [f64; 2]>) -> Option<f64> {
     busiest.filter(|[writes, _]| *writes > 0.0).map(|[writes, sectors]| sectors * 512.0 / writes)
 }
 
-/// Runs the scale model at up to `rate_max`, and stores its costs.
+/// Runs a scaled-down version of the recommended partitions and clients at up to `rate_max` records
+/// per second, and stores its CPU and disk costs in `measured`.
 pub(super) async fn measure(
     runner: &Runner<'_>,
     args: &PlanArgs,
@@ -133,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_model_keeps_the_rate_of_each_partition_and_connection() {
+    fn scaled_down_run_keeps_the_planned_rate_per_partition_and_per_connection() {
         let planned = Fleet { partitions: 720.0, producers: 100.0, consumers: 360.0 };
         let tenth = Fleet { partitions: 72.0, producers: 25.0, consumers: 36.0 };
         assert_eq!(scaled(planned, 0.1, [4.0, 10.0]), tenth);

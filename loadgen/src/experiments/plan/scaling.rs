@@ -22,8 +22,9 @@ impl Usl {
         self.lambda * n / (1.0 + self.sigma * (n - 1.0) + self.kappa * n * (n - 1.0))
     }
 
-    /// Fits n / X(n), which is linear in the coefficients. Three unknowns need at least four
-    /// points.
+    /// Fits the Universal Scalability Law to points of connections n and throughput X(n). It fits n
+    /// / X(n), which is linear in the coefficients. Returns `None` with fewer than the four points
+    /// that three unknowns need.
     pub(super) fn fit(points: &[(f64, f64)]) -> Option<Self> {
         if points.len() < 4 || points.iter().any(|(_, rate)| *rate <= 0.0) {
             return None;
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fit_recovers_the_coefficients_and_needs_four_points() {
+    fn scalability_law_fit_recovers_known_coefficients_and_needs_four_points() {
         let truth = Usl { lambda: 1000.0, sigma: 0.06, kappa: 0.002, worst_error: 0.0 };
         let points = CONNECTIONS.map(|n| (f64::from(n), truth.at(f64::from(n))));
         let usl = Usl::fit(&points).unwrap();

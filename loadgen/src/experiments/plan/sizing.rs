@@ -18,18 +18,22 @@ pub(super) const DISK_WRITES: &str = "disk writes";
 pub(super) const DISK_THROUGHPUT: &str = "disk reads and writes";
 pub(super) const DISK_IOPS: &str = "disk IOPS";
 pub(super) const LATENCY: &str = "latency objective";
-/// The page cache keeps this much recent data, so that slightly lagging consumers need no disk.
+/// The seconds of recent data that the page cache of a broker other than Weir must hold, so that
+/// slightly lagging consumers need no disk reads.
 const CACHED_S: f64 = 60.0;
 const CACHE_SHARE: f64 = 0.75;
-/// Weir bypasses the page cache. Its tail cache must cover consumers that keep up, and by default
-/// has this size for each shard, within half of the memory.
+/// The seconds of recent data that Weir's tail cache must hold for consumers that keep up, since
+/// Weir bypasses the page cache. By default the cache has `TAIL_CACHE_GB` for each shard, within
+/// half of the memory.
 const TAIL_S: f64 = 1.0;
 const TAIL_CACHE_GB: f64 = 0.067;
-/// Network volumes count a larger write as several operations.
+/// The largest write that cloud network volumes count as one I/O operation. A larger write counts
+/// as several.
 const WRITE_BYTES_MAX: f64 = 262_144.0;
 const ASSUMED_WRITE_BYTES: f64 = 65_536.0;
 
-/// Names a limiting resource for readers, where `plan.json` keeps an older name.
+/// Returns the name that reports show for the resource that limits a plan. It differs from the name
+/// in `plan.json` only for `copies`, which is shown as `replication factor`.
 pub(super) fn limit_label(binding: &str) -> &str {
     if binding == REPLICATION_FACTOR { "replication factor" } else { binding }
 }
@@ -46,7 +50,7 @@ pub(super) struct Need {
     pub(super) calculation: String,
 }
 
-/// An amount and the calculation that gives it.
+/// An amount, and the text of the calculation that gives it.
 type Derived = (f64, String);
 
 /// Multiplies labeled factors, and divides the product by `unit`.
@@ -152,8 +156,9 @@ impl Planner<'_> {
         self.args.write_amplification.or(self.measured_write_amplification()).unwrap_or(1.0)
     }
 
-    /// The factor that matches the model to the recommended shape, or without a run of that shape
-    /// compensates a model that predicted too little in its validation.
+    /// Returns the correction factor for the CPU model's prediction. It comes from the scaled-down
+    /// run of the recommended partitions and clients. Without such a run, it makes up for any
+    /// amount by which the model predicted too little in its validation.
     pub(super) fn cpu_margin(&self) -> f64 {
         if let (Some(model), None) = (&self.measured.scale_model, self.measured.calibration) {
             return model.cpu_factor;
@@ -222,7 +227,8 @@ impl Planner<'_> {
         need(LATENCY, "records/s", product(&total, 1.0), product(&each, 1.0))
     }
 
-    /// The write operations per second, at the write size of the scale model.
+    /// The disk IOPS that the brokers need for this write rate, at the mean write size of the
+    /// scaled-down run of the recommended cluster, or else at an assumed size.
     fn iops_need(&self, written_mb_per_s: f64) -> Need {
         let (args, model) = (self.args, self.measured.scale_model.as_ref());
         let (bytes, origin) = match model.and_then(|model| model.write_bytes) {
@@ -235,7 +241,9 @@ impl Planner<'_> {
         need(DISK_IOPS, "IOPS", (written_mb_per_s * 1e6 / bytes, text), each)
     }
 
-    /// The cache that the brokers need. With Weir, a group that has fallen behind reads from disk.
+    /// The memory that the brokers need to cache recent data. For Weir, it also returns the disk
+    /// throughput for the writes plus one consumer group that has fallen behind and reads from
+    /// disk.
     fn cache_needs(&self, peak: &Load, written_mb_per_s: f64) -> Vec<Need> {
         let args = self.args;
         let (traffic, replicas) = ((peak.mb_per_s(), "MB/s at peak"), (args.replicas, "replicas"));
@@ -299,7 +307,9 @@ impl Planner<'_> {
         needs
     }
 
-    /// Covers the largest need and the spares, with a broker per replica and equal zones.
+    /// Sizes the cluster for this quantile of the forecast. The broker count covers the most
+    /// demanding resource plus the spares, is at least the replication factor, and is a multiple of
+    /// the number of zones.
     pub(super) fn size(&self, probability: f64) -> Sizing {
         let rates = self.rates(probability);
         let mut sizing = Sizing { rates, needs: self.needs(rates), brokers: 0.0, binding: "" };

@@ -8,9 +8,11 @@ use super::sizing::{CONFIDENCE, DISK_SPACE, Planner, Sizing, Tier};
 const ASSUMED_STORE_GB_MONTH: f64 = 0.023;
 const ASSUMED_MILLION_PUTS: f64 = 5.0;
 const ASSUMED_MILLION_GETS: f64 = 0.4;
-/// An object is written once, and its partition's list of objects when it is added and removed.
+/// The PUT requests per uploaded object: one for the object, and one each to update its partition's
+/// list of objects when it is added and when it is removed.
 const PUTS_PER_OBJECT: f64 = 3.0;
-/// Brokers read at least this much with one request, so the plan does not understate requests.
+/// The assumed size of a GET request to the object store. Brokers read at least this much with one
+/// request, so the plan does not understate the number of requests.
 const GET_BYTES: f64 = 1_048_576.0;
 const MONTH_S: f64 = MONTH_HOURS * 3600.0;
 

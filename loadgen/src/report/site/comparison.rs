@@ -1,7 +1,7 @@
 //! Draws a `comparison.json` as bar charts: two systems, measured in several rounds per load.
 //!
-//! The first side is the subject. Every figure in which it is worse appears outside the collapsed
-//! sections, so a reader cannot see its advantages without its disadvantages.
+//! The first system is the one under evaluation. Every figure in which it is worse appears outside
+//! the collapsed sections, so a reader cannot see its advantages without its disadvantages.
 
 use crate::numbers::{counted, thousands};
 use crate::report::charts::escape;
@@ -11,8 +11,8 @@ use std::fmt::Write as _;
 
 /// The metric whose charts are always visible.
 const MAIN_METRIC: &str = "Broker CPU";
-/// As in the tables of the manual, medians differ only by more than this factor and above this
-/// value.
+/// Two medians count as different only if the higher one exceeds the lower one by more than this
+/// factor and is at least `MEDIAN_MIN`. The tables of the manual use the same rule.
 const DIFFERENCE_MIN: f64 = 1.05;
 const MEDIAN_MIN: f64 = 0.005;
 
@@ -42,7 +42,7 @@ struct Row {
     values: [Vec<Option<f64>>; 2],
 }
 
-/// How the first side compares with the second.
+/// How the first of the two compared systems does against the second in one metric.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Standing {
     Better,
@@ -52,7 +52,7 @@ enum Standing {
     NotComparable,
 }
 
-/// The rounds of one side.
+/// The minimum, median and maximum of one system's values over the measured rounds.
 #[derive(Clone, Copy)]
 struct Spread {
     min: f64,
@@ -89,7 +89,8 @@ impl Row {
         }
     }
 
-    /// The standing in words, with the ratio of the medians.
+    /// Says in words whether the system `subject` is better or worse in this metric, with the ratio
+    /// of the medians.
     fn conclusion(&self, subject: &str) -> String {
         let [Some(first), Some(second)] = self.spreads() else {
             return "Not comparable: a side has no value".to_owned();
@@ -111,7 +112,8 @@ impl Row {
         }
     }
 
-    /// A bar per side for the median, with a whisker from the lowest round to the highest.
+    /// Draws one bar per compared system for its median, with a whisker from its lowest round to
+    /// its highest.
     fn chart(&self, sides: &[String; 2]) -> String {
         let class = match self.standing() {
             Standing::Better => "good",
@@ -220,7 +222,8 @@ impl Comparison {
     }
 }
 
-/// The number of rows with each standing. It states the better and the worse ones even if zero.
+/// Says in how many rows the first system is better, worse, not clearly different or not
+/// comparable. The counts of better and worse rows appear even if they are zero.
 fn tally(rows: &[&Row]) -> String {
     let count = |standing| rows.iter().filter(|row| row.standing() == standing).count();
     let mut out =
@@ -247,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ranges_that_do_not_overlap_decide() {
+    fn a_system_is_better_or_worse_only_if_the_ranges_of_the_rounds_do_not_overlap() {
         let standing = |lower, values: Value| row("p99", lower, &values).standing();
         assert_eq!(standing(true, json!([[1, 2], [3, null, 4]])), Standing::Better);
         assert_eq!(standing(false, json!([[1, 2], [3, 4]])), Standing::Worse);
@@ -258,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worse_figure_is_never_only_in_a_collapsed_section() {
+    fn a_metric_in_which_weir_is_worse_is_shown_outside_the_collapsed_html_sections() {
         let comparison = Comparison {
             title: String::new(),
             sides: ["Weir", "Kafka"].map(str::to_owned),

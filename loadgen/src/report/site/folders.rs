@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// The search descends this many levels.
+/// The maximum number of directory levels that the search for results descends.
 const DEPTH_MAX: usize = 4;
 /// A folder with one of these files and no result.json holds the runs of one experiment.
 const EXPERIMENT_FILES: [&str; 5] =
@@ -64,7 +64,7 @@ impl Inventory {
         let mut inventory = Self::default();
         inventory.visit(top, ".", 0);
         inventory.runs.sort_by_key(|run| std::cmp::Reverse(run.result.started_unix_ms));
-        // The page is published, so it names files relative to itself.
+        // The index page is published, so its error messages use relative paths.
         let prefix = top.join("").display().to_string();
         for why in &mut inventory.unreadable {
             *why = why.strip_prefix(&prefix).unwrap_or(why).to_owned();

@@ -19,7 +19,8 @@ use folders::{Folder, Inventory, Run};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-/// The folder whose run leads the page. Without it, the newest run does.
+/// The name of the folder whose run is shown at the top of the index page. If there is no such
+/// folder, the newest run is shown there.
 const HEADLINE: &str = "default";
 
 const STYLE: &str = "<style>a{color:light-dark(#0067a3,#56b4e9)}nav a{margin-right:1em;display:inline-block}\
@@ -108,7 +109,8 @@ fn comparison_section((folder, comparison): &(Folder, comparison::Comparison)) -
     comparison.html() + &text.unwrap_or_default()
 }
 
-/// An experiment, or a folder that only describes its result.
+/// Renders the index entry of an experiment with its runs, or of a folder that has only a
+/// README.md.
 fn other_result((folder, runs): &(Folder, Vec<Run>)) -> String {
     let mut out = format!("<div class=\"folder\"><h3>{}</h3>", folder.link());
     out.extend(folder.readme.as_deref().map(readme::summary));
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_headline_leads_every_folder_appears_and_links_open_pages() {
+    fn index_shows_the_headline_run_first_lists_every_folder_and_links_only_to_reports() {
         let comparison =
             r#"{"format":"weir-comparison","title":"A<b>","sides":["W","K"],"rows":[]}"#;
         let page = page_of(&[
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_after_a_fault_are_explained_and_others_are_not_excused() {
+    fn index_says_whether_records_were_lost_after_an_injected_fault_or_without_one() {
         let mut result = RunResult { exit_code: 3, ..RunResult::example() };
         result.verification.lost = 5;
         let page = |result: &RunResult| {

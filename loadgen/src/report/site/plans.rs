@@ -6,7 +6,8 @@ use crate::report::charts::escape;
 use serde_json::Value;
 use std::fmt::Write as _;
 
-/// The cards by ascending target rate, so that the plans for one workload are neighbors.
+/// Renders one HTML card per capacity plan, by ascending target rate, so that the plans for one
+/// workload are neighbors.
 pub(super) fn section(plans: &[(Folder, Value)]) -> String {
     if plans.is_empty() {
         return String::new();

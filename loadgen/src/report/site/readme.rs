@@ -6,12 +6,12 @@
 use crate::report::charts::escape;
 use crate::report::html;
 
-/// The first paragraph.
+/// Renders the first paragraph of a README as HTML.
 pub(super) fn summary(markdown: &str) -> String {
     blocks(markdown).into_iter().find(|block| block.starts_with("<p>")).unwrap_or_default()
 }
 
-/// The whole text, collapsed under a label.
+/// Renders a whole README as HTML, in a collapsed `<details>` element with this label.
 pub(super) fn details(label: &str, markdown: &str) -> String {
     format!("<details><summary>{label}</summary>{}</details>", blocks(markdown).concat())
 }
@@ -77,7 +77,7 @@ fn list(lines: &[&str]) -> String {
 
 fn table(lines: &[&str]) -> String {
     let cells = |line: &&str| -> Vec<String> {
-        // A line contains no line break, so one can stand for an escaped separator.
+        // A line contains no `\n`, so that character can stand in for an escaped `|`.
         let line = line.trim().replace("\\|", "\n");
         let cells = line[1..].strip_suffix('|').unwrap_or(&line[1..]).split('|');
         let plain = |cell: &str| cell.trim().replace('\n', "|").replace("**", "").replace('`', "");
@@ -88,7 +88,7 @@ fn table(lines: &[&str]) -> String {
     html::table(&cells(&lines[0]).iter().map(String::as_str).collect::<Vec<_>>(), &rows)
 }
 
-/// Code spans and bold text.
+/// Renders the code spans and bold text of Markdown as HTML, and reduces links to their labels.
 fn inline(text: &str) -> String {
     let bold = |text: &str| alternate(&without_links(text), "**", "b", &escape);
     alternate(text, "`", "code", &bold)
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_are_rendered_and_markup_stays_text() {
+    fn markdown_blocks_render_as_html_and_embedded_html_is_escaped() {
         let text = "# title\r\n\r\nOne `<i>`\r\n**two** [a](javascript:b) <b> `\r\n\r\n```\r\n# <x>\r\n\r\n```\r\n\
                     * item\r\n  more\r\n- next\r\n\r\n| a | b |\r\n|---|--:|\r\n| 1 \\| 2 | <s> |\r\n|\r\n```";
         let blocks = blocks(text);

@@ -7,9 +7,10 @@ use crate::report::charts::escape;
 use crate::report::{html, summary};
 use std::collections::BTreeSet;
 
-/// A longer table gets a filter box.
+/// A table of runs with more rows than this gets a filter box.
 const UNFILTERED_ROWS_MAX: usize = 10;
-/// Shows only the rows that contain every word in the box.
+/// The HTML and script of the filter box, which shows only the rows that contain every word typed
+/// into it.
 const FILTER: &str = "<p><label>Filter <input id=\"find\" placeholder=\"acks=1 fine\"></label></p>\
     <script>document.getElementById('find').addEventListener('input',e=>{\
     const words=e.target.value.toLowerCase().split(/\\s+/);\

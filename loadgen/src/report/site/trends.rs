@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 /// A trend needs this many runs of one load.
 const TREND_MIN: usize = 3;
-/// A change needs this many runs before it and after it.
+/// A change in latency is reported only with at least this many runs before it and this many after
+/// it.
 const SIDE_MIN: usize = 4;
 const SIGNIFICANT: f64 = 0.01;
 /// Options that do not change the load on the cluster.
@@ -29,7 +30,8 @@ const NOT_THE_LOAD: [&str; 13] = [
     "topic",
 ];
 
-/// A chart per load, software and machine. `runs` has the newest run first.
+/// Draws one chart of the end-to-end p99 by run for each combination of load, broker software and
+/// machine. `runs` has the newest run first.
 pub(super) fn section(runs: &[Run]) -> String {
     let mut by_load: BTreeMap<(String, String, String), Vec<f64>> = BTreeMap::new();
     for Run { result, .. } in runs.iter().rev().filter(|run| run.result.is_result()) {
@@ -82,7 +84,7 @@ mod tests {
     use runtime::random::Random;
 
     #[test]
-    fn a_change_is_found_where_it_was_and_noise_is_none() {
+    fn change_point_finds_the_index_of_a_step_and_rarely_reports_noise() {
         let mut random = Random::new(4);
         let mut noisy = |level: f64, count: usize| -> Vec<f64> {
             (0..count).map(|_| level * (0.9 + random.below(200) as f64 / 1000.0)).collect()
@@ -95,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_that_asked_for_something_else_share_no_trend() {
+    fn runs_with_different_load_options_do_not_share_a_trend_chart() {
         let requested = |options: &str| asked(&serde_json::from_str(options).unwrap());
         let first = requested(r#"{"acks":"all","seed":1,"tag":[],"verify":false}"#);
         assert_eq!(first, requested(r#"{"acks":"all","output":"b","seed":2,"topic":"t"}"#));

@@ -26,8 +26,8 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use timeline::{Period, Timeline};
 
-/// A second is closed this long after its end, when the workers' histograms have arrived. Agents
-/// report every 100 ms.
+/// The delay between the end of each second of the run and the completion of its sample, which lets
+/// the workers' latency histograms arrive. Agents report every 100 ms.
 const COLLECTION_DELAY: Duration = Duration::from_millis(150);
 const COLLECTION_DELAY_AGENTS: Duration = Duration::from_millis(400);
 /// The interval at which acknowledgements are counted in a run with faults, to time the recovery.
@@ -59,10 +59,11 @@ impl UsageSpan {
 
 type UsageSnapshot = (Usage, Option<Usage>, (u64, u64));
 
-/// A second that has ended and waits for the workers' histograms.
+/// The sample of a one-second interval that has ended and still waits for the workers' latency
+/// histograms.
 struct Pending {
     sample: Sample,
-    /// The records sent, acknowledged and consumed until its end.
+    /// The total numbers of records sent, acknowledged and consumed by the end of this second.
     counts: [u64; 3],
     second: u64,
     due: Nanos,
@@ -79,7 +80,8 @@ pub(crate) struct Monitor<'t> {
     last: (Nanos, [u64; 3], Usage, Option<Usage>),
     pub(crate) samples: Vec<Sample>,
     pending: Option<Pending>,
-    /// The last second that the timeline has closed.
+    /// The last second of the run whose latencies were added to the heat map and the histogram
+    /// logs.
     closed_second: u64,
     timeline: Timeline,
     /// The heat map, once `finish` was called.
@@ -87,7 +89,8 @@ pub(crate) struct Monitor<'t> {
     /// The cumulative acknowledgements as (second, count) pairs. Recorded only in a run with
     /// faults.
     pub(crate) acked_at: Vec<(f64, u64)>,
-    /// The seconds of an automatic warm-up so far.
+    /// The measurements of each second of `--warmup auto` so far, which show when the run is
+    /// stable.
     settling: Vec<Second>,
     /// The file `series.jsonl`. It grows every second, so that a killed loadgen leaves its samples
     /// behind.
@@ -172,14 +175,15 @@ impl<'t> Monitor<'t> {
         (own, self.target.usage(), process::stolen_ticks())
     }
 
-    /// Closes the timeline's entry for a second of the run, which ends no later than `now`.
+    /// Adds the latency histograms of one second of the run, which ends no later than `now`, to the
+    /// heat map and the histogram logs. Returns its produce and end-to-end latencies.
     fn close_second(&mut self, second: u64, now: Nanos) -> [Latency; 2] {
         let from = self.progress.end_of(second.saturating_sub(1));
         let to = self.progress.end_of(second).min(now);
         self.timeline.close(second, Period { origin: self.window.start(), from, to })
     }
 
-    /// Records what is left after the workers have ended.
+    /// Records the last sample and the remaining latency histograms after the workers have ended.
     pub(crate) fn finish(&mut self, received: &Receiver<Interval>) {
         self.tick(received, &None);
         self.publish(received, &None);
@@ -291,7 +295,8 @@ impl<'t> Monitor<'t> {
         self.pending = Some(Pending { sample, counts, second, due: now + delay });
     }
 
-    /// Completes the pending second with its latencies and lag, and adds it to the series.
+    /// Adds the latencies and the consumer lag to the sample of the second that ended last, and
+    /// appends that sample to the time series.
     fn publish(&mut self, received: &Receiver<Interval>, lag: &Option<LagSampler>) {
         let Some(Pending { mut sample, counts, second, .. }) = self.pending.take() else { return };
         self.timeline.receive(received.try_iter());

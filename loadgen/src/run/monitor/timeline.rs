@@ -21,17 +21,18 @@ const DECADES: u32 = 6;
 const LEGEND: &str =
     "\"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
 
-/// The part of the run that one entry covers.
+/// The time span that one heat map column and one histogram log entry cover.
 #[derive(Clone, Copy)]
 pub(super) struct Period {
-    /// The start of the measurement, from which entries count.
+    /// The start of the measurement. Times in the heat map and the histogram logs are relative to
+    /// it.
     pub(super) origin: Nanos,
     pub(super) from: Nanos,
     pub(super) to: Nanos,
 }
 
 pub(super) struct Timeline {
-    /// Histograms of seconds that are not closed yet.
+    /// The workers' histograms that were not yet added to the heat map and the histogram logs.
     waiting: Vec<Interval>,
     logs: [IntervalLog; 2],
     pub(super) heat: Heat,
@@ -61,13 +62,15 @@ impl Timeline {
         self.waiting.extend(intervals);
     }
 
-    /// The earliest second that has histograms and is not closed.
+    /// The earliest second of the run with histograms that were not yet added to the heat map and
+    /// the histogram logs.
     pub(super) fn first_waiting(&self) -> Option<u64> {
         self.waiting.iter().map(|interval| interval.second).min()
     }
 
-    /// Records all histograms up to `second` as one entry. Returns its produce and end-to-end
-    /// latencies, including those of warm-up records.
+    /// Merges the waiting histograms up to `second` into one heat map column and one histogram log
+    /// entry. Returns the merged produce and end-to-end latencies, including those of warm-up
+    /// records.
     pub(super) fn close(&mut self, second: u64, period: Period) -> [Latency; 2] {
         let (mut measured, mut all): ([Latency; 2], [Latency; 2]) = Default::default();
         for interval in self.waiting.extract_if(.., |interval| interval.second <= second) {

@@ -23,7 +23,8 @@ const MAY_BE_STORED: [ErrorCode; 4] = [
 ];
 
 impl BatchSender {
-    /// `unsure` means that the broker may have stored this attempt.
+    /// Queues a batch for a retry, or fails it if its delivery timeout has passed or the run is
+    /// stopping. `unsure` means that the broker may have stored this attempt.
     pub(super) fn retry_or_fail(&self, batch: SealedBatch, why: &str, unsure: bool) {
         let limit = Duration::from_millis(self.producer.args.delivery_timeout_ms);
         if clock::now() >= batch.opened + limit || self.producer.progress.stopping() {
@@ -53,8 +54,8 @@ impl BatchSender {
         let Some(pending) = all.get_mut(batch.slot) else { return };
         let start = self.producer.progress.window().start();
         let seconds = |at: Nanos| (at.0 as f64 - start.0 as f64) / 1e9;
-        // The scheduled time counts, because a producer opens no batch while it waits for its
-        // coordinator.
+        // Measure from the scheduled send time, because a producer opens no batch while it waits
+        // for its transaction coordinator.
         let first = batch.planned.first().copied().unwrap_or(batch.opened);
         let due_s = seconds(first) + self.producer.args.linger_ms / 1e3;
         match is_acknowledged {
@@ -126,7 +127,7 @@ impl BatchSender {
             } else if error == ErrorCode::OutOfOrderSequenceNumber
                 && self.identity.borrow().is_some()
             {
-                // The sender is retrying an earlier batch.
+                // An earlier batch of this partition is being retried, so retry this one too.
                 self.retry_or_fail(batch, &error.name(), false);
             } else if error.is_retriable() {
                 moved = true;

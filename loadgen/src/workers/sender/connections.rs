@@ -18,7 +18,7 @@ use wire::header::finish_frame;
 use wire::{ApiKey, produce};
 
 impl BatchSender {
-    /// Assigns every partition to the lane of its leader.
+    /// Assigns every partition to the `Lane` (the connection and send queue) of its current leader.
     pub(super) fn assign_lanes(&self) {
         let (mut lanes, leaders) = (self.lanes.borrow_mut(), self.leaders.by_slot());
         let mut lane_of = Vec::with_capacity(leaders.len());
@@ -86,7 +86,8 @@ impl BatchSender {
         Ok(())
     }
 
-    /// Closes a lane's connection. The broker may or may not have stored the batches in flight.
+    /// Closes the connection to one leader, and retries or fails its in-flight batches. The broker
+    /// may or may not have stored them.
     fn disconnect(&self, lane: &Lane, why: &str) {
         if let Some(link) = lane.link.borrow_mut().take() {
             link.connection.socket.shutdown();
@@ -98,7 +99,8 @@ impl BatchSender {
         self.changed.notify();
     }
 
-    /// Refreshes the leaders, and moves queued batches to their new lanes.
+    /// Refreshes the partition leaders, and moves queued batches to the connections of their new
+    /// leaders.
     async fn refresh(self: &Rc<Self>) {
         if self.refreshing.replace(true) {
             return;
@@ -129,7 +131,7 @@ impl BatchSender {
         }
     }
 
-    /// Sends a lane's ready batches, with at most `--max-in-flight` outstanding requests.
+    /// Sends the ready batches for one leader, with at most `--max-in-flight` outstanding requests.
     pub(super) async fn send(self: Rc<Self>, lane: Rc<Lane>) {
         let args = &self.producer.args;
         let mut pieces: Vec<SharedBytes> = Vec::new();
@@ -254,8 +256,9 @@ impl BatchSender {
         Rc::clone(&link.connection.socket)
     }
 
-    /// Adds a lane's partitions to the transaction, if there is one. Returns false if that needed a
-    /// request, because the lane may have changed in the meantime.
+    /// Adds the partitions with unsent batches for one leader to the transaction, if there is one.
+    /// Returns false if that needed a request, because the leader's connection and partitions may
+    /// have changed in the meantime.
     async fn join_transaction(&self, lane: &Lane) -> bool {
         let Some(transactions) = &self.transactions else { return true };
         let slots: Vec<usize> = lane.slots.borrow().iter().copied().collect();
@@ -269,7 +272,8 @@ impl BatchSender {
         }
     }
 
-    /// Copies a request of `bytes` into one chunk: its fields, with the batches at `positions`.
+    /// Assembles a Produce request of `bytes` bytes in one buffer, by copying the encoded `fields`
+    /// and inserting each batch at its byte offset in `positions`.
     fn assemble(
         &self,
         fields: &[u8],

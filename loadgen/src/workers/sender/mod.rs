@@ -44,13 +44,14 @@ struct InFlight {
 struct Lane {
     address: String,
     link: RefCell<Option<Link>>,
-    /// The slots with unsent batches. A slot that was served moves to the back.
+    /// The partitions with unsent batches for this leader. A partition moves to the back once a
+    /// request has taken a batch from it.
     slots: RefCell<VecDeque<usize>>,
-    /// No batch of these slots is ready before this time.
+    /// The earliest time at which a batch for this leader can be ready to send.
     ready_at: Cell<Nanos>,
     throttled_until: Cell<Nanos>,
     in_flight: RefCell<VecDeque<InFlight>>,
-    /// The time of the measurement in which `--max-in-flight` held a ready batch back.
+    /// The nanoseconds of the measurement during which `--max-in-flight` held a ready batch back.
     window_full_ns: Cell<u64>,
     sending: Cell<bool>,
     /// The ready batches are in backoff, and the sending task waits for others.
@@ -65,7 +66,8 @@ struct Link {
 /// The identity of an idempotent producer.
 pub(super) struct ProducerIdentity {
     pub(super) producer: model::Producer,
-    /// For each slot, the first sequence number of this producer epoch.
+    /// For each partition, the number of the record that has Kafka's sequence number 0 in this
+    /// producer epoch.
     pub(super) sequences_from: Vec<u64>,
 }
 
@@ -81,20 +83,23 @@ pub(super) struct BatchSender {
     lane_of: RefCell<Vec<usize>>,
     pub(super) outcome: RefCell<ProducerOutcome>,
     pub(super) buffered_bytes: Cell<u64>,
-    /// The stall tracker of each slot. Empty unless the run has faults.
+    /// For each partition, the tracker of periods without acknowledgements. Empty unless the run
+    /// has faults.
     stall_trackers: RefCell<Vec<StallTracker>>,
-    /// The unsent batches of each slot.
+    /// The unsent batches of each partition.
     pub(super) queues: RefCell<Vec<PartitionQueue>>,
     pub(super) linger: Duration,
     leaders: KnownLeaders,
-    /// The in-flight window of each slot. Empty unless the producer is idempotent.
+    /// For each partition, the sent batches from the oldest unacknowledged one on. Empty unless the
+    /// producer is idempotent.
     in_flight_windows: RefCell<Vec<InFlightWindow>>,
     refreshing: Cell<bool>,
     changed: Notify,
     spare: RefCell<Vec<(Vec<u8>, Vec<Nanos>)>>,
     chunks: RefCell<ChunkPool>,
     scratch: RefCell<Vec<u8>>,
-    /// Where the batches of the request in `scratch` belong.
+    /// The byte offsets in the encoded request in `scratch` at which the record batches must be
+    /// inserted.
     batch_positions: RefCell<Vec<usize>>,
 }
 
@@ -182,7 +187,8 @@ impl BatchSender {
         }
     }
 
-    /// Notes on the leader's lane that a slot has a batch that is ready at this time.
+    /// Adds a partition to its leader's list of partitions with unsent batches, and notes that a
+    /// batch is ready at `ready_at`.
     pub(super) fn list(&self, slot: usize, queue: &mut PartitionQueue, ready_at: Nanos) {
         let lane = &self.lanes.borrow()[self.lane_of.borrow()[slot]];
         lane.ready_at.set(lane.ready_at.get().min(ready_at));
@@ -191,7 +197,7 @@ impl BatchSender {
         }
     }
 
-    /// Completes a slot's open batch, which makes it ready.
+    /// Completes a partition's open batch, which makes it ready to be sent.
     pub(super) fn seal(
         &self,
         slot: usize,
@@ -229,7 +235,7 @@ impl BatchSender {
         }
     }
 
-    /// The next sequence number of each slot.
+    /// The next sequence number of each partition.
     pub(super) fn next_sequences(&self) -> Vec<u64> {
         self.queues.borrow().iter().map(|queue| queue.open.next_sequence()).collect()
     }
@@ -250,7 +256,7 @@ impl BatchSender {
         }
     }
 
-    /// Fails the unsent batches of a lane that were opened at or before `opened_by`.
+    /// Fails the unsent batches for one leader that were opened at or before `opened_by`.
     fn fail_unsent(&self, lane: &Lane, opened_by: Nanos, why: &str) {
         let mut expired = Vec::new();
         let slots = lane.slots.borrow().clone();
@@ -266,7 +272,7 @@ impl BatchSender {
         expired.into_iter().for_each(|batch| self.fail(batch, why));
     }
 
-    /// Fails the unsent batches of a lane whose delivery timeout has passed.
+    /// Fails the unsent batches for one leader whose delivery timeout has passed.
     fn expire(&self, lane: &Lane, why: &str) {
         let timeout_ns = self.producer.args.delivery_timeout_ms.saturating_mul(1_000_000);
         let opened_by = match self.producer.progress.stopping() {
@@ -276,7 +282,8 @@ impl BatchSender {
         self.fail_unsent(lane, opened_by, why);
     }
 
-    /// Removes the slots without batches from a lane, and recomputes when it is ready.
+    /// Removes the partitions without unsent batches from a leader's list, and recomputes when the
+    /// next batch for that leader is ready.
     fn tidy(&self, lane: &Lane) {
         let (mut queues, mut ready_at) = (self.queues.borrow_mut(), NEVER);
         lane.slots.borrow_mut().retain(|slot| {
@@ -288,8 +295,9 @@ impl BatchSender {
         lane.ready_at.set(ready_at);
     }
 
-    /// Whether a slot must wait for the response to its first batch. A leader accepts any sequence
-    /// number from an unknown idempotent producer, and would then reject a retry of an earlier one.
+    /// Whether a partition must wait for the response to its first batch. A leader accepts any
+    /// sequence number from an unknown idempotent producer, and would then reject a retry of an
+    /// earlier one.
     fn awaits_first_response(&self, slot: usize) -> bool {
         let is_first = || self.outcome.borrow().sequences[slot].acked == 0;
         let is_under_way = || {
@@ -302,7 +310,8 @@ impl BatchSender {
         self.identity.borrow().is_some() && is_first() && is_under_way()
     }
 
-    /// Whether the first batch of a slot may go into a request now, ready or not.
+    /// Whether the oldest unsent batch of a partition may go into a request now, whether or not its
+    /// linger time has passed.
     fn may_send(&self, slot: usize, queue: &PartitionQueue, now: Nanos) -> bool {
         let has_room = |window: &InFlightWindow| window.has_room(queue.first().0);
         now >= queue.backoff_until

@@ -1,4 +1,5 @@
-//! Runs one window of a load through loadgen or Kafka's Java client, with the same client settings.
+//! Runs one measurement window (a timed interval of a benchmark load) through loadgen or Kafka's
+//! Java client, with the same client settings.
 
 use crate::bench::comparison::fairness::{self, Metric, Window};
 use crate::bench::comparison::java_client::{JavaClient, Reply};
@@ -16,7 +17,8 @@ const DISK_READS: Metric = Metric { name: "Disk reads", unit: "bytes per byte co
 const READ_TIME: Metric = Metric { name: "Read time", unit: "s per million records" };
 pub(crate) const MEMORY: Metric = Metric { name: "Resident memory", unit: "MB" };
 
-/// The load runs for this time before a window, so that connection setup is not measured.
+/// The load runs for this time before a measurement window starts, so that connection setup is not
+/// measured.
 const LEAD_IN_MS: u64 = 500;
 const LOADGEN_TIMEOUT: &str = "120s";
 
@@ -35,7 +37,7 @@ impl Driver {
     }
 }
 
-/// Where a window runs, and through which client.
+/// The brokers and topic that a measurement runs against, and the client that generates its load.
 #[derive(Clone, Copy)]
 pub(crate) struct Route<'a> {
     pub(crate) driver: Driver,
@@ -43,18 +45,20 @@ pub(crate) struct Route<'a> {
     pub(crate) topic: &'a str,
 }
 
-/// What a driver observed in a window.
+/// What the load-generating client observed in one measurement window.
 struct Observed {
     broker_cpu_s: f64,
     acknowledged: f64,
     consumed: f64,
     p50_ms: f64,
     p99_ms: f64,
-    /// This count includes the lead-in.
+    /// The bytes that the client produced, including those of the warm-up (`LEAD_IN_MS`) before the
+    /// measurement window.
     sent_bytes: f64,
 }
 
-/// Both drivers. The JVM starts on first use, and again after a failure.
+/// Runs loads through either client, loadgen or Kafka's Java client. The Java client's JVM starts
+/// on first use, and again after a failure.
 #[derive(Default)]
 pub(crate) struct Drivers {
     java: Option<JavaClient>,
@@ -171,7 +175,8 @@ impl Drivers {
     }
 }
 
-/// Without this, the kernel would write one side's page cache during the other side's window.
+/// Runs `sync`. Otherwise the kernel would write back the dirty pages of one compared broker while
+/// the other is being measured.
 fn flush_dirty_pages() -> Done {
     steps::output("sync", &[]).map(drop)
 }

@@ -1,15 +1,20 @@
-//! Decides which windows to run so that a comparison is fair. This file does no I/O.
+//! Decides which measurement windows to run so that a comparison of two brokers is fair. This file
+//! does no I/O.
 //!
-//! A window is a few seconds of one load on one side. Each side warms up until its CPU per record
-//! is level, the rate is halved until both sides sustain it, and the measured rounds alternate.
+//! A window is a few seconds of one load on one side, which is one of the two brokers. Each side
+//! warms up until its CPU per record is level (stable), the rate is halved until both sides sustain
+//! it, and the measured rounds alternate between the sides.
 
-/// Two consecutive windows are level if their CPU per record differs by at most this fraction.
+/// The CPU per record counts as level (stable) if it differs by at most this fraction between two
+/// consecutive measurement windows.
 const LEVEL_TOLERANCE: f64 = 0.05;
-/// The fraction of the scheduled records that must be acknowledged and consumed within a window.
+/// A broker sustains a rate if at least this fraction of the scheduled records is acknowledged and
+/// consumed within a measurement window.
 const SUSTAINED_SHARE: f64 = 0.97;
 pub(crate) const ROUNDS_MIN: usize = 3;
 const WARM_UP_WINDOWS_MAX: usize = 8;
-/// The number of missed warm-up windows that prove an overload. A single miss may be a disk stall.
+/// A broker counts as overloaded once it misses the target rate in this number of warm-up windows.
+/// A single miss may be a disk stall.
 const MISSES_MAX: usize = 2;
 const HALVINGS_MAX: u32 = 3;
 const REPEATED_ROUNDS_MAX: usize = 2;
@@ -27,22 +32,25 @@ impl Metric {
     }
 }
 
-/// The measurements of one window.
+/// The results of one measurement window: a few seconds of one load on one of the compared brokers.
 #[derive(Clone, Debug)]
 pub(crate) struct Window {
     pub(crate) cpu_s_per_million: f64,
     pub(crate) is_sustained: bool,
-    /// The other metrics. Every window of a load has the same ones in the same order.
+    /// The metrics other than CPU per record. Every measurement window of a load has the same
+    /// metrics in the same order.
     pub(crate) others: Vec<(Metric, f64)>,
 }
 
-/// The measured rounds of one load, indexed by side.
+/// The measured rounds of one load. Each array has one element for each of the two compared
+/// brokers.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) rate: u64,
     pub(crate) windows: [Vec<Window>; 2],
     pub(crate) is_level: [bool; 2],
-    /// The number of rounds that were repeated because this side missed the rate.
+    /// For each compared broker, the number of rounds that were repeated because it missed the
+    /// target rate.
     pub(crate) repeated: [usize; 2],
 }
 
@@ -67,7 +75,8 @@ pub(crate) fn is_sustained(scheduled: f64, acknowledged: f64, consumed: f64) -> 
     acknowledged.min(consumed) >= SUSTAINED_SHARE * scheduled
 }
 
-/// The order of the sides in a round. It alternates, so that a drift of the machine affects both.
+/// The order in which the two compared brokers (0 and 1) run in a round. It alternates, so that a
+/// drift in the machine's speed affects both.
 pub(crate) fn order(round: usize) -> [usize; 2] {
     [round % 2, 1 - round % 2]
 }
@@ -90,7 +99,8 @@ fn warm_up(mut run: impl FnMut() -> Result<Window, String>) -> Result<WarmUp, St
     Ok(WarmUp::NotLevel)
 }
 
-/// Measures one load, starting at `rate`. `run` runs a window on a side at a rate.
+/// Measures one load on both compared brokers, starting at `rate` and halving it until both sustain
+/// it. `run` runs one measurement window, given the broker's index and the rate.
 pub(crate) fn measure(
     rate: u64,
     rounds: usize,
@@ -135,7 +145,8 @@ mod tests {
         Ok(Window { cpu_s_per_million, is_sustained, others: Vec::new() })
     }
 
-    /// Returns the state after these costs and the number of windows used. A cost of 0 is a miss.
+    /// Runs a warm-up whose windows have these CPU costs, and returns its result and the number of
+    /// windows used. A cost of 0 stands for a window that missed the target rate.
     fn warmed(costs: &[f64]) -> (WarmUp, usize) {
         let mut used = 0;
         let state = warm_up(|| {
@@ -146,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warm_up_ends_at_two_consecutive_windows_within_five_percent() {
+    fn warm_up_ends_when_cpu_cost_of_two_consecutive_windows_is_within_five_percent() {
         assert_eq!(warmed(&[10.0, 10.4]), (WarmUp::Level, 2));
         assert_eq!(warmed(&[37.0, 21.0, 13.5, 13.0]), (WarmUp::Level, 4));
         assert_eq!(warmed(&[10.6, 10.0].repeat(5)), (WarmUp::NotLevel, 8));
@@ -162,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_is_halved_until_both_sides_sustain_it_and_rounds_alternate() {
+    fn rate_is_halved_until_both_brokers_sustain_it_and_their_order_alternates() {
         for slow_side in [0, 1] {
             let mut runs = Vec::new();
             let outcome = measure(100, 3, |side, rate| {
@@ -180,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn a_side_that_sustains_no_rate_is_marked() {
+    fn broker_that_misses_even_the_lowest_rate_is_reported_as_not_sustaining_it() {
         let outcome = measure(80, 3, |side, _| window(1.0, side == 0)).unwrap();
         assert_eq!((outcome.rate, outcome.is_level), (10, [true, false]));
         assert!(outcome.is_sustained(0) && !outcome.is_sustained(1));
     }
 
     #[test]
-    fn a_round_with_a_stall_is_repeated_on_both_sides_and_counted() {
+    fn round_in_which_one_broker_misses_the_rate_is_repeated_for_both_and_counted() {
         let mut count = 0;
         let outcome = measure(100, 3, |_, _| {
             count += 1;

@@ -1,9 +1,11 @@
-//! The loads of the comparisons with Apache Kafka. Both drivers take their settings from here.
+//! The loads of the comparisons with Apache Kafka. Both clients, loadgen and Kafka's Java client,
+//! take their settings from here.
 
 use crate::bench::spread::thousands;
 use std::fmt::Write as _;
 
-/// Producers and groups of one consumer each, at a fixed rate.
+/// A benchmark workload at a fixed rate, with producers and with consumer groups of one consumer
+/// each.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     /// The name for `--only`.
@@ -88,7 +90,8 @@ pub(crate) const ON_THREE_NODES: &[Load] =
     &[Load { rate: 20_000, ..DEFAULT }, Load { rate: 20_000, ..LARGE_BATCHES }];
 
 impl Load {
-    /// The Java driver has one producer and one consumer.
+    /// Whether Kafka's Java client can run this load. The Java driver supports only one producer,
+    /// one consumer and the default partition count.
     pub(crate) fn runs_in_java(&self) -> bool {
         self.producers == 1 && self.groups == 1 && self.partitions == DEFAULT.partitions
     }
@@ -137,7 +140,8 @@ pub(crate) const READS: &[Read] = &[
 /// The number of records in the topic that is read. `LARGE_BATCHES` writes them.
 pub(crate) const READ_RECORDS: u64 = 1_000_000;
 
-/// Returns about 4 MB of JSON text, from which both drivers take compressible values.
+/// Returns about 4 MB of JSON text, from which loadgen and the Java client take compressible record
+/// values.
 pub(crate) fn json_text() -> String {
     let (mut text, mut state) = (String::new(), 1_u64);
     for sequence in 0..40_000 {

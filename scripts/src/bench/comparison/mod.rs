@@ -1,7 +1,7 @@
 //! Compares Weir with Apache Kafka on one machine.
 //!
-//! In: a suite of loads. Out: a table with every round of both sides. Never: a ratio at a rate that
-//! one side did not sustain.
+//! In: a suite of loads. Out: a table with every round of both brokers. Never: a ratio at a rate
+//! that one of the brokers did not sustain.
 
 pub(crate) mod drivers;
 pub(crate) mod fairness;

@@ -11,7 +11,8 @@ const SEARCH: &str = "search --partitions 12 --producers 1 --consumers 1 --warmu
 const RATES: &str = "--from 20k --duration 2s";
 const TRIAL_RATES: &str = "--from 1k --max 2k --duration 500ms";
 
-/// Binds every thread of the brokers to the second CPU. This lasts, so it is the last measurement.
+/// Pins every thread of the brokers to the second CPU. The pinning is never undone, so the one-core
+/// benchmark must be the last measurement.
 pub(crate) fn confine(brokers: &Deployment) -> Result<(), String> {
     let cpus = two_cpus()?;
     let confine = |pid| steps::output("taskset", &["-a", "-p", "-c", &cpus[1], pid]).map(drop);
@@ -31,7 +32,8 @@ fn two_cpus() -> Result<[String; 2], String> {
     Ok([both.0.to_string(), both.1.to_string()])
 }
 
-/// The confirmed rate in records per second, or 0 if no rate met the objective.
+/// Runs `loadgen search`, and returns the highest confirmed rate in records per second, or 0 if no
+/// rate met the latency objective (`OBJECTIVE`).
 pub(crate) fn highest_rate(brokers: &Deployment, is_trial: bool) -> Result<f64, String> {
     let output = brokers.home.join("search");
     let _ = std::fs::remove_dir_all(&output);

@@ -16,9 +16,11 @@ const STARTUP: Metric = Metric { name: "Startup time", unit: "s" };
 const HIGHEST_RATE: Metric = Metric { name: "Highest sustained rate", unit: "records/s" };
 const WINDOW_MS: u64 = 4000;
 const JIT_WINDOW_MS: u64 = 10_000;
-/// The number of windows that the JIT warm-up may add to its minimum.
+/// The number of load intervals by which the warm-up of Kafka's JIT compiler may exceed its minimum
+/// (`Suite::jit_windows`) while the CPU cost is not yet stable.
 const JIT_EXTRA_WINDOWS_MAX: usize = 4;
-/// A trial divides rates and record counts by this number.
+/// A trial run, which only checks the benchmark procedure, divides rates and record counts by this
+/// number.
 const TRIAL_DIVISOR: u64 = 50;
 const TRIAL_WINDOW_MS: u64 = 500;
 
@@ -27,7 +29,8 @@ pub(crate) struct Suite {
     nodes: usize,
     loads: &'static [Load],
     reads: &'static [Read],
-    /// The minimum number of windows in which the JVMs compile before any load is measured.
+    /// The minimum number of load intervals (`JIT_WINDOW_MS` each) for which Kafka runs before any
+    /// measurement, so that its JIT compiler has finished.
     jit_windows: usize,
     durability: &'static str,
 }
@@ -59,7 +62,8 @@ pub(crate) struct Extent<'a> {
     pub(crate) rounds: usize,
     /// The names of the loads to run. An empty list selects all.
     pub(crate) only: &'a [String],
-    /// A trial checks the procedure at low rates. Its figures mean nothing.
+    /// Whether this is a trial run, which checks the benchmark procedure at low rates. Its figures
+    /// mean nothing.
     pub(crate) is_trial: bool,
 }
 
@@ -91,7 +95,8 @@ impl Suite {
         }
     }
 
-    /// A load that fails is listed in the result, and the other loads still run.
+    /// Runs the selected loads against Weir and Kafka, and returns the comparison. A load that
+    /// fails is listed in the result, and the other loads still run.
     pub(crate) fn run(&self, extent: Extent<'_>) -> Result<Comparison, String> {
         self.check(extent)?;
         let mut comparison = Comparison {
@@ -157,7 +162,8 @@ impl Suite {
         notes
     }
 
-    /// Starts both sides. On one node, it does so once per round and records the startup.
+    /// Starts Weir and Kafka. If the startup of a single node is being measured, it starts them
+    /// once per round and records the startup time and memory.
     fn start(
         &self,
         extent: Extent<'_>,
@@ -191,8 +197,9 @@ impl Suite {
     }
 
     /// Runs the first load on Kafka until its JVMs have compiled the request path, and returns a
-    /// sentence about it. The cost falls so slowly that short windows would look level too early.
-    /// Half of the rate leaves CPU time to the compiler threads.
+    /// sentence about the warm-up for the report. The CPU per record falls so slowly that short
+    /// measurement windows would look stable too early. The load runs at half its rate, to leave
+    /// CPU time to the JIT compiler threads.
     pub(crate) fn warm_up_jvm(
         &self,
         brokers: &Deployment,
@@ -267,7 +274,8 @@ impl Run<'_> {
         })
     }
 
-    /// Deleting each topic after its load limits the disk space of a run.
+    /// Deletes the topic on both Weir and Kafka. Doing so after each load limits the disk space of
+    /// a run.
     fn delete(&mut self, topic: &str) {
         let errors = self.sides.each_ref().map(|side| side.delete_topic(topic).err());
         for reason in errors.into_iter().flatten() {

@@ -8,15 +8,16 @@ use std::fmt::Write as _;
 pub(crate) const CPU: Metric = Metric { name: "Broker CPU", unit: "s per million records" };
 /// Medians that differ by less than this factor count as equal.
 const DIFFERENCE_MIN: f64 = 1.05;
-/// A smaller median is zero in the tables, so a ratio to it would be noise.
+/// The smallest median for which a ratio is computed. A smaller median is printed as zero in the
+/// tables, so a ratio to it would be noise.
 const MEDIAN_MIN: f64 = 0.005;
 
-/// One metric of one load. Side 0 is Weir.
+/// One metric of one load, for both compared brokers. Index 0 of `values` is Weir.
 pub(crate) struct Row {
     pub(crate) load: String,
     pub(crate) driver: Option<&'static str>,
     pub(crate) metric: Metric,
-    /// Whether both sides sustained the rate in every round.
+    /// Whether both compared brokers sustained the target rate in every round.
     pub(crate) is_comparable: bool,
     pub(crate) is_level: bool,
     pub(crate) values: [Vec<f64>; 2],
@@ -27,7 +28,8 @@ impl Row {
         self.values.each_ref().map(|values| Spread::of(values))
     }
 
-    /// The side with the better values, unless the difference is within the noise.
+    /// The index of the broker with the better values (0 is Weir), or `None` if the difference is
+    /// within the noise or a broker missed the target rate.
     fn better_side(&self) -> Option<usize> {
         let spreads = self.spreads();
         let better = usize::from(spreads[1].median < spreads[0].median);
@@ -59,11 +61,11 @@ impl Row {
 pub(crate) struct Comparison {
     pub(crate) title: String,
     pub(crate) sides: [String; 2],
-    /// The setup and the loads.
+    /// Sentences for the report that describe the benchmark's setup and its loads.
     pub(crate) notes: Vec<String>,
     /// What limits the validity of particular rows.
     pub(crate) caveats: Vec<String>,
-    /// The loads that have no rows, with the reason.
+    /// One message for each load that failed and so has no result rows, with the reason.
     pub(crate) failures: Vec<String>,
     pub(crate) rows: Vec<Row>,
 }
@@ -112,7 +114,8 @@ impl Comparison {
         if self.failures.is_empty() { Ok(()) } else { Err(self.failures.join("; ")) }
     }
 
-    /// One sentence about the main metric.
+    /// One sentence that says in how many cases Weir used less, and more, broker CPU per record
+    /// than the other broker.
     pub(crate) fn summary(&self) -> String {
         let rows = || self.rows.iter().filter(|row| row.metric == CPU);
         let count = |side| rows().filter(|row| row.better_side() == Some(side)).count();
@@ -125,7 +128,7 @@ impl Comparison {
         )
     }
 
-    /// The rows grouped by metric, with the main metric first.
+    /// The rows grouped by metric, with broker CPU per record first.
     fn by_metric(&self) -> Vec<(Metric, Vec<&Row>)> {
         let mut groups: Vec<(Metric, Vec<&Row>)> = Vec::new();
         for row in &self.rows {
@@ -138,7 +141,8 @@ impl Comparison {
         groups
     }
 
-    /// One line for each metric in which `side` is better under some load.
+    /// One report line for each metric in which the broker at index `side` (0 is Weir) is better
+    /// under some load.
     fn advantages(&self, side: usize) -> Vec<String> {
         let mut lines = Vec::new();
         for (metric, rows) in self.by_metric() {
@@ -229,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_needs_a_sustained_rate_and_separate_ranges() {
+    fn verdict_gives_a_ratio_only_if_the_rate_was_sustained_and_ranges_do_not_overlap() {
         let (low, high) = ([1.0, 2.0, 3.0], [4.0, 5.0, 6.0]);
         let verdict = |costs, sustained, level| compared(costs, sustained, level).rows[0].verdict();
         assert_eq!(verdict([low, high], true, true), "2.5 times better");
@@ -245,14 +249,14 @@ mod tests {
     }
 
     #[test]
-    fn a_higher_rate_is_better() {
+    fn verdict_counts_a_higher_value_as_better_for_records_per_second() {
         let mut row = compared([[4.0; 3], [2.0; 3]], true, true).rows.remove(0);
         row.metric.unit = "records/s";
         assert_eq!(row.verdict(), "2.0 times better");
     }
 
     #[test]
-    fn disadvantages_are_listed_first() {
+    fn markdown_report_starts_with_the_metrics_in_which_weir_is_worse() {
         let text = compared([[4.0; 3], [2.0; 3]], true, true).markdown("#");
         let expected =
             "# Where Weir is worse\n\n- Broker CPU in 1 of 1 cases, by 2.0 times (Default).";

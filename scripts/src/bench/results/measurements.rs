@@ -42,7 +42,8 @@ pub(crate) fn headline(store: &Store) -> Done {
     keep_paragraph(store, "default", &result, "The full report is [report.html](report.html).")
 }
 
-/// Stores the loads that succeeded even if others failed.
+/// Runs a suite that compares Weir with Apache Kafka, and stores the result in `results/` and
+/// `docs/performance.md`. The workloads that succeeded are stored even if others failed.
 pub(crate) fn comparison(store: &Store, name: &str, suite: &Suite) -> Done {
     let comparison =
         suite.run(Extent { rounds: store.rounds, only: &[], is_trial: store.is_trial })?;

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_block_of_the_scenario_is_replaced() {
+    fn replace_block_changes_only_the_text_between_the_named_scenarios_markers() {
         let page = "<!-- results a -->1<!-- end -->\n<!-- results b -->2<!-- end -->\nrest";
         let expected = page.replace('2', "\n\nnew\n\n");
         assert_eq!(replace_block(page, "b", "new"), Some(expected));

@@ -40,7 +40,7 @@ const WORKLOADS: [(&str, &str); 3] = [
 
 pub(crate) fn run(store: &Store, scenario: &str, software: Software) -> Done {
     let measured = format!("target/{scenario}");
-    // The measurement includes the shape that the medium workload needs.
+    // Pass the medium workload's inputs, so that the layout that it needs is measured too.
     let (rates, medium) = (if store.is_trial { TRIAL_RATES } else { RATES }, WORKLOADS[1].1);
     let flags = format!("plan {LOAD} {rates} {medium}");
     measure(store, software, &flags, &measured)?;
@@ -73,7 +73,8 @@ pub(crate) fn run(store: &Store, scenario: &str, software: Software) -> Done {
     update_performance(store, scenario, &table)
 }
 
-/// Derives the comparison with tiered storage from the stored medium plan.
+/// Derives from the stored capacity plan of the medium workload a plan that compares the cluster
+/// with and without tiered storage, and stores it.
 fn tiered(store: &Store, scenario: &str) -> Done {
     let folder = format!("{scenario}-tiered");
     let derive = format!("plan --from results/{scenario}-medium/plan.json --local-retention 1h");
@@ -91,7 +92,9 @@ fn tiered(store: &Store, scenario: &str) -> Done {
     store.keep(&folder, scenario, &text)
 }
 
-/// loadgen starts the Weir nodes itself. Kafka gets the JVM warm-up of `bench replicas`.
+/// Runs `loadgen` with `flags` against three nodes of `software`, with its reports in `output`.
+/// loadgen starts Weir nodes itself. Kafka nodes are started here, and get the same JVM warm-up as
+/// in `cargo xtask bench replicas`.
 fn measure(store: &Store, software: Software, flags: &str, output: &str) -> Done {
     if software == Software::Weir {
         return store.loadgen(flags, output, "plan.json").map(drop);

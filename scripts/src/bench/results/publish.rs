@@ -8,7 +8,9 @@ use crate::bench::results::{measurements, pages, plans};
 use crate::support::steps::{self, Done, program};
 use std::time::Instant;
 
-/// The published scenarios in the order of `all`. Each has markers in `docs/performance.md`.
+/// The name and function of each published benchmark scenario, in the order in which `cargo xtask
+/// results all` runs them. Marker comments in `docs/performance.md` delimit each scenario's
+/// figures.
 const SCENARIOS: [(&str, fn(&Store) -> Done); 8] = [
     ("default", measurements::headline),
     ("kafka", |store| measurements::comparison(store, "kafka", &ONE_NODE)),
@@ -44,7 +46,8 @@ fn names() -> Vec<&'static str> {
     std::iter::once("all").chain(SCENARIOS.map(|(name, _)| name)).collect()
 }
 
-/// A scenario that fails does not stop the others.
+/// Measures the selected benchmark scenarios, and regenerates the index pages of `results/`. A
+/// scenario that fails does not stop the others.
 pub(crate) fn run(options: &Options) -> Done {
     if options.rounds < ROUNDS_MIN {
         return Err(format!("published results need --rounds {ROUNDS_MIN} or more"));

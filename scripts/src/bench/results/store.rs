@@ -9,7 +9,8 @@ use testkit::Command;
 const SOURCES: [&str; 4] = [".", ":!results", ":!docs", ":!*.md"];
 
 pub(crate) struct Store {
-    /// The directory that has `results/` and `docs/`. A trial has its own.
+    /// The directory that contains `results/` and `docs/`: the checkout, or `target/results-trial`
+    /// with `--trial`.
     pub(crate) root: PathBuf,
     pub(crate) commit: String,
     pub(crate) machine: String,
@@ -103,8 +104,9 @@ fn require_committed_sources() -> Done {
     Err(format!("the sources differ from HEAD; commit these files or add --trial:\n{changes}"))
 }
 
-/// Returns HEAD, or the commit of a stored result if the sources have not changed since then. A
-/// commit of results or documentation between two runs therefore does not separate them.
+/// Returns the commit to record with new results: HEAD, or the commit of a stored result if the
+/// sources have not changed since then. Two benchmark runs therefore name the same commit if only
+/// results or documentation were committed between them.
 fn commit(root: &Path) -> Result<String, String> {
     let folders = std::fs::read_dir(root.join("results")).into_iter().flatten().flatten();
     let mut stored = folders

@@ -8,7 +8,8 @@ use std::time::Duration;
 const FETCH_VERSION: i16 = 4;
 const MAX_WAIT_MS: i32 = 500;
 const MAX_BYTES: i32 = 1 << 20;
-/// A batch up to its last offset delta. Its length field ends at byte 12.
+/// The size of a record batch's header up to and including `lastOffsetDelta`. The batch's length
+/// field ends at byte 12.
 const BATCH_HEADER_BYTES: usize = 27;
 
 pub(super) struct RawConsumer {

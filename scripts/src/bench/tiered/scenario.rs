@@ -29,12 +29,14 @@ struct Plan {
     records_per_s: u32,
     /// The length of each load.
     run_s: u32,
-    /// The run of the cold consumer continues for this many times `run_s` after its load.
+    /// After the write load has ended, the run that measures a consumer of tiered data continues
+    /// for this many times `run_s`.
     cold_periods: u32,
     segment_bytes: u64,
     cache_bytes: u64,
     tail_records_per_s: u32,
-    /// The limit on downloads in the second measurement of tail readers.
+    /// The limit on downloads from the object store, in bytes per second, under which the latency
+    /// of consumers at the log end is measured a second time.
     limited_bytes_per_s: u64,
     cold_readers: usize,
 }
@@ -60,7 +62,7 @@ const TRIAL: Plan = Plan {
     cold_readers: 50,
 };
 
-/// A standalone broker that uses the store.
+/// A running standalone broker that tiers to the benchmark's fake S3 server.
 struct Broker<'b> {
     address: &'b str,
     pid: u32,
@@ -130,7 +132,8 @@ pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
     replaced_broker(plan, &store)
 }
 
-/// A quiet partition gets an object for every few records, which a consumer then reads.
+/// Measures how many small objects per second one consumer reads from the object store. A low-rate
+/// partition is first uploaded as one object for every few records.
 fn small_objects(plan: &Plan, store: &Store) -> Done {
     let (metrics, mut flags) = (free_address(), store.flags());
     flags.push(format!("--weir.metrics.listen={metrics}"));
@@ -169,7 +172,8 @@ fn small_objects(plan: &Plan, store: &Store) -> Done {
     done
 }
 
-/// The CPU time of a tiered run counts until its last record is in the store.
+/// Measures the broker's CPU seconds per GB without tiering, and with uploads that use CRC-32C or
+/// MD5. The CPU time of a tiered run counts until its last record is in the object store.
 fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
     let (rate, run_s) = (plan.records_per_s, plan.run_s);
     let load = format!("--rate {rate} --partitions 4 --duration {run_s}s {BULK} --keep-topic");
@@ -201,9 +205,10 @@ fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
     Ok(())
 }
 
-/// Fills the cold topic and reads it. Returns an offset below which no record is on disk.
+/// Fills a tiered topic and measures one consumer that reads it from the object store. Returns an
+/// offset below which no record is on the broker's disk.
 fn cold_consumer(plan: &Plan, store: &Store, broker: &Broker<'_>) -> Result<i64, String> {
-    // The load falls to a trickle before the backlog has left the disk.
+    // The write rate drops to 20 records/s before the backlog is evicted from the local disk.
     let backlog = 0.8 * f64::from(plan.records_per_s * plan.run_s) * RECORD_BYTES;
     let result = broker.load(&format!(
         "--topic {COLD_TOPIC} --keep-topic --rate-profile steps:{}{} --duration {}s {BULK} \
@@ -334,6 +339,7 @@ fn many_cold_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64) -> Done {
     Ok(())
 }
 
+/// Replaces a broker of a tiered cluster with an empty one, and prints how much data it replicates.
 /// The new broker never checks retention, so the size of its replica is all that it copied.
 fn replaced_broker(plan: &Plan, store: &Store) -> Done {
     let mut flags = store.flags();

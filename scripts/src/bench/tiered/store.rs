@@ -1,4 +1,5 @@
-//! The fake S3 server as the benchmarks use it, and the raw download that is their floor.
+//! The fake S3 server of the tiered storage benchmarks, and a plain parallel download from it,
+//! which is the baseline for the broker's read rate.
 
 use object_store::fake::{BUCKET, FakeThread, Fault};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -10,7 +11,7 @@ pub(super) const LATENCY: Duration = Duration::from_millis(50);
 
 pub(super) struct Store(FakeThread);
 
-/// Reads the head of a response, and returns the length of its body.
+/// Reads the status line and headers of an HTTP response, and returns the length of its body.
 fn read_head(stream: &mut impl BufRead) -> io::Result<usize> {
     let mut length = None;
     for line in stream.lines() {
@@ -39,7 +40,8 @@ impl Store {
         self.0.with(move |store| store.set_faults(move |_| ignores.then_some(Fault::IgnoreCrc32c)));
     }
 
-    /// Frees the memory of a measurement whose brokers have stopped.
+    /// Deletes all objects from the fake S3 server to free their memory, after the brokers of a
+    /// measurement have stopped.
     pub(super) fn clear(&self) {
         self.0.with(|store| store.keys().iter().for_each(|key| _ = store.remove(key)));
     }

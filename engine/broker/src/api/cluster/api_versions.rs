@@ -44,8 +44,8 @@ fn range_of(topics: Topics<'_>, api: &Api) -> Option<ApiVersion> {
     (min_version <= max_version).then_some(ApiVersion { api_key, min_version, max_version })
 }
 
-/// KIP-511 allows letters and digits, with dots and hyphens between them. Unlike Kafka, Weir also
-/// accepts an empty text.
+/// Whether a client's software name or version is valid. KIP-511 allows letters and digits, with
+/// dots and hyphens between them. Unlike Kafka, Weir also accepts an empty text.
 fn is_valid_software(text: &str) -> bool {
     let is_separator = |c: char| c == '.' || c == '-';
     text.trim_matches(is_separator) == text
@@ -76,7 +76,7 @@ pub(crate) fn handle(
     }
     let node = topics.node();
     if body.client_software_name == wire::messages::ASKS_FOR_STORE_ID && node.tiers() {
-        // An empty text says that the broker has not read its record yet.
+        // An empty text says that the broker has not yet read its local record of the bucket's id.
         let claim = node.remote.identity.claim();
         response.store_id = Some(claim.map(|claim| claim.to_string()).unwrap_or_default());
     }

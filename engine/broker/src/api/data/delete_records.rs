@@ -29,7 +29,8 @@ async fn is_lost(held: Partitions<'_>, id: TopicPartition, offset: i64) -> bool 
     lost_below.is_ok_and(|below| (1..=below.0).contains(&offset))
 }
 
-/// The partition that a request may delete from, and the offset unless it is the high watermark.
+/// Validates one partition of a DeleteRecords request. Returns the partition, and the offset to
+/// delete up to, which is `None` for the high watermark.
 async fn check(
     held: Partitions<'_>,
     topic: Option<&TopicImage>,

@@ -4,8 +4,8 @@
 //! the response: they are sent from the tail cache or the page cache, between slices of the encoded
 //! response.
 //!
-//! A fetch that finds too little data registers its token with the partitions. When a high
-//! watermark advances, only the owning shard reads its part again.
+//! A fetch that finds too little data registers with the partitions as a waiter. When a high
+//! watermark advances, only the owning shard reads its partitions again.
 
 use crate::api::authorizer::Authorizer;
 use crate::api::data::fetch_reads::{ReadParams, defer, read_cached, read_with_disk};
@@ -40,8 +40,8 @@ use wire::fetch::{
 use wire::{ApiKey, WireError, header};
 
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
-/// The maximum wait of a fetch that got no memory from the waiting budget. Such a fetch holds
-/// memory that other requests need.
+/// The maximum wait of a fetch for which the memory budget of waiting fetches had no room. Such a
+/// fetch holds request memory that other requests need.
 const SHORT_WAIT_MS: i32 = 500;
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
@@ -98,8 +98,9 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     }
 }
 
-/// Serves a full request. Returns `None` if a follower's session has updates for partitions that
-/// the request omits, so that it must be expanded again.
+/// Serves a Fetch request that lists its partitions explicitly. Returns `None` if a follower's
+/// fetch session has updates for partitions that the request omits, so that the caller must rebuild
+/// the request from the session.
 async fn serve(
     shard: &Rc<Shard>,
     request: &Request,
@@ -138,7 +139,7 @@ async fn serve(
             break;
         }
         if share.others.iter().any(|other| other.is_refreshed) {
-            // The refreshed part is too small, and its shard sends no further update.
+            // Another shard's new result has too few bytes, and that shard sends no further update.
             stale = Stale::ALL;
             continue;
         }
@@ -214,8 +215,8 @@ fn may_linger(fetch: &FetchRequest<'_>) -> bool {
     fetch.replica_id < 0 && fetch.max_wait_ms > 0 && fetch.min_bytes > 0
 }
 
-/// Delays the fetch so that more batches accumulate, if this consumer lingers. Returns whether it
-/// did.
+/// Delays a consumer's fetch so that more batches accumulate, if such a delay (a linger) is due for
+/// its connection. Returns whether the fetch was delayed.
 async fn linger(
     shard: &Shard,
     consumer: Option<SocketAddr>,
@@ -231,7 +232,8 @@ async fn linger(
     true
 }
 
-/// Reads the stale parts of a fetch, on this shard and on the shards that own the other partitions.
+/// Reads the partitions of a fetch whose results are missing or outdated, on this shard and on the
+/// shards that own the other partitions.
 async fn gather(
     shard: &Rc<Shard>,
     request: &Request,
@@ -310,7 +312,7 @@ impl Round<'_> {
             !read_cached(shard, image, fetch, *own, share)
                 && !defer(shard, image, fetch, *own, share)
         });
-        // Otherwise the other shards would wake this one after it has sent the response.
+        // With enough bytes, other shards must not wait: they would wake this one needlessly.
         let wait = reading.wait && !share.is_enough(fetch.min_bytes);
         let mut others = 0usize;
         for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
@@ -338,7 +340,8 @@ impl Round<'_> {
     }
 }
 
-/// Reads this shard's partitions of another shard's fetch, and sends the part back.
+/// Reads this shard's partitions of a fetch that another shard received, and sends the results
+/// back.
 pub(crate) fn read_owned(
     shard: &Rc<Shard>,
     request: Request,
@@ -398,7 +401,7 @@ pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
         let to = usize::from(token.shard);
         match read {
             Some(true) => shard.mailbox.send(to, Message::Refreshed { token, share, at }),
-            // The records are on disk or exceed the allowance, or another request has the slot.
+            // The records are on disk or exceed the byte limit, or the fetch is no longer parked.
             Some(false) | None => {
                 shard.buffers.recycle_parts([share]);
                 shard.mailbox.send(to, Message::Moved { token, at });
@@ -414,8 +417,9 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// The entry at a position, which is a part number (0 for this shard) and an index in that
-    /// part.
+    /// Returns one partition's result, with the records and aborted transactions of the shard that
+    /// read it. `number` selects that shard's results (0 for this shard), and `at` is an index in
+    /// them.
     fn at(
         &self,
         (number, at): (u32, u32),
@@ -432,7 +436,8 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Records which part and entry hold the result of each requested partition.
+/// Fills `share.order`, which says for each requested partition which shard's results hold it, and
+/// at which index.
 fn put_in_order(share: &mut ShardPart, partitions: usize) {
     // A partition without a result is being created or deleted.
     share.order.resize(partitions, (u32::MAX, 0));
@@ -521,7 +526,8 @@ fn respond(
     Outcome::of(pieces, files)
 }
 
-/// Updates the fetch session with the results, and calls `write` once with the response's head.
+/// Updates the fetch session with the results, and calls `write` once with the response's top-level
+/// fields and the partitions to include.
 fn in_session(
     shard: &Shard,
     (request, fetch): (&Request, &FetchRequest<'_>),

@@ -31,22 +31,25 @@ const READS_AT_A_TIME: usize = 12;
 pub(super) struct ReadParams {
     pub(super) token: Token,
     pub(super) bytes_max: usize,
-    /// See [`crate::fetch::allowance::Allowance::is_provisional`].
+    /// Whether `bytes_max` is only this shard's initial share of the response size. A shard that
+    /// may need more reports that instead of reading. See
+    /// [`crate::fetch::allowance::Allowance::is_provisional`].
     pub(super) is_provisional: bool,
-    /// Whether to register the token with partitions that have too little data.
+    /// Whether to register the fetch as a waiter with the partitions that have too little data.
     pub(super) wait: bool,
-    /// Whether this read refreshes a parked fetch.
+    /// Whether this read repeats the read of a waiting fetch because its partitions have advanced.
     pub(super) is_refresh: bool,
 }
 
 impl ReadParams {
-    /// Lowers the allowance to the memory that the broker has available at the time of the read.
+    /// Lowers the read's byte limit to the fetch memory that the broker has available now.
     pub(super) fn within_memory(self, shard: &Shard) -> Self {
         Self { bytes_max: self.bytes_max.min(shard.node.fetch_memory.available()), ..self }
     }
 }
 
-/// An upper bound on the bytes that this shard could return without an allowance.
+/// An upper bound on the bytes that this shard could return for a fetch if only the per-partition
+/// limits applied.
 fn demand(shard: &Shard, image: &RoutedImage, fetch: &FetchRequest<'_>) -> usize {
     let has_records = |requested: &FetchPartition<'_>| {
         let hosted = owned(shard, image, fetch, requested).and_then(|(_, hosted)| hosted);
@@ -56,7 +59,9 @@ fn demand(shard: &Shard, image: &RoutedImage, fetch: &FetchRequest<'_>) -> usize
     behind.map(|requested| usize::try_from(requested.partition_max_bytes).unwrap_or(0)).sum()
 }
 
-/// Leaves the read to the second round if a provisional allowance is below this shard's demand.
+/// Postpones this shard's read to the fetch's second round of reads if its initial share of the
+/// response size may be too small. Records the bytes that it needs in `share`, and returns whether
+/// the read is postponed.
 pub(super) fn defer(
     shard: &Shard,
     image: &RoutedImage,
@@ -69,8 +74,8 @@ pub(super) fn defer(
     share.demand > 0
 }
 
-/// Reads owned partitions from memory. Returns false, and keeps nothing of them, if the read needs
-/// the disk or uses up a provisional allowance.
+/// Reads this shard's partitions of a fetch from memory. Returns false, and keeps none of their
+/// records, if the read needs the disk or uses up the shard's initial share of the response size.
 pub(super) fn read_cached(
     shard: &Shard,
     image: &RoutedImage,
@@ -104,11 +109,13 @@ pub(super) fn read_cached(
 enum Started {
     /// The partition belongs to another shard, or its result has been added.
     Finished,
-    /// This number of bytes came from memory. They are the last pieces of the shard's part.
+    /// This number of bytes was read from memory. The records are the last buffers in
+    /// `ShardPart::pieces`.
     Cached(PartitionRead, usize),
     /// The records are only on disk.
     NeedsDisk(PartitionRead),
-    /// The records are in the bucket. The second round gives such a consumer its full allowance.
+    /// The records are in the bucket. They are read in the fetch's second round of reads, in which
+    /// the shard has its final byte limit.
     Deferred,
 }
 
@@ -152,7 +159,8 @@ fn start_read(
     }
 }
 
-/// Adds a partition whose records are in the bucket, as far as they are cached.
+/// Adds the result of a partition whose requested records are in the bucket to `share`, with those
+/// records that are already in the download cache.
 fn read_remote(
     shard: &Shard,
     hosted: &Hosted,
@@ -199,7 +207,8 @@ struct PartitionRead {
 }
 
 impl PartitionRead {
-    /// TLS needs the records in memory, so an encrypted connection gets no file ranges.
+    /// Reads the partition's records from disk. TLS needs the records in memory, so only an
+    /// unencrypted connection gets file ranges for a zero-copy send.
     async fn read_disk(&mut self, is_encrypted: bool) {
         let Self { offset, below, bytes_max, .. } = *self;
         let (log, out) = (&self.hosted.log, &mut self.pieces);
@@ -221,7 +230,8 @@ impl PartitionRead {
         }
     }
 
-    /// Adds the result to the shard's part, whose pieces from `first_piece` on are the records.
+    /// Adds the partition's result to `share`, this shard's results for the fetch. The buffers in
+    /// `share.pieces` from `first_piece` on are the partition's records.
     fn finish(
         mut self,
         share: &mut ShardPart,
@@ -250,7 +260,8 @@ impl PartitionRead {
     }
 }
 
-/// As `read_cached`, reading from disk what is not in memory, several partitions at a time.
+/// Reads this shard's partitions of a fetch. Records that are not in memory are read from disk,
+/// several partitions at a time.
 pub(super) async fn read_with_disk(
     shard: &Shard,
     image: &RoutedImage,
@@ -343,7 +354,7 @@ fn check_partition(
         return (FetchResult::refused(ErrorCode::KafkaStorageError), Offset::ZERO);
     }
     let diverging = replica_check.and_then(Result::ok).flatten();
-    // A refresh does not count as reporting the high watermark, because its request may have ended.
+    // A waiting fetch's repeated read reports no high watermark, as its request may have ended.
     share.respond_now |= replica_check.is_some()
         && !reading.is_refresh
         && hosted.report_high_watermark(shard, BrokerId(fetch.replica_id));
@@ -432,8 +443,8 @@ fn check_replica_fetch(
     }
     let replica = (BrokerId(fetch.replica_id), fetch.replica_epoch);
     if !reading.is_refresh {
-        // A refresh carries no new follower position, and an update would wake parked fetches while
-        // one of them is borrowed.
+        // A waiting fetch's repeated read carries no new follower position, and an update would
+        // wake parked fetches while one of them is borrowed.
         let has = Offset(requested.log_start_offset)..from;
         hosted.on_fetched(shard, replica, reading.token.number(), has)?;
     }

@@ -98,7 +98,8 @@ pub(crate) async fn handle(
     Ok(ListOffsetsResponse { topics, ..Default::default() })
 }
 
-/// Numbers the topics, because a name may be long and is not kept for each of its partitions.
+/// Returns a number for each listed topic, which is equal for equal names. The search for duplicate
+/// partitions uses the numbers, because a name may be long.
 fn topic_numbers(topics: &[ListOffsetsTopic]) -> Vec<usize> {
     let mut known: BTreeMap<&str, usize> = BTreeMap::new();
     let numbers = topics.iter().map(|topic| {
@@ -151,7 +152,8 @@ fn refused(error: ErrorCode) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse { error_code: error.code(), ..Default::default() }
 }
 
-/// Limits the time of a lookup that may wait for the object store.
+/// Looks up the requested offset of one partition. If the lookup may wait for the object store, it
+/// fails with REQUEST_TIMED_OUT at `deadline`.
 async fn look_up_until(
     tiers: &Tiers,
     hosted: &HostedPartition,

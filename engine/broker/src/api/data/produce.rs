@@ -52,7 +52,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         );
         return Ok(Outcome::Close(why));
     }
-    // The connection has waited for the gate, so this keeps the order of its requests.
+    // The connection has already waited for any move between shards, so its requests stay in order.
     let _route = shard.routes.enter(Traffic::Produce, Scope::of_produce(request)).await;
     let image = shard.image();
     let authorizer = Authorizer::of(request, || Arc::clone(&image));
@@ -341,8 +341,9 @@ impl Appending<'_> {
         self.shard.buffers.give_back_rewriter(rewriter);
     }
 
-    /// Appends one partition if this shard owns it. The log does not change before the last call of
-    /// `rest`, so the future may be dropped there and started again.
+    /// Appends the batch of one partition if this shard owns it. `rest` is called where the work
+    /// may yield. The log does not change before the last such call, so the future may be dropped
+    /// there and started again.
     async fn one(
         &self,
         index: usize,

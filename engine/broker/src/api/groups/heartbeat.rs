@@ -19,7 +19,7 @@ pub(crate) async fn handle(
     let group = body.group_id.clone();
     let beat = groups.step(&group, move |_, c, now| c.heartbeat(now, &body)).await;
     let error_code = match beat.unwrap_or_else(|error| error) {
-        // Kafka also reports success here, because the Java consumer would throw on this error.
+        // Kafka also reports success during a load, because the Java consumer would throw.
         ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,
         other => other,
     };

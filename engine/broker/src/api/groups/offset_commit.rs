@@ -40,7 +40,7 @@ pub(crate) async fn handle(
     }
     let denied =
         authorizer.remove_denied(&mut body.topics, |authorizer, topic| match topic.name.as_str() {
-            // The topic ID is unknown, which is reported below.
+            // An empty name means an unknown topic ID, whose error is set after the commit.
             "" if version >= TOPIC_IDS_SINCE => Ok(()),
             name => authorizer.topic(Operation::Read, name),
         });

@@ -34,11 +34,11 @@ use wire::share_fetch::put_share_fetch_response;
 use wire::{ApiKey, WireError, header};
 
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
-/// The maximum wait of a fetch that got no memory from the waiting budget. Such a fetch holds
-/// memory that other requests need.
+/// The maximum wait of a share fetch for which the memory budget of waiting fetches had no room.
+/// Such a fetch holds request memory that other requests need.
 const SHORT_WAIT_MS: i32 = 500;
-/// The time for which persisted acknowledgements wait for records to share their response. A
-/// separate response costs the client another request.
+/// After its acknowledgements are persisted, a ShareFetch waits at most this long for records, so
+/// that one response can carry both. A separate response costs the client another request.
 const ACKNOWLEDGED_WAIT: Duration = Duration::from_millis(5);
 /// The `share_acquire_mode` that never acquires more than `max_records`.
 const RECORD_LIMIT: i8 = 1;
@@ -67,7 +67,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     Ok(outcome)
 }
 
-/// Sets `woken_at` to the end of its last wait for records.
+/// Serves a ShareFetch: applies its acknowledgements, and acquires records, waiting for them if
+/// necessary. Sets `woken_at` to the end of its last wait for records.
 async fn fetch(
     shard: &Rc<Shard>,
     request: &Request,
@@ -148,8 +149,9 @@ fn wanted_by(request: &ShareFetchRequest) -> AcquireLimits {
     }
 }
 
-/// The partitions to read again. If the placement has changed since `version`, the shard that
-/// reported an update may no longer own them, so all are read.
+/// The partitions that a waiting share fetch must read again: those of the shards that reported an
+/// update. If the assignment of partitions to shards has changed since `version`, such a shard may
+/// no longer own them, so all are read.
 async fn partitions_to_reread(
     shard: &Shard,
     partitions: &[TopicPartition],
@@ -203,7 +205,8 @@ pub(super) fn authorize_group(
     may.map(|()| authorizer).map_err(|error| (error, error.meaning()))
 }
 
-/// The partitions that a share request lists, sorted by their treatment.
+/// The partitions that a share request lists, divided into those that it adds to the share session,
+/// removes from it or acknowledges, and those that are rejected.
 #[derive(Default)]
 pub(super) struct RequestedPartitions {
     pub(super) added: Vec<TopicPartition>,

@@ -1,7 +1,8 @@
 //! Verifies a cluster's objects without writing to the bucket.
 //!
-//! A running cluster deletes objects after their head has dropped them, so an object counts as
-//! faulty only if the head still names it after the failed read.
+//! A running cluster deletes objects after removing them from their partition's head object (its
+//! manifest in the bucket). An object therefore counts as faulty only if the head object still
+//! lists it after the failed read.
 
 use crate::remote_storage::restore::report::{CheckReport, Finding, Severity};
 use crate::remote_storage::restore::source::{Snapshot, Source, for_each, open_bucket};
@@ -39,7 +40,8 @@ struct Checker<'a> {
     report: RefCell<CheckReport>,
 }
 
-/// Checks the `owner`, the snapshots, every head and every object that a head names.
+/// Checks a cluster's objects in the bucket: the `owner` object, the snapshots, each partition's
+/// head object (its manifest), and every data object that a manifest lists.
 ///
 /// # Errors
 /// The check is incomplete, because the store failed or the cluster was not found.
@@ -74,7 +76,7 @@ impl Checker<'_> {
     async fn check_all(&self) -> Result<(), Failure> {
         self.check_alias().await?;
         self.check_cut().await?;
-        // The prefixes come first, so that the snapshot is more likely to name a new topic.
+        // List the topic prefixes first, so that the snapshot is more likely to have a new topic.
         let prefixes = self.source.topics().await?;
         let topics = self.check_snapshots().await?;
         let mut deleted = self.source.deleted_topics().await?;
@@ -110,7 +112,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// A restored cluster finds its directory through an `owner` under its own id.
+    /// Checks the `owner` object under the owning cluster's own id, through which a restored
+    /// cluster finds its directory in the bucket.
     async fn check_alias(&self) -> Result<(), Failure> {
         let Source { archive, owner, .. } = self.source;
         let key = Layout::of(&owner.cluster_id).owner();
@@ -143,7 +146,8 @@ impl Checker<'_> {
         Ok(None)
     }
 
-    /// Returns the names of the topics, if the metadata snapshot is intact.
+    /// Checks the snapshots of the metadata and of the group offsets. Returns the names of the
+    /// topics, if the metadata snapshot is intact.
     async fn check_snapshots(&self) -> Result<Option<BTreeMap<TopicId, String>>, Failure> {
         let Archive { bucket, layout, .. } = &self.source.archive;
         let (listed, key) = (bucket.list(&layout.state_prefix()).await?, metadata_key(layout));
@@ -183,7 +187,8 @@ impl Checker<'_> {
         Ok(None)
     }
 
-    /// Returns whether the head names any object.
+    /// Checks a partition's head object (its manifest in the bucket) and the data objects that it
+    /// lists. Returns whether it lists any.
     async fn check_partition(&self, id: TopicPartition, name: &str) -> Result<bool, Failure> {
         let Archive { bucket, layout, .. } = &self.source.archive;
         let Some(head) = self.head(id, name).await? else { return Ok(false) };
@@ -239,7 +244,8 @@ impl Checker<'_> {
     }
 }
 
-/// Returns the first problem of an object. A restore needs the producer state of the last one.
+/// Verifies a data object, and returns its first problem. The producer state is verified in a deep
+/// check, and always for a partition's last object, because a restore needs it.
 pub(super) async fn check_object(
     archive: &Archive,
     id: TopicPartition,

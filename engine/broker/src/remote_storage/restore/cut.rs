@@ -1,4 +1,5 @@
-//! The cut of one restore, and what it means for partitions and group offsets.
+//! The restore point (the cut), which is the time as of which a restore keeps transactions, and its
+//! effect on the partitions and the group offsets.
 
 use crate::remote_storage::restore::plan::Plan;
 use crate::remote_storage::restore::report::{Loss, RestoreReport};
@@ -17,17 +18,20 @@ use std::collections::{BTreeMap, BTreeSet};
 const WITHOUT_CUT: &str =
     "pass --latest to restore every uploaded record, without a consistent cut";
 
-/// The time as of which transactions are restored, and the evidence for it.
+/// The time as of which transactions are restored, and the upload progress and offset histories in
+/// the bucket from which that time is computed.
 #[derive(Default)]
 pub(super) struct Cut {
-    /// There is none with `--latest`, or in a bucket that only data format 6 has written.
+    /// The time as of which transactions are restored, in ms since the Unix epoch. `None` with
+    /// `--latest`, or for a bucket that only brokers with data format 6 have written.
     pub(super) ms: Option<i64>,
     evidence: Evidence,
     topics: CutTopics,
 }
 
 impl Cut {
-    /// Finds the latest cut. The snapshots of the offsets must have been read before.
+    /// Finds the latest time as of which the bucket can restore transactions consistently. The
+    /// snapshots of the group offsets must have been read before.
     pub(super) async fn read(source: &Source, plan: &Plan) -> Result<Self, Failure> {
         let is_in_cut =
             |topic: &&Topic| plan.tiered.contains(&topic.id) || topic.name == OFFSETS_TOPIC;
@@ -42,7 +46,8 @@ impl Cut {
         Ok(Self { ms: stored_ms.map(latest), evidence, topics })
     }
 
-    /// Where a partition must end, if that is before its head's end. It also adjusts the extent.
+    /// Returns where a partition must end to match the restore point, if that is before the end of
+    /// its records in the bucket. It also shortens `extent`, the range of offsets to restore.
     pub(super) async fn point(
         &self,
         archive: &Archive,
@@ -71,7 +76,8 @@ impl Cut {
         Ok(Some(point))
     }
 
-    /// Replaces the offsets that transactions have committed with their values at the cut.
+    /// Replaces the group offsets that transactions have committed with their values at the restore
+    /// point (the time as of which transactions are restored).
     pub(super) fn offsets(
         &self,
         id: TopicPartition,
@@ -106,7 +112,8 @@ impl Cut {
         entries
     }
 
-    /// Adds the time, and what it does not cover, to the report.
+    /// Adds the time as of which transactions are restored to the report, with a list of what is
+    /// therefore not restored.
     pub(super) fn describe(&self, report: &mut RestoreReport) {
         report.cut_ms = self.ms;
         let Some(ms) = self.ms else {

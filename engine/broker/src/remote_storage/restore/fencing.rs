@@ -1,8 +1,9 @@
-//! Takes a directory of the bucket away from its cluster: the `owner`, the snapshots and the heads.
+//! Transfers a directory of the bucket from the source cluster to the restored cluster: the `owner`
+//! object, the snapshots and each partition's head object (its manifest).
 //!
-//! Each of them gets the next generation by compare-and-swap, after which every write of the source
-//! cluster to it fails, including one that is in flight. A rehearsal writes the same objects to a
-//! store of its own instead.
+//! Each of these objects gets the next ownership generation (a counter that each restore raises) by
+//! compare-and-swap. Every write of the source cluster to the object then fails, including one that
+//! is in flight. A rehearsal of a restore writes the same objects to a store of its own instead.
 
 use crate::partitions::remote_log;
 use crate::remote_storage::restore::cut::Cut;
@@ -23,10 +24,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const ATTEMPTS: u32 = 8;
-/// The pause grows by this time with each attempt. Some stores allow one write of a key per second.
+/// The pause before a retry grows by this time with each attempt. Some stores allow one write of a
+/// key per second.
 const BACKOFF: Duration = Duration::from_millis(150);
 
-/// The directory, once the restored cluster owns it.
+/// The source cluster's directory in the bucket, once the restored cluster owns it.
 pub(super) struct Takeover<'a> {
     source: &'a Source,
     pub(super) archive: Archive,
@@ -55,8 +57,9 @@ fn overtaken(by: &str) -> Failure {
 }
 
 impl<'a> Takeover<'a> {
-    /// Raises the generation in the source's `owner`, and points the new cluster id to that
-    /// directory. With the store of a rehearsal, all writes go there.
+    /// Takes over the source cluster's directory in the bucket: raises the ownership generation in
+    /// its `owner` object, which fences that cluster, and points the new cluster id to the
+    /// directory. If `rehearsal` is given, all writes go to that store instead.
     pub(super) async fn start(
         source: &'a Source,
         (cluster_id, epoch): (&str, LeaderEpoch),
@@ -94,7 +97,8 @@ impl<'a> Takeover<'a> {
         })
     }
 
-    /// The id of the directory's identity, which is created if it is missing.
+    /// Returns the store id, the random id in the bucket directory's `identity` object. The object
+    /// is created if it is missing.
     pub(super) async fn identity(&self) -> Result<TopicId, Failure> {
         retry(async || match self.archive.identity().await? {
             Some(identity) => Ok(identity.id),
@@ -103,8 +107,9 @@ impl<'a> Takeover<'a> {
         .await
     }
 
-    /// Stores the cut, so that the source cannot compact past it and a repeated restore finds it.
-    /// Returns false if the source has advanced it meanwhile.
+    /// Stores the restore point (the time as of which transactions are restored) in the bucket, so
+    /// that the source cluster cannot compact past it and a repeated restore finds it. Returns
+    /// false if the source cluster has stored a later time meanwhile.
     pub(super) async fn store_cut(&self, cut: &Cut) -> Result<bool, Failure> {
         retry(async || {
             let stored = StoredCut::read_to_replace(&self.archive).await?;
@@ -148,8 +153,9 @@ impl<'a> Takeover<'a> {
         .await
     }
 
-    /// Claims a partition's head, or creates it, ends it at the cut, and lists the open
-    /// transactions in it as aborted.
+    /// Makes this restore the writer of a partition's head object (its manifest in the bucket), and
+    /// creates the object if it is missing. Then ends the manifest at the restore point, and lists
+    /// the transactions that are still open there as aborted.
     pub(super) async fn claim(
         &self,
         id: TopicPartition,

@@ -16,12 +16,13 @@ pub(super) struct Coordinator {
     pub(super) id: TopicPartition,
     /// The records of its log.
     pub(super) records: Vec<LogRecord>,
-    /// The same offsets for its snapshot, with the time of the snapshot that they are from.
+    /// The committed offsets in `records`, as entries for this partition's snapshot in the bucket.
+    /// `taken_ms` is the time of the snapshot that they were restored from.
     pub(super) entries: Vec<OffsetsEntry>,
     pub(super) taken_ms: i64,
 }
 
-/// Moves an offset into the partition's range. Returns whether it was outside.
+/// Clamps a committed offset to the partition's restored range. Returns whether it was outside.
 fn clamp(committed: &mut CommittedOffset, extent: Option<&Extent>) -> bool {
     let (start, end) = extent.map(|extent| (extent.start, extent.end)).unwrap_or_default();
     let (before, log_end) = (committed.offset, extent.map_or(0, |extent| extent.log_end().0));
@@ -36,8 +37,9 @@ fn clamp(committed: &mut CommittedOffset, extent: Option<&Extent>) -> bool {
     committed.offset != before
 }
 
-/// Restores the offsets of `topics`. A partition without an extent is empty. The commits get the
-/// time `now_ms`, so that the outage does not count towards `offsets.retention.minutes`.
+/// Restores the groups' committed offsets for `topics`. A partition that is missing from `extents`
+/// counts as empty. The commits get the time `now_ms`, so that the outage does not count towards
+/// `offsets.retention.minutes`.
 pub(super) fn restore(
     (survey, layout, cut): (&Survey, &Layout, &Cut),
     (topics, extents): (&[Topic], &BTreeMap<TopicPartition, Extent>),
@@ -65,7 +67,7 @@ pub(super) fn restore(
                 OffsetsEntry::ShareGroup(name) => share_groups.push(name.clone()),
                 OffsetsEntry::Committed { group, topic_id, partitions } => {
                     let topic = TopicId::parse(topic_id).and_then(|id| topics.get(&id));
-                    // No client finds a group in another partition than that of its name.
+                    // Clients look for a group only in the offsets partition of its name's hash.
                     let home = partition_of_name(group, survey.offsets.len() as i32);
                     let Some(topic) = topic.filter(|_| home == id.partition.0) else { continue };
                     partitions.retain(|one| (0..topic.partitions).contains(&one.partition));

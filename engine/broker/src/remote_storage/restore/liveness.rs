@@ -1,8 +1,9 @@
-//! Asks through the bucket whether the source cluster still runs.
+//! Finds out through the bucket whether the source cluster of a restore still runs.
 //!
-//! The restore may run where it cannot reach the brokers, and a heartbeat cannot tell a broker that
-//! has just been killed from one that is about to write again. So it writes a random question,
-//! which every running broker copies into its progress object.
+//! The restore may run where it cannot reach the brokers, and a heartbeat cannot distinguish a
+//! broker that has just been killed from one that is about to write again. So the restore writes a
+//! random challenge text to the bucket, which every running broker copies into the object in which
+//! it reports its upload progress.
 
 use crate::remote_storage::restore::source::Source;
 use remote_storage::Identity;
@@ -12,12 +13,14 @@ use runtime::buffer::SharedBytes;
 use runtime::{clock, timer};
 use std::time::Duration;
 
-/// A broker gets this time for its requests, in addition to twice its interval.
+/// The time that a restore allows for a source broker's requests to the bucket, in addition to
+/// twice that broker's polling interval, before it concludes that the broker has stopped.
 const MARGIN: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(500);
 
-/// The interval and the last answer of each broker. Those of data format 6 may have published none.
+/// Reads from the bucket each source broker's polling interval, and the last challenge text from a
+/// restore that it has echoed. Brokers with data format 6 may have published neither.
 async fn brokers(source: &Source) -> Result<Vec<(u64, String)>, Failure> {
     let lines = read_progress(&source.archive, source.owner.generation).await?;
     let broker = |line| match line {
@@ -27,7 +30,8 @@ async fn brokers(source: &Source) -> Result<Vec<(u64, String)>, Failure> {
     Ok(lines.into_iter().filter_map(broker).collect())
 }
 
-/// Fails if a broker of the source cluster answers.
+/// Writes a random challenge text to the bucket, and fails if a broker of the source cluster echoes
+/// it, which shows that the cluster still runs.
 pub(super) async fn check_stopped(source: &Source) -> Result<(), Failure> {
     let Some(poll_ms) = brokers(source).await?.iter().map(|(poll_ms, _)| *poll_ms).max() else {
         return Ok(());

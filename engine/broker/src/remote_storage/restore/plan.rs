@@ -20,24 +20,27 @@ use wire::metadata_records::MetadataRecord;
 /// clients ignore a leader with a lower epoch than they have seen. A restore skips this many
 /// epochs.
 const SKIPPED_EPOCHS: i64 = 1000;
-/// A standalone broker's producer ids start at its epoch times 2^40, and must fit 63 bits.
+/// The highest leader epoch that a restore may use. A standalone broker's producer ids start at its
+/// leader epoch times 2^40, and must fit 63 bits.
 const EPOCH_MAX: i64 = 1 << 22;
-/// A client can put any producer id into a batch. Those of higher epochs were not issued by a
-/// broker.
+/// A restore ignores producer ids that imply this leader epoch (the id divided by 2^40) or a higher
+/// one. No broker has issued them, but a client can put any producer id into a batch.
 const ISSUED_EPOCH_MAX: i64 = 1 << 18;
-/// The settings whose defaults decide which records a broker deletes from the bucket.
+/// The settings whose defaults decide which records a broker deletes from the bucket. If the
+/// restored broker's defaults differ, a restore sets the former values on each tiered topic.
 const PINNED: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
 /// The metadata of the restored broker.
 pub(super) struct Plan {
     pub(super) catalog: Catalog,
     pub(super) tiered: BTreeSet<TopicId>,
-    /// The epoch in which the restore writes. The broker starts in the next one.
+    /// The leader epoch in which the restore writes. The restored broker starts in the next epoch.
     pub(super) epoch: LeaderEpoch,
 }
 
 impl Plan {
-    /// Plans for a broker with the `configured` settings, and adds its decisions to the report.
+    /// Plans the metadata of a restored broker that has the `configured` settings, and adds the
+    /// decisions to the report.
     pub(super) fn of(
         survey: &Survey,
         configured: &SettingValues,
@@ -136,7 +139,8 @@ impl Plan {
     }
 }
 
-/// An epoch above every leader epoch in the bucket, whose producer ids are above every issued one.
+/// Chooses the leader epoch of the restore. It is above every leader epoch in the bucket, and the
+/// producer ids that a standalone broker derives from it are above every issued producer id.
 fn epoch_of(survey: &Survey) -> Result<LeaderEpoch, String> {
     let of_producer_id = |id: i64| id / first_of(LeaderEpoch(1));
     let extents = survey.extents.values();
@@ -154,7 +158,7 @@ fn epoch_of(survey: &Survey) -> Result<LeaderEpoch, String> {
     Ok(LeaderEpoch((highest + SKIPPED_EPOCHS) as i32))
 }
 
-/// Removes the settings that a broker would refuse, and lists them.
+/// Removes the settings that a broker would refuse, and adds their names to `dropped`.
 fn keep_valid(resource: i8, owner: &str, settings: &mut SettingValues, dropped: &mut Vec<String>) {
     settings.retain(|name, value| {
         match setting_of(resource, name).and_then(|setting| setting.kind.read(value)) {
@@ -183,7 +187,7 @@ mod tests {
     use model::{PartitionIndex, TopicName, TopicPartition};
 
     #[test]
-    fn the_bucket_corrects_an_old_snapshot_and_a_forged_producer_id_is_ignored() {
+    fn restore_plan_prefers_bucket_objects_to_stale_snapshot_and_ignores_forged_producer_id() {
         let (topic_id, name) = (TopicId([1; 16]), TopicName::new("t").unwrap());
         let settings = SettingValues::from([("no.such.setting".to_owned(), "1".to_owned())]);
         let topic = Topic { id: topic_id, name, partitions: 1, settings };

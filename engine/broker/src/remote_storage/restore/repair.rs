@@ -1,6 +1,8 @@
-//! `weir remote repair`: gives a location an identity, rebuilds heads, and skips lost offsets.
+//! `weir remote repair`: writes the store id to a location in the bucket, rebuilds the partitions'
+//! head objects (their manifests), and skips lost offsets.
 //!
-//! It changes heads by compare-and-swap, so a running leader reads them again. It deletes nothing.
+//! It changes head objects by compare-and-swap, so a running leader reads them again. It deletes
+//! nothing.
 
 use crate::remote_storage::restore::check::check_object;
 use crate::remote_storage::restore::report::{RepairReport, RepairStep};
@@ -26,7 +28,8 @@ const CONCURRENCY: usize = 4;
 pub struct RepairOptions {
     /// The id of the cluster. It may be omitted if it is configured, or the bucket has only one.
     pub source_cluster: Option<String>,
-    /// The identity to give the location. Nothing else is repaired then.
+    /// The store id to write to the location in the bucket, which marks it as the cluster's store.
+    /// If it is set, nothing else is repaired.
     pub store_id: Option<TopicId>,
     /// The names or ids of the topics to repair. If there are none, all are repaired.
     pub topics: Vec<String>,
@@ -34,7 +37,7 @@ pub struct RepairOptions {
     pub deep: bool,
     /// Whether offsets that no intact object has may be skipped.
     pub skip_lost: bool,
-    /// Whether to carry the steps out.
+    /// Whether to apply the repairs, instead of only reporting them.
     pub execute: bool,
 }
 
@@ -181,7 +184,8 @@ impl Partition<'_> {
         Ok(steps)
     }
 
-    /// The replacement of a missing or corrupt head, unless the partition has never had records.
+    /// Builds the replacement for a missing or corrupt head object (the partition's manifest in the
+    /// bucket). Returns `None` if the partition has never had records.
     async fn rebuild(
         &self,
         listed: &[Listed],
@@ -216,7 +220,8 @@ impl Partition<'_> {
             .then_some((head, RepairStep { kind: "rebuild_head", key, action, refused: false })))
     }
 
-    /// The entries of all objects with an intact footer.
+    /// Builds a manifest entry for each listed data object of the partition that has an intact
+    /// footer.
     async fn entries(&self, listed: &[Listed]) -> Result<Vec<Entry>, Failure> {
         let entry = async |object: &Listed| match self.archive.layout.parse(&object.key) {
             Some((_, PartitionKey::Object(name))) => {
@@ -227,8 +232,8 @@ impl Partition<'_> {
         Ok(for_each(listed, CONCURRENCY, entry).await?.into_iter().flatten().collect())
     }
 
-    /// Replaces a faulty object in the head, and uploads the replacement if the step is carried
-    /// out.
+    /// Replaces a faulty data object in `head`, the partition's manifest, with one that holds its
+    /// intact records. Uploads the replacement only if the repair is executed and not refused.
     async fn replace(
         &self,
         head: &mut Head,

@@ -83,7 +83,7 @@ impl Loss {
         Self { kind, message, names: Vec::new() }
     }
 
-    /// Returns `None` if nothing is affected.
+    /// Creates the report entry for the affected `names`, or returns `None` if there are none.
     pub(super) fn of(
         kind: &'static str,
         message: &'static str,
@@ -93,7 +93,7 @@ impl Loss {
     }
 }
 
-/// The result of a check.
+/// The result of `weir remote check`, which verifies a cluster's objects in the bucket.
 #[derive(Debug, Default, Serialize)]
 pub struct CheckReport {
     /// The store, without credentials.
@@ -128,7 +128,7 @@ pub enum Severity {
     Warning,
 }
 
-/// One object or prefix that is not as it should be.
+/// A problem that `weir remote check` has found with one object or key prefix in the bucket.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Finding {
     /// How serious it is.

@@ -1,4 +1,5 @@
-//! The steps of a restore: survey the bucket, fence the source cluster, and write the directory.
+//! The steps of a restore from the bucket: read the source cluster's state, fence that cluster, and
+//! write the restored broker's data directory.
 
 use crate::remote_storage::restore::cut::Cut;
 use crate::remote_storage::restore::fencing::Takeover;
@@ -31,7 +32,8 @@ pub struct RestoreOptions {
     pub skipped_topics: Vec<String>,
     /// The deleted topics to bring back, by name or id.
     pub undeleted_topics: Vec<String>,
-    /// Whether to keep every uploaded record, instead of a consistent cut.
+    /// Whether to restore every uploaded record, instead of ending all partitions at a common time
+    /// at which their transactions are consistent.
     pub latest: bool,
     /// What the restore may change.
     pub mode: RestoreMode,
@@ -40,14 +42,15 @@ pub struct RestoreOptions {
 /// What a restore may change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestoreMode {
-    /// It only reports.
+    /// The restore changes nothing, and only reports what it would do.
     DryRun,
-    /// It writes the directory of a broker that only reads the bucket.
+    /// The restore writes the data directory of a broker that only reads the bucket. The source
+    /// cluster is not fenced.
     Rehearse,
-    /// It fences the source cluster, unless that is running.
+    /// The restore fences the source cluster, and fails instead if that cluster is running.
     #[default]
     IfStopped,
-    /// It fences the source cluster in any case.
+    /// The restore fences the source cluster, even if that cluster is running.
     Force,
 }
 
@@ -100,7 +103,7 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     } else {
         Cut::read(&source, &plan).await.map_err(text)?
     };
-    // This also finds what would stop the restore halfway.
+    // Computing the offset ranges now also finds errors that would stop the restore halfway.
     let extents = extents_at(&source, &survey, &plan, &cut).await.map_err(text)?;
     if report.dry_run {
         describe((&source, &survey, &cut), &plan, &extents, &mut report);
@@ -126,7 +129,8 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     Ok(report)
 }
 
-/// Two clusters with one id would both take the bucket as theirs.
+/// Fails if the bucket already knows the configured cluster id, unless an interrupted restore into
+/// this directory used it. Two clusters with one id would both treat the bucket as their own.
 async fn check_new_cluster_id(config: &Config, source: &Source) -> Result<(), Failure> {
     let Some(id) = &config.cluster_id else { return Ok(()) };
     let is_used = *id == source.owner.cluster_id
@@ -140,7 +144,8 @@ async fn check_new_cluster_id(config: &Config, source: &Source) -> Result<(), Fa
     Ok(())
 }
 
-/// The extents of the tiered partitions at the cut.
+/// The offset range of each tiered partition at the restore point (the time as of which
+/// transactions are restored).
 async fn extents_at(
     source: &Source,
     survey: &Survey,
@@ -173,12 +178,12 @@ async fn execute(
     }
     target.record_store(takeover.identity().await?).await?;
     let layout = &source.archive.layout;
-    // The snapshot records this epoch, so that a later restore starts above it.
+    // The snapshot records the restore's leader epoch, so that a later restore starts above it.
     let cluster = ClusterEntry { leader_epoch: plan.epoch.0, ..survey.cluster.clone() };
     let entries = [&survey.entries[..], &[MetadataEntry::Cluster(cluster)]].concat();
     takeover.replace_snapshot(&metadata_key(layout), survey.taken_ms, &entries).await?;
     let is_tiered = |id: &TopicPartition| plan.tiered.contains(&id.topic_id);
-    // A topic that is no longer tiered can still have heads, which the source must not use again.
+    // A topic that is no longer tiered may still have manifests, which the source must not reuse.
     let claimed = plan.catalog.ids().filter(|id| is_tiered(id) || survey.extents.contains_key(id));
     let extents = for_each(claimed, CONCURRENCY, async |id: TopicPartition| {
         let (head, extent, producers) = takeover.claim(id, &cut).await?;
@@ -193,7 +198,7 @@ async fn execute(
     takeover.replace_snapshot(&key, clock::unix_ms(), &ranges).await?;
     let extents: Extents = extents.into_iter().filter(|(id, _)| is_tiered(id)).collect();
     let coordinators = describe((source, survey, &cut), &plan, &extents, report);
-    // New records reuse the lost offsets, so a later restore must not find the offsets from before.
+    // New records reuse lost offsets, so a later restore must not find the old group offsets.
     for_each(coordinators, CONCURRENCY, async |coordinator: Coordinator| {
         let Coordinator { id, records, entries, taken_ms } = coordinator;
         takeover.replace_snapshot(&offsets_key(layout, id), taken_ms, &entries).await?;

@@ -18,16 +18,19 @@ use std::rc::Rc;
 
 /// The directory of a cluster in the bucket.
 pub(super) struct Source {
-    /// It is fenced, so it cannot change a head.
+    /// Access to the cluster's directory in the bucket. It is marked as fenced, so it cannot change
+    /// a partition's manifest.
     pub(super) archive: Archive,
-    /// The `owner` of the directory, and its version.
+    /// The `owner` object of the bucket directory, which names the cluster that may write there.
+    /// `version` is that object's version in the store.
     pub(super) owner: Owner,
     pub(super) version: Version,
-    /// Its ranges are only those of the topics that are tiered now.
+    /// The offset ranges that the bucket should hold, by partition. Only the ranges of topics that
+    /// are currently tiered are kept.
     pub(super) holdings: Holdings,
 }
 
-/// A snapshot as the bucket has it.
+/// The result of reading a snapshot from the bucket: intact, missing or unreadable.
 pub(super) enum Snapshot<T> {
     Intact(Header, Vec<T>),
     Missing,
@@ -127,7 +130,8 @@ impl Source {
         Ok(read.unwrap_or_else(Snapshot::Unreadable))
     }
 
-    /// The topics that have a prefix, or must have one.
+    /// The topics that have a key prefix in the bucket, or should have one because their records
+    /// were uploaded.
     pub(super) async fn topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
         let Archive { bucket, layout, .. } = &self.archive;
         let names = bucket.list_directories(&layout.prefix()).await?;
@@ -160,7 +164,8 @@ impl Source {
         Ok(markers.iter().filter_map(|one| Some(layout.parse_deleted(&one.key)?.0)).collect())
     }
 
-    /// The partitions of a topic that have a prefix, or must have one.
+    /// The partitions of a topic that have a key prefix in the bucket, or should have one because
+    /// their records were uploaded.
     pub(super) async fn partitions(
         &self,
         topic_id: TopicId,
@@ -178,8 +183,8 @@ impl Source {
         Ok(indexes.into_iter().map(id).collect())
     }
 
-    /// Reads a head. Returns `None` if the head is lost, which means that the partition has or had
-    /// objects.
+    /// Reads a partition's head object (its manifest in the bucket). Returns `None` if the head
+    /// object is lost: it is missing although the partition has or had data objects.
     pub(super) async fn head(&self, id: TopicPartition) -> Result<Option<StoredHead>, Failure> {
         let Archive { bucket, layout, .. } = &self.archive;
         let stored = self.archive.head(id).await?;
@@ -194,7 +199,7 @@ impl Source {
         if !keys.any(|(_, key)| matches!(key, PartitionKey::Object(_))) {
             return Ok(Some(stored));
         }
-        // A leader may have created the head and its first object meanwhile.
+        // A leader may have created the manifest and its first data object meanwhile.
         Ok(Some(self.archive.head(id).await?).filter(|stored| stored.version.is_some()))
     }
 }

@@ -16,10 +16,11 @@ use remote_storage::snapshot_format::{
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The number of requests that a restore has in progress.
+/// The maximum number of concurrent requests that a restore sends to the object store.
 pub(super) const CONCURRENCY: usize = 16;
 
-/// What the bucket has of one partition.
+/// A summary of one partition's records in the bucket: their offset range, leader epoch and
+/// producers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Extent {
     pub(super) start: Offset,
@@ -28,13 +29,16 @@ pub(super) struct Extent {
     pub(super) open_transactions: usize,
     pub(super) has_objects: bool,
     pub(super) is_closed: bool,
-    /// The highest leader epoch of its writer and its records.
+    /// The highest leader epoch among the partition's records in the bucket and the last writer of
+    /// its manifest.
     pub(super) leader_epoch: i32,
-    /// The producer ids in its last object.
+    /// The producer ids in the producer state of the partition's last object in the bucket.
     pub(super) producer_ids: Vec<i64>,
-    /// The key of its last object, if the producer state in it is unreadable.
+    /// The key of the partition's last object in the bucket, if the producer state in it is
+    /// unreadable.
     pub(super) unreadable: Option<String>,
-    /// The number of uploaded offsets that the cut has taken from `end`.
+    /// The number of uploaded offsets that were removed from `end`, because they follow the restore
+    /// point (the time as of which transactions are restored).
     pub(super) after_cut: i64,
 }
 
@@ -52,10 +56,10 @@ pub(super) struct Survey {
     pub(super) cluster: ClusterEntry,
     pub(super) taken_ms: i64,
     pub(super) topics: Vec<SurveyedTopic>,
-    /// The partitions of `topics` that have a prefix.
+    /// The offset range in the bucket of each partition of `topics` that has a key prefix there.
     pub(super) extents: BTreeMap<TopicPartition, Extent>,
     pub(super) offsets_topic: Option<Topic>,
-    /// The snapshot of each of its partitions.
+    /// The snapshot of the committed offsets for each partition of `__consumer_offsets`.
     pub(super) offsets: Vec<(TopicPartition, Snapshot<OffsetsEntry>)>,
     /// The names of the topics that were deleted after the snapshot.
     pub(super) deleted: Vec<String>,
@@ -63,14 +67,15 @@ pub(super) struct Survey {
     pub(super) restorable: Vec<String>,
     /// The deleted topics that are restored, with the names that they get.
     pub(super) undeleted: BTreeMap<TopicId, String>,
-    /// The prefixes with records that the snapshot does not name.
+    /// The key prefixes in the bucket that hold records of topics that the metadata snapshot does
+    /// not list.
     pub(super) unknown_prefixes: Vec<String>,
 }
 
 impl Extent {
-    /// Summarizes a head, and returns the producer state at its end. Without readable state, the
-    /// partition starts with none: its transactions were all decided, and the footers list the
-    /// aborted.
+    /// Summarizes a partition's head object (its manifest in the bucket), and returns the producer
+    /// state at its end offset. If that state is unreadable, the partition starts without one: its
+    /// uploaded transactions were all decided, and the objects' footers list the aborted ones.
     pub(super) async fn read(
         archive: &Archive,
         id: TopicPartition,
@@ -113,7 +118,8 @@ impl Extent {
 }
 
 impl Survey {
-    /// Reads the snapshots and the heads. The topics named in `skipped` are left out.
+    /// Reads the source cluster's snapshots and each partition's manifest from the bucket. The
+    /// topics named in `skipped` are left out.
     pub(super) async fn take(
         source: &Source,
         skipped: &[String],
@@ -169,7 +175,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Takes in the metadata snapshot, and also returns the ids of all its topics.
+    /// Builds a survey of the source cluster from its metadata snapshot, and also returns the ids
+    /// of all topics in the snapshot.
     fn of_metadata(
         source: &Source,
         (header, entries): (Header, Vec<MetadataEntry>),
@@ -222,8 +229,8 @@ async fn metadata_snapshot(source: &Source) -> Result<(Header, Vec<MetadataEntry
     }
 }
 
-/// Adds the `wanted` deleted topics, by name or id, to the snapshot. One whose name is in use gets
-/// its id appended. Returns their names.
+/// Adds the `wanted` deleted topics, by name or id, to the metadata snapshot's entries. A topic
+/// whose name is in use gets its id appended to the name. Returns the names of the added topics.
 fn undelete(
     entries: &mut Vec<MetadataEntry>,
     trash: &[(TopicId, Option<TopicEntry>)],
@@ -262,7 +269,7 @@ async fn read_partition(
     id: TopicPartition,
     topic: &TopicName,
 ) -> Result<Extent, Failure> {
-    // An empty head in its place would make the objects garbage.
+    // Fail on a lost manifest: an empty replacement would get the partition's objects deleted.
     let unusable = |why: &str| {
         Failure::Mismatch(format!(
             "{}: the head of partition {topic}-{} is {why}; run `weir remote repair`, \

@@ -27,8 +27,9 @@ use storage::directory::notes::{self, CLUSTER_ID};
 use storage::{Log, LogDir, StorageError, TailCache};
 
 const LOCK: &str = "lock";
-/// The files that are moved up, in this order. The directory starts once it has the first
-/// superblock.
+/// The files that a restore moves from its staging subdirectory into the data directory, in this
+/// order. The superblocks follow, and a broker can start from the directory once it has the first
+/// of them.
 const CONTENT: [&str; 6] = ["partitions", "catalog.0", "catalog.1", CLUSTER_ID, NOTE, REHEARSAL];
 const SUPERBLOCKS: [&str; 2] = ["superblock.0", "superblock.1"];
 const CACHE_BYTES: usize = 8 << 20;
@@ -69,7 +70,8 @@ fn check_directory(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Checks all directories of the node, and changes nothing.
+/// Checks that each data and metadata directory of the node is missing, is empty, or holds only an
+/// interrupted restore. It changes nothing.
 pub(super) fn check_empty(config: &Config) -> Result<(), StorageError> {
     let metadata_dir = config.controller.iter().map(|controller| &controller.dir);
     config.data_dirs.iter().chain(metadata_dir).try_for_each(|path| check_directory(path))
@@ -95,7 +97,7 @@ impl Target {
             )));
         }
         check_directory(&path)?;
-        // The subdirectory goes last, because it is what marks the other files as incomplete.
+        // Remove the staging subdirectory last, because it marks the other files as incomplete.
         for name in CONTENT.into_iter().chain([RESTORE_STAGING]) {
             let old = path.join(name);
             let removed = match fs::list(&old) {
@@ -121,7 +123,8 @@ impl Target {
         &self.cluster_id
     }
 
-    /// Creates the store that takes all writes of a rehearsal.
+    /// Creates the local object store that receives all writes of a restore rehearsal, so that the
+    /// real bucket stays unchanged.
     pub(super) fn rehearsal_store(&self) -> Result<Rc<Bucket>, StorageError> {
         let path = self.staging.path().join(REHEARSAL);
         fs::create_dir_all(&path).map_err(failed(&path, "mkdir"))?;
@@ -133,7 +136,8 @@ impl Target {
         notes::put(&[self.staging.path()], NOTE, &Claim::Confirmed(id).note(&self.cluster_id)).await
     }
 
-    /// Creates a log that continues at the head's end, and aborts its open transactions.
+    /// Creates a partition's local log, which continues at the end offset of its records in the
+    /// bucket, and aborts the transactions that are open there.
     pub(super) async fn install(
         &self,
         id: TopicPartition,
@@ -145,7 +149,7 @@ impl Target {
         log.close().await
     }
 
-    /// Creates the log of a coordinator.
+    /// Creates the log of a `__consumer_offsets` partition, and writes `records` to it.
     pub(super) async fn write_log(
         &self,
         id: TopicPartition,
@@ -168,8 +172,8 @@ impl Target {
         log.close().await
     }
 
-    /// Creates the remaining partitions empty, and makes the directory one that a broker starts
-    /// from.
+    /// Creates the remaining partitions empty, stores the catalog, and moves the restored files
+    /// from the staging subdirectory into the data directory, so that a broker can start from it.
     pub(super) async fn finish(
         self,
         mut catalog: Catalog,

@@ -21,7 +21,8 @@ use std::sync::atomic::Ordering;
 use wire::messages::{ListGroupsRequest, OffsetFetchPartitionResponse};
 use wire::metadata_records::MetadataRecord;
 
-/// The content of a snapshot, and how recent it is. The uploader adds the generation to the stamp.
+/// The content of a snapshot, and a stamp that says how recent it is. The uploader adds the
+/// bucket's ownership generation, which each restore raises, to the stamp.
 pub(super) struct Captured {
     pub(super) stamp: Stamp,
     pub(super) content: Vec<u8>,
@@ -73,7 +74,8 @@ pub(super) async fn metadata(shard: &Shard) -> Captured {
     Captured { stamp, content }
 }
 
-/// The mark is rounded up to the ids of one start of a standalone broker, so it rarely changes.
+/// Returns an upper bound of the issued producer ids. It is rounded up to a multiple of the number
+/// of ids that one start of a standalone broker can issue, so it rarely changes.
 fn producer_id_mark(shard: &Shard) -> i64 {
     let ids_per_start = first_of(LeaderEpoch(1));
     let issued = match shard.node.is_in_cluster() {
@@ -83,7 +85,8 @@ fn producer_id_mark(shard: &Shard) -> i64 {
     (issued / ids_per_start + 1).saturating_mul(ids_per_start)
 }
 
-/// Omits the settings that Weir does not apply, because Kafka's controllers also store passwords.
+/// Returns the cluster-wide dynamic broker settings for the snapshot. Omits the settings that Weir
+/// does not apply, because Kafka's controllers also store passwords.
 fn dynamic_defaults(image: &MetadataImage, is_member: bool) -> SettingValues {
     let mut defaults = image.on_all_brokers.clone();
     if !is_member {
@@ -119,8 +122,8 @@ pub(super) async fn offsets(shard: Rc<Shard>, id: TopicPartition) -> Option<Capt
         }
         slice.yield_if_over().await;
     }
-    // The coordinator's state includes commits that are not durable yet. An empty step waits for
-    // them.
+    // The coordinator's state includes offset commits that are not durable yet. Running an empty
+    // operation on its log waits until they are.
     log.run(&shard, |_, _, _| ()).await.ok()?;
     (log.hosted().failures() == failures).then_some(Captured { stamp, content })
 }

@@ -1,5 +1,5 @@
-//! Follows a led partition of `__consumer_offsets`, and uploads the history of its transactional
-//! commits.
+//! Reads a partition of `__consumer_offsets` that this broker leads, and uploads the history of its
+//! transactional offset commits.
 
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::Shard;
@@ -15,24 +15,30 @@ use runtime::clock::{self, Nanos};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A key keeps about this many versions for one upload interval, or for the age of a stalled cut.
+/// The commit history keeps about this many versions of a group's offset per upload interval. If
+/// the restore point (the time as of which a restore keeps transactions) is older than that
+/// interval, they are spread over its age instead.
 const VERSIONS: u64 = 64;
 
-/// The state of the uploads of one partition.
+/// The state of uploading the history of transactional offset commits for one partition of
+/// `__consumer_offsets`.
 #[derive(Default)]
 pub(super) struct Commits {
-    /// The history, and the leader epoch in which it was read from the bucket.
+    /// The history of transactional offset commits, and the leader epoch in which it was read from
+    /// the bucket.
     known: Option<(CommitHistory, LeaderEpoch)>,
     slot: Slot,
     read_at: Nanos,
     store_at: Nanos,
-    /// The number of versions that it has read or uploaded. It is zero while there is no object.
+    /// The number of versions of the commit history object that this broker has read or uploaded.
+    /// It is zero while the bucket has no such object.
     uploads: i64,
 }
 
 impl Commits {
-    /// Reads new commits and uploads them, each if it is due. Returns false unless this broker
-    /// leads.
+    /// Reads new transactional offset commits from the log, and uploads their history. Each of the
+    /// two steps runs only if it is due or `is_forced`. Returns false if it finds that this broker
+    /// does not lead the partition.
     pub(super) async fn upload(
         &mut self,
         shard: &Rc<Shard>,
@@ -55,7 +61,7 @@ impl Commits {
                     self.uploads = if stored.is_some() { self.uploads + 1 } else { 0 };
                     CommitHistory::of(stored.map(|(_, lines, _)| lines).unwrap_or_default())
                 }
-                // The log still has the commits that were not compacted.
+                // Rebuild a corrupt history from the log, which has the uncompacted commits.
                 Err(Failure::Corrupt(_)) => CommitHistory::replacement(),
                 Err(failure) => return Err(failure),
             },
@@ -73,7 +79,7 @@ impl Commits {
             return Ok(false);
         }
         history.prune(cut_ms);
-        // The slot replaces an object that was lost meanwhile.
+        // A forced write also recreates a history object that was lost meanwhile.
         if (history.is_dirty || is_forced && self.uploads > 0)
             && (is_forced || now >= self.store_at)
         {
@@ -95,8 +101,8 @@ impl Commits {
     }
 }
 
-/// Applies the committed batches that the history lacks, on the shard that owns the partition. The
-/// result says whether this broker leads it.
+/// Adds the offset commits that `history` lacks to it, from the committed batches of the log. Runs
+/// on the shard that owns the partition. The result says whether this broker leads the partition.
 async fn read_log(
     shard: Rc<Shard>,
     id: TopicPartition,
@@ -107,7 +113,7 @@ async fn read_log(
         return (history, Ok(false));
     };
     let (log, end) = (&hosted.log, hosted.visible_end(false));
-    // An unclean election can take the log back.
+    // An unclean election can move the log's end below the history's next offset.
     history.next = history.next.clamp(log.log_start().0.min(end.0), end.0);
     let (from, mut scratch, mut commits) = (Offset(history.next), Vec::new(), Vec::new());
     let visit = |batch: RecordBatch<'_>| {
@@ -127,7 +133,8 @@ async fn read_log(
     (history, walked.map(|_| true).map_err(|error| error.to_string()))
 }
 
-/// Returns the first offset and the time of a transaction that the batch commits.
+/// Applies one batch of `__consumer_offsets` to the history of offset commits. If the batch is a
+/// commit marker, returns the first offset and the commit time of its transaction.
 fn apply(
     history: &mut CommitHistory,
     batch: RecordBatch<'_>,

@@ -1,7 +1,8 @@
 //! Publishes up to which time the bucket has the transactions of this broker's partitions.
 //!
-//! The same task answers a restore that asks whether the cluster runs. On the lowest broker it also
-//! advances the stored cut.
+//! The same task responds to a restore that checks through the bucket whether the cluster still
+//! runs. On the broker with the lowest id it also advances the stored restore point (the cut),
+//! which is the time as of which a restore keeps transactions.
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::log_walk::walk;
@@ -25,7 +26,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The broker looks for a question after this many task intervals.
+/// After this many task intervals, the broker looks in the bucket for the challenge text with which
+/// a restore checks whether the cluster still runs.
 const QUESTION_INTERVALS: u32 = 2;
 
 type Partitions = BTreeMap<TopicPartition, Progress>;
@@ -34,8 +36,9 @@ type StoredCommits = BTreeMap<TopicPartition, (Offset, i64)>;
 #[derive(Default)]
 struct Publisher {
     slot: Slot,
-    /// What it has published. Partitions that it no longer leads stay until the cut has passed
-    /// them.
+    /// The upload progress of each partition that this broker has published in the bucket. A
+    /// partition that it no longer leads stays until the restore point (the time as of which a
+    /// restore keeps transactions) has passed that partition's published time.
     published: Option<Partitions>,
     answer: String,
     ask_at: Nanos,
@@ -83,7 +86,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Publishes if that is due, or if the broker has a new partition or a new upload.
+    /// Writes the upload progress of this broker's partitions to the bucket if that is due, or if
+    /// the broker leads a new partition or has made a new upload.
     async fn publish(
         &mut self,
         shard: &Rc<Shard>,
@@ -122,7 +126,8 @@ impl Publisher {
     }
 }
 
-/// What this broker has published before its restart.
+/// Reads the upload progress of the partitions that this broker published in the bucket before its
+/// restart.
 async fn read_own(archive: &Archive, key: &str) -> Result<Partitions, Failure> {
     let lines = match read_entries(&archive.bucket, key).await {
         Ok(Some((header, lines, _))) if header.stamp.generation == archive.generation => lines,
@@ -141,7 +146,7 @@ fn is_in_cut(topic: &TopicImage) -> bool {
 }
 
 async fn advance_cut(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
-    // No transaction of a topic that the image lacks precedes this time.
+    // A topic that the metadata image lacks has no transaction before `as_of_ms`.
     let (as_of_ms, image) =
         (decided_after_ms(shard).filter(|_| shard.is_first_broker()), shard.image());
     let evidence = match as_of_ms {
@@ -149,7 +154,7 @@ async fn advance_cut(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
         None => Evidence::default(),
     };
     let stored = StoredCut::read_to_replace(archive).await?;
-    // The evidence replaces a lost cut, once it covers every partition.
+    // A lost restore point is recomputed once the published progress covers every partition.
     let mut cut_ms = stored.ms.unwrap_or_else(|| shard.node.remote.cut_ms.load(Relaxed));
     if let Some(as_of_ms) = as_of_ms {
         let topics = image.by_name.values().filter(|topic| is_in_cut(topic));
@@ -169,8 +174,9 @@ fn skew_ms(shard: &Shard) -> i64 {
     if shard.node.is_in_cluster() { CLOCK_SKEW_MS_MAX } else { 0 }
 }
 
-/// Every transaction whose records this leader has not appended yet is decided after this time. A
-/// deposed leader's time stands still, because the new leader may take transactions.
+/// Returns a time such that every transaction whose records this leader has not appended yet is
+/// decided after it. On a deposed leader the time stops advancing, because the new leader may
+/// accept transactions.
 fn decided_after_ms(shard: &Shard) -> Option<i64> {
     Some(shard.node.metadata_as_of_ms()? - skew_ms(shard) - 1)
 }
@@ -202,7 +208,7 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
         let (rules, is_offsets) = (&topic.tiering, topic.name == OFFSETS_TOPIC);
         let head = hosted.tier.head().filter(|head| head.sequence > 0);
         let head = head.map(|head| (head.start.0, head.end.0));
-        // A topic whose uploads are off or delayed would hold back all others.
+        // A topic whose uploads are off or delayed must not hold back the others' restore point.
         if !has_transactions || !is_offsets && (!rules.copies || rules.copy_lag.is_some()) {
             all.insert(
                 hosted.id,
@@ -225,7 +231,8 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
     all
 }
 
-/// The offset from which on the bucket lacks records, unless the leader cannot tell.
+/// The first offset that the bucket still lacks. Returns `None` if the leader has not read the
+/// partition's manifest in the bucket, or cannot trust it.
 fn uploaded_end(hosted: &HostedPartition) -> Option<Offset> {
     let is_trusted =
         !matches!(hosted.tier.status.get().stall, Some(Stall::Fenced | Stall::Mismatch));
@@ -233,8 +240,8 @@ fn uploaded_end(hosted: &HostedPartition) -> Option<Offset> {
     Some(head.end.max(hosted.log.log_start()).min(hosted.log.log_end()))
 }
 
-/// The earliest time at which a transaction can be decided that is open, or whose commit marker is
-/// at or above `from`. Returns `None` if this leader cannot tell.
+/// Returns the earliest possible commit time among the partition's transactions that are open, or
+/// whose commit marker is at or above `from`. Returns `None` if this leader cannot determine it.
 async fn earliest_decision(shard: &Shard, hosted: &HostedPartition, from: Offset) -> Option<i64> {
     let (tier, epoch, log_end) =
         (&hosted.tier, hosted.leader.borrow().epoch(), hosted.log.log_end());
@@ -269,7 +276,7 @@ async fn earliest_decision(shard: &Shard, hosted: &HostedPartition, from: Offset
     let producers = hosted.producers.borrow();
     for producer in producers.iter().take_while(|_| has_open).filter(|one| one.open_since.is_some())
     {
-        // A transaction is decided after its last append, whose time only the leader of then knows.
+        // A transaction is decided after its last append. Only the appending leader knows when.
         producer.open_since.filter(|first| *first >= own_from)?;
         ms = ms.min(producer.last_ms - skew_ms(shard));
     }

@@ -102,7 +102,7 @@ fn led_offsets_partitions(shard: &Shard) -> Vec<TopicPartition> {
     led.filter_map(|(index, _)| topic.partition(index)).collect()
 }
 
-/// The uploads of one partition of `__consumer_offsets`.
+/// The state of the snapshot and commit history uploads for one partition of `__consumer_offsets`.
 #[derive(Default)]
 struct Offsets {
     slot: Slot,
@@ -140,8 +140,9 @@ async fn upload_offsets(shard: Rc<Shard>) {
     }
 }
 
-/// Uploads the history of transactions, and the snapshot if it is due. Returns false if the
-/// coordinator is not available.
+/// Uploads the history of transactional offset commits for one partition of `__consumer_offsets`,
+/// and its snapshot of offsets if that is due. Returns false if the group coordinator is not
+/// available.
 async fn upload_partition(
     shard: &Rc<Shard>,
     id: TopicPartition,
@@ -154,7 +155,7 @@ async fn upload_partition(
     let archive = shard.remote.exclusive().await?;
     let captured = shard.call(shard.owner_of(id), move |owner| capture::offsets(owner, id)).await;
     let Some(captured) = captured else { return Ok(false) };
-    // A restore can take back only the commits that the history has.
+    // Upload the history first: a restore can roll back only the offset commits that it lists.
     if !offsets.commits.upload(shard, id, true).await? {
         return Ok(false);
     }

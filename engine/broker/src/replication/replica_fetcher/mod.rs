@@ -48,8 +48,8 @@ pub(super) struct UnsyncedAppend {
 }
 
 impl UnsyncedAppend {
-    /// Requests an fsync of the replica's log, and returns its end, unless the log is already
-    /// durable.
+    /// If the replica's log has records that are not durable, requests an fsync and returns the
+    /// pending append up to the log end offset. Returns `None` if the whole log is durable.
     pub(super) fn unsynced(FetchTarget { id, hosted, .. }: &FetchTarget) -> Option<Self> {
         let (end, failures) = (hosted.log.log_end(), hosted.failures());
         (hosted.log.flushed().durable < end).then(|| {
@@ -62,7 +62,8 @@ impl UnsyncedAppend {
 /// The outcome of one fetch request.
 pub(super) enum FetchOutcome {
     Response(SharedBytes),
-    /// The fetch was cancelled, because the leader has gained partitions that it omits.
+    /// The fetch was cancelled, because the source broker has become the leader of partitions that
+    /// the request does not include.
     Cancelled,
 }
 
@@ -289,8 +290,8 @@ impl ReplicaFetcher {
         self.process_response(&got, &names).await
     }
 
-    /// Whether an fsync must finish before the next fetch, whose offset the leader counts as
-    /// durable.
+    /// Whether a pending fsync must finish before the next fetch, because the leader takes the
+    /// fetch offset to mean that all earlier records are durable on this replica.
     fn must_sync_first(&self) -> bool {
         self.unsynced.iter().any(|one| self.follower.syncs_first(one.id))
     }
@@ -306,8 +307,8 @@ impl ReplicaFetcher {
             partition = one.name(),
             offset = self.follower.fetch_offset(one.position())
         );
-        // When the partition returns, it continues at its log end, and is synced before the next
-        // fetch.
+        // When the partition returns to this fetcher, it continues at its log end offset, and is
+        // fsynced before the next fetch.
         self.follower.on_records(one.id);
         self.follower.retain_behind(|id, _| id != one.id);
         self.back_off(one.id);

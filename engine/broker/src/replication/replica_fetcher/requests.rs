@@ -45,15 +45,18 @@ const QUIET_WAIT_MS: i32 = 2500;
 /// A waiting fetch is cancelled when the leader gains partitions, at most once in this interval.
 const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// A new session lists all its partitions again, so a large one first waits for the leader's
-/// response. A Weir leader responds at once when it gains partitions.
+/// How long a waiting fetch may continue, for each partition in its session, before it is cancelled
+/// because the leader has gained partitions. A cancellation starts a new session, which lists all
+/// partitions again, so a large session first waits for the response. A Weir leader responds at
+/// once when it gains partitions.
 const GRACE_PER_PARTITION: Duration = Duration::from_micros(200);
 
 const GRACE_MAX: Duration = Duration::from_millis(550);
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The response timeout of a follower. It is shorter, because the follower falls out of the ISR.
+/// The timeout of a follower's fetch response. It is shorter than `RECEIVE_TIMEOUT`, because a
+/// follower that waits too long falls out of the ISR.
 const REPLICA_RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The `max_wait_ms` of an idle replica fetch. It stays well below `replica.lag.time.max.ms`, or
@@ -79,7 +82,7 @@ impl ReplicaFetcher {
         let mut wanted = Vec::new();
         if let Some(changed) = self.session.advance(&self.shard, &source) {
             if !changed.is_empty() {
-                // They may have caught up with another leader meanwhile.
+                // The changed partitions may have caught up with another leader meanwhile.
                 self.follower.retain_behind(|id, _| !changed.contains(&id));
                 self.session.touched.extend(changed);
             }
@@ -125,7 +128,9 @@ impl ReplicaFetcher {
         Ok(changes)
     }
 
-    /// Whether a partition is backing off, is throttled, or belongs to the other lane.
+    /// Whether a partition is left out of the next fetch. It is backing off, is throttled, or
+    /// belongs to the other of the leader's two fetchers (one of which reads remote storage as a
+    /// consumer).
     fn is_paused(&self, id: TopicPartition, now: Nanos) -> bool {
         self.follower.is_backing_off(id)
             || self.lane.excludes(id)

@@ -130,7 +130,7 @@ impl ReplicaFetcher {
         for UnsyncedAppend { id, hosted, end, failures, start } in
             std::mem::take(&mut self.unsynced)
         {
-            // A partition that was handed over or truncated was fsynced first.
+            // A partition that moved to another shard or was truncated was fsynced first.
             let Some(hosted) = hosted.upgrade() else { continue };
             if hosted.until_durable(end, failures).await.is_err() {
                 // The disk is full or has failed, which the partition logs itself.

@@ -97,7 +97,8 @@ impl BrokerPage {
         }
     }
 
-    /// These are absent until the broker serves, because it knows no leaders before.
+    /// Writes the metrics that the shards have reported. They are absent until the broker serves,
+    /// because it knows no partition leaders before that.
     fn put_shard_figures(&self, node: &Node, out: &mut String) {
         let shards = self.shards.borrow();
         let all = || shards.iter().flatten();
@@ -128,7 +129,8 @@ fn put_connections(node: &Node, out: &mut String) {
     }
 }
 
-/// As in Kafka, the effective `min.insync.replicas` is at most the replication factor.
+/// Writes the counts of this broker's partitions, such as the led and the under-replicated ones. As
+/// in Kafka, the effective `min.insync.replicas` is at most the replication factor.
 fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
     let topics = image.by_id.values();
     let all = topics.flat_map(|topic| {

@@ -9,7 +9,7 @@ use storage::directory::log_manager::SharedDir;
 pub(super) fn put(node: &Node, out: &mut String) {
     put_header(out, "weir_directory_offline");
     for path in &node.config.data_dirs {
-        // A directory that failed at startup is not among the node's.
+        // A log directory that failed at startup is missing from `node.dirs`.
         let opened = node.dirs.iter().find(|dir| dir.path == *path);
         let is_offline = opened.is_none_or(|dir| dir.health.is_offline());
         put_sample(out, "weir_directory_offline", path, u8::from(is_offline));

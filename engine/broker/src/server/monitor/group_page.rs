@@ -16,7 +16,8 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 use std::rc::Rc;
 
-/// Clients choose the number of groups and their names. Samples beyond this size are only counted.
+/// The size limit of the `/metrics/groups` page, which is needed because clients choose the number
+/// of groups and their names. Samples beyond this size are only counted.
 const PAGE_BYTES_MAX: usize = 16 << 20;
 /// The number of records whose timestamps one scrape may read.
 const LOOKUPS_MAX: usize = 64;
@@ -64,8 +65,9 @@ impl GroupPage {
         self.text.replace(samples.finish());
     }
 
-    /// Notes the high watermark of each consumed partition. If its leader does not respond, a local
-    /// replica or the previous sample stands in, so that the group's sum stays complete.
+    /// Adds the current high watermark of each consumed partition to its history. If the
+    /// partition's leader does not respond, a local replica's value or the previous sample is used,
+    /// so that the sum of a group's lag stays complete.
     async fn sample(
         &self,
         snapshot: &Snapshot,
@@ -107,7 +109,7 @@ impl GroupPage {
             *offset >= 0 && histories[id].estimate(*offset, now_ms).is_some_and(|at| !at.is_good)
         };
         let mut wanted: Vec<_> = positions.iter().filter(is_vague).copied().collect();
-        // Each scrape starts elsewhere, so that groups that keep moving cannot use all lookups.
+        // Start at a random group offset, so that groups that keep moving cannot use all lookups.
         let first = runtime::random::seed() as usize % wanted.len().max(1);
         wanted.rotate_left(first);
         wanted.truncate(LOOKUPS_MAX);
@@ -128,7 +130,8 @@ struct Samples {
     lag_unknown: usize,
 }
 
-/// Writes the labels of a partition behind `prefix`. Returns `None` if its topic was deleted.
+/// Returns `prefix` followed by a partition's topic and partition labels, or `None` if its topic
+/// was deleted.
 fn labels_of(image: &MetadataImage, prefix: &str, id: TopicPartition) -> Option<String> {
     let topic = &image.by_id.get(&id.topic_id)?.name;
     Some(format!("{prefix}topic=\"{topic}\",partition=\"{}\"", id.partition))

@@ -14,7 +14,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use wire::messages::{ListGroupsRequest, ListedGroup};
 
-/// Clients choose the number of groups and offsets. More than this would not fit the page.
+/// The memory limit for the groups and offsets that one scrape copies, whose number the clients
+/// choose. More than this would not fit the `/metrics/groups` page.
 const GROUP_BYTES_MAX: usize = 8 << 20;
 
 /// A replica on this broker.
@@ -34,7 +35,7 @@ pub(super) struct Group {
     pub(super) offsets: Vec<(TopicPartition, i64)>,
 }
 
-/// A share group's progress in a partition that this broker leads.
+/// A share group's start offset and record counts in a partition that this broker leads.
 pub(super) struct Share {
     pub(super) group: String,
     pub(super) id: TopicPartition,
@@ -43,14 +44,15 @@ pub(super) struct Share {
     pub(super) counts: ShareCounts,
 }
 
-/// The figures of all shards. It moves from shard to shard.
+/// The figures of the replicas, groups and share groups of all shards. The value is passed from
+/// shard to shard, and each adds its own.
 #[derive(Default)]
 pub(super) struct Snapshot {
     pub(super) image: Arc<MetadataImage>,
     pub(super) replicas: Vec<Replica>,
     pub(super) groups: Vec<Group>,
     pub(super) shares: Vec<Share>,
-    /// The number of groups and offsets that did not fit.
+    /// The number of groups and offsets that were left out, because they exceed `GROUP_BYTES_MAX`.
     pub(super) left_out: usize,
     group_bytes: usize,
 }

@@ -1,9 +1,10 @@
-//! Repeats the samples of a page under the names that dashboards for Kafka use.
+//! Repeats the samples of a Prometheus metrics page under the metric names that dashboards for
+//! Kafka use.
 
 use crate::observe::metrics::{KAFKA_ALIASES, KafkaAlias};
 use std::fmt::Write as _;
 
-/// Appends an alias for each family of `page` that has one.
+/// Appends a copy of each metric family in `page` that has a Kafka name, under that name.
 pub(super) fn with_aliases(mut page: String) -> String {
     let mut aliases = String::new();
     // A label value cannot contain a line feed, so this finds only real headers.
@@ -22,7 +23,8 @@ pub(super) fn with_aliases(mut page: String) -> String {
     page
 }
 
-/// `sample` is a line without its metric name.
+/// Writes one sample under its Kafka metric name, if its labels match the alias. `sample` is a line
+/// of the metrics page without its metric name.
 fn put_sample(alias: &KafkaAlias, sample: &str, out: &mut String) {
     let Some((labels, value)) = sample.rsplit_once(' ') else { return };
     let labels = labels.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or("");
@@ -42,7 +44,7 @@ mod tests {
     use crate::observe::metrics::{METRICS, put_header, put_metric};
 
     #[test]
-    fn aliases_select_by_label_and_rename_the_group() {
+    fn kafka_metric_aliases_select_samples_by_label_and_rename_group_label_to_consumergroup() {
         let mut page = String::new();
         put_metric(&mut page, "weir_partitions", 4);
         put_header(&mut page, "weir_in_sync_changes_total");

@@ -4,9 +4,10 @@
 //! apart, the caller reads the record's timestamp once and adds it as an exact point. This file
 //! does no I/O.
 
-/// The number of points kept for a partition. Old points become sparser.
+/// The number of high watermark samples that are kept for a partition. Old samples become sparser.
 const POINTS_MAX: usize = 24;
-/// An estimate is good if its range is within this time, or within a quarter of the record's age.
+/// An estimate of a record's append time counts as good if the two high watermark samples around
+/// the record are at most this far apart, or at most a quarter of the record's age.
 const RANGE_MAX_MS: i64 = 65_000;
 
 /// The high watermark was `offset` from `from_ms` until at least `until_ms`.
@@ -19,7 +20,7 @@ struct Point {
     is_exact: bool,
 }
 
-/// The points of one partition, ascending in offset and time.
+/// The high watermark samples of one partition, ascending in offset and time.
 #[derive(Default)]
 pub(super) struct History {
     points: Vec<Point>,
@@ -39,7 +40,7 @@ impl History {
     }
 
     pub(super) fn on_high_watermark(&mut self, offset: i64, now_ms: i64) {
-        // An unclean leader election can move it back.
+        // An unclean leader election can lower the high watermark; drop the samples above it.
         self.points.retain(|point| point.offset <= offset);
         match self.points.last_mut().filter(|last| last.offset == offset) {
             Some(last) => (last.until_ms, last.is_exact) = (now_ms, false),
@@ -55,9 +56,9 @@ impl History {
         }
     }
 
-    /// Notes the timestamp of a record below the high watermark. A producer may set any timestamp,
-    /// so the samples bound it. Without one, the estimate becomes final, so the read is not
-    /// repeated.
+    /// Records the timestamp that was read for a record below the high watermark. A producer may
+    /// set any timestamp, so it is clamped between the neighbouring high watermark samples. If
+    /// there is no timestamp, the current estimate becomes final, so that the read is not repeated.
     pub(super) fn on_timestamp(&mut self, offset: i64, timestamp_ms: Option<i64>, now_ms: i64) {
         let after = self.points.partition_point(|point| point.offset <= offset);
         let (Some(estimate), Some(next)) = (self.estimate(offset, now_ms), self.points.get(after))
@@ -76,7 +77,8 @@ impl History {
         }
     }
 
-    /// `None` if there is no record at `offset` yet.
+    /// Estimates when the record at `offset` was appended. Returns `None` if there is no record at
+    /// `offset` yet.
     pub(super) fn estimate(&self, offset: i64, now_ms: i64) -> Option<Estimate> {
         let after = self.points.partition_point(|point| point.offset <= offset);
         let next = self.points.get(after)?;
@@ -94,7 +96,8 @@ impl History {
         })
     }
 
-    /// Removes the inner point whose neighbours are closest in relation to their age.
+    /// If there are more than `POINTS_MAX` high watermark samples, removes the inner one whose
+    /// neighbours are closest in time, relative to their age.
     fn thin(&mut self, now_ms: i64) {
         if self.points.len() > POINTS_MAX {
             let gap = |at: &usize| {
@@ -112,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_day_of_samples_stays_small_and_dates_every_offset() {
+    fn day_of_high_watermark_samples_keeps_the_sample_limit_and_estimates_append_times() {
         let (mut history, now_ms) = (History::default(), 86_400_000);
         for at_ms in (0..=now_ms).step_by(15_000) {
             history.on_high_watermark(at_ms / 10, at_ms);
@@ -126,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_after_an_idle_hour_is_not_an_hour_old() {
+    fn record_appended_after_an_idle_hour_is_dated_between_the_last_two_scrapes() {
         let mut history = History::default();
         (0..=3600).step_by(15).for_each(|s| history.on_high_watermark(7, s * 1000));
         history.on_high_watermark(8, 3_615_000);
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_from_before_the_samples_needs_its_timestamp_once() {
+    fn append_time_of_record_older_than_all_samples_is_known_after_one_timestamp_lookup() {
         let mut history = History::default();
         history.on_high_watermark(100, 1_000_000);
         for (offset, timestamp, at_ms) in [

@@ -13,7 +13,8 @@ use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
-/// Each of the two lookups ends after this time with what it has found.
+/// The lookup of high watermarks and that of timestamps each end after this time, with the results
+/// that they have so far.
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// The timestamp that requests the high watermark.
 const LATEST: i64 = -1;
@@ -77,7 +78,7 @@ pub(super) async fn timestamps(
     for (id, offset) in wanted {
         match timer::before(Some(until), timestamp(&shard, id, Offset(offset))).await {
             Some(timestamp) => found.push(timestamp),
-            // The next scrape continues behind the lookup that timed out.
+            // Report `None` for the lookup that timed out, so that the next scrape skips it.
             None => return [found, vec![None]].concat(),
         }
     }

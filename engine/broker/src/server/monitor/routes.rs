@@ -16,10 +16,11 @@ use std::time::Duration;
 
 /// `/metrics` waits this long for the shards, and then uses their previous figures.
 const SHARDS_WAIT: Duration = Duration::from_secs(2);
-/// `/metrics/groups` also waits for other brokers. Prometheus gives up after 10 s by default.
+/// How long `/metrics/groups` waits for the shards and for other brokers. Prometheus's scrape
+/// timeout is 10 s by default.
 const GROUPS_WAIT: Duration = Duration::from_secs(8);
 
-/// The pages and their state.
+/// The pages that the metrics port serves, and the state of their refreshes.
 pub(super) struct Routes {
     status: Arc<Status>,
     broker: Rc<BrokerPage>,
@@ -29,8 +30,9 @@ pub(super) struct Routes {
     has_kafka_names: bool,
 }
 
-/// Runs one refresh of a page at a time. Concurrent scrapes share it, and it outlives a scrape that
-/// times out, so that no drained counts are lost.
+/// Runs one refresh of a metrics page at a time. Concurrent scrapes share the refresh, and it
+/// outlives a scrape that times out, so that the counts that it has taken from the shards are not
+/// lost.
 #[derive(Default)]
 struct Refresh {
     is_running: Cell<bool>,
@@ -39,7 +41,8 @@ struct Refresh {
 }
 
 impl Refresh {
-    /// Returns whether a refresh completed within `limit`.
+    /// Starts `work` to refresh a metrics page, unless a refresh is running. Returns whether a
+    /// refresh completed within `limit`.
     async fn run(
         self: &Rc<Self>,
         limit: Duration,
@@ -122,7 +125,8 @@ impl Routes {
         out
     }
 
-    /// Old offsets would hide a growing lag, so this page fails instead of repeating them.
+    /// Builds the `/metrics/groups` page. It fails if the refresh times out, because repeating old
+    /// offsets would hide a growing lag.
     async fn group_metrics(&self) -> Result<String, String> {
         let Some(node) = self.status.broker.get().filter(|_| self.has_shards()) else {
             return Ok(GroupPage::empty());

@@ -1,4 +1,5 @@
-//! Calls from the metrics thread to the shards, through the guest seat of their mesh.
+//! Calls from the metrics thread to the shards, through an extra endpoint of the message queues
+//! between the shards.
 
 use crate::shard::shard::{Message, Shard};
 use runtime::answers::Answers;
@@ -7,7 +8,8 @@ use runtime::spawn;
 use std::any::Any;
 use std::rc::Rc;
 
-/// The metrics thread's end of the mesh.
+/// The metrics thread's endpoint of the message queues between the shards, with its outstanding
+/// calls.
 pub(super) struct ShardLink {
     mailbox: Rc<Mailbox<Message>>,
     calls: Answers<Box<dyn Any + Send>>,

@@ -1,4 +1,5 @@
-//! The phase of a node's life, and the liveness and readiness that follow from it.
+//! A node's phase from startup to shutdown, and the liveness and readiness checks that follow from
+//! it.
 
 use crate::shard::node::Node;
 use config::Config;
@@ -61,7 +62,7 @@ impl Status {
         phases[usize::from(self.phase.load(Relaxed))]
     }
 
-    /// The controller of this process, in either role.
+    /// The controller of this process, whether it runs alone or together with a broker.
     pub(super) fn controller(&self) -> Option<&quorum::Handle> {
         let combined = self.broker.get().and_then(|node| node.controller.as_deref());
         combined.or(self.controller_only.get().map(|(_, handle)| &**handle))
@@ -84,7 +85,8 @@ impl Status {
             && (!node.cluster.is_unfenced.load(Relaxed) || node.is_session_expired())
     }
 
-    /// Fails only if a restart of this process can help. Other nodes never affect it.
+    /// The liveness check. It fails only if a shard has stalled, which a restart of this process
+    /// can fix. Other nodes never affect it.
     pub(super) fn check_live(&self) -> Result<(), String> {
         for (shard, pulse) in self.pulses.iter().enumerate() {
             let ran_at = Nanos(pulse.ran_at_ns.load(Relaxed));
@@ -157,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stalled_shard_fails_both_checks_but_only_while_the_node_serves() {
+    fn stalled_shard_fails_liveness_and_readiness_checks_only_while_the_node_serves() {
         let status = Status::new(2);
         let long_ago = clock::now().0.saturating_sub(2 * STALL_MAX.as_nanos() as u64).max(1);
         status.pulses[0].ran_at_ns.store(clock::now().0, Relaxed);

@@ -1,4 +1,5 @@
-//! Starts and stops the metrics thread, and publishes the node's progress to it.
+//! Starts and stops the metrics thread, and publishes the node's phase and its shards' liveness to
+//! it.
 
 use crate::server::binding::bind_metrics;
 use crate::server::host_limits::METRICS_THREAD;
@@ -22,7 +23,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const PULSE_INTERVAL: Duration = Duration::from_secs(5);
-/// `network::open_files` reserves the descriptors of these connections.
+/// The options of the metrics port's HTTP server. `network::open_files` reserves the file
+/// descriptors for its connections.
 const SERVER: Options = Options {
     on_accept_error: |error| {
         warning_of!(None, "Failed to accept a metrics connection.", error = error)
@@ -37,7 +39,8 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// Binds the port and serves it from now on. `seat` is the guest seat of the shards' mesh.
+    /// Binds the metrics port, if one is configured, and starts the thread that serves it. `seat`
+    /// is that thread's endpoint of the message queues between the shards.
     pub(crate) async fn start(
         config: &Config,
         shards: usize,

@@ -1,5 +1,6 @@
-//! `history FILE...` checks client histories in JSON lines (see `sim::history`). It exits with 1 if
-//! it finds an anomaly, and with 2 if a file cannot be read.
+//! The program `history FILE...` checks recorded client operations, given as JSON lines (see
+//! `sim::history`), for anomalies such as lost or duplicated records. It exits with 1 if it finds
+//! an anomaly, and with 2 if a file cannot be read.
 
 use sim::history::{check, read_lines};
 use std::process::ExitCode;

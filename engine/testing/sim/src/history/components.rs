@@ -44,5 +44,6 @@ pub(super) fn small(index: usize) -> u32 {
     u32::try_from(index).ok().filter(|index| *index != NONE).expect("fewer than 2^32 - 1")
 }
 
-/// As an index, this means none. As a step, it means the final read.
+/// The sentinel for an absent index. As the index of a client's `Step`, it stands for the final
+/// read of a partition after the workload.
 pub(super) const NONE: u32 = u32::MAX;

@@ -11,13 +11,14 @@ use storage::{Log, Read, StorageError};
 /// The event counts of a run, which show that it exercised each case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// The starts that completed.
+    /// The number of broker starts that completed.
     pub starts: u64,
-    /// The starts during which the machine crashed.
+    /// The number of broker starts during which the machine crashed.
     pub stopped_starts: u64,
     /// The partitions that were offline after a start.
     pub refused: u64,
-    /// The offline partitions that were opened later in the same life.
+    /// The number of offline partitions that were opened later without a restart of the simulated
+    /// process.
     pub reopened: u64,
     /// The batches that were read back and compared.
     pub verified: u64,
@@ -27,14 +28,15 @@ pub struct Outcome {
     pub unchanged: u64,
     /// The injected faults that were hit.
     pub faults: u64,
-    /// The lives with a missing directory.
+    /// The number of runs of the simulated process in which a log directory was missing.
     pub missing: u64,
-    /// The lives with limited disk space.
+    /// The number of runs of the simulated process with limited disk space.
     pub full: u64,
     /// The files that were corrupted: by a flipped bit, an overwritten block, truncation or
     /// removal.
     pub corrupted: u64,
-    /// The reports of such corruption: an offline partition or a failed read.
+    /// The number of times that a corrupted file was detected, as an offline partition or a failed
+    /// read.
     pub reported: u64,
     /// The logs that moved to another directory.
     pub moved: u64,
@@ -71,7 +73,8 @@ pub(super) struct Batch {
 #[derive(Clone, Default)]
 pub(super) struct Expected {
     pub(super) batches: Vec<Batch>,
-    /// The batches that were rejected in this life. It is unknown which of them reached the disk.
+    /// The batches that the log discarded after a transient error in this run of the simulated
+    /// process. It is unknown which of them reached the disk.
     pub(super) dropped: Vec<Batch>,
     pub(super) written: i64,
     pub(super) durable: i64,
@@ -79,12 +82,13 @@ pub(super) struct Expected {
     pub(super) deleting: i64,
     /// The directory in which the partition was last seen.
     pub(super) home: Option<PathBuf>,
-    /// Set during a move, and after one that took the log offline. The partition may then be in
-    /// either directory.
+    /// Set during a move of the partition between log directories, and after a move that took the
+    /// log offline. The partition may then be in either directory.
     pub(super) moves: bool,
-    /// A journal has recorded the loss of its bytes, so it stays offline.
+    /// Whether a journal has recorded that bytes of this partition are lost, so that the partition
+    /// stays offline.
     pub(super) lost: bool,
-    /// One of its files is corrupt and could not be restored.
+    /// Whether one of the partition's files is corrupt and could not be restored.
     pub(super) is_corrupt: bool,
 }
 
@@ -113,7 +117,7 @@ impl Expected {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     Alive,
-    /// The outcome of its creation or deletion is unknown, as after a crash.
+    /// It is unknown whether the topic's creation or deletion took effect, as after a crash.
     Unknown,
     Deleted,
 }

@@ -16,7 +16,7 @@ fn compaction_guarantees_hold() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_outcome() {
+fn compaction_simulation_gives_the_same_outcome_for_the_same_seed() {
     for seed in [1, 2] {
         assert_eq!(run(seed), run(seed));
     }

@@ -1,4 +1,5 @@
-//! Runs the simulation of groups with both protocols under faults.
+//! Runs the simulation of consumer groups whose members use the classic and the consumer (KIP-848)
+//! protocols, under faults.
 
 use sim::consumer_simulation::{Outcome, run};
 use sim::seeds::run_seeds;

@@ -14,7 +14,7 @@ fn storage_guarantees_hold() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace() {
+fn storage_simulation_performs_the_same_disk_operations_for_the_same_seed() {
     for seed in [3, 4, 5] {
         assert_eq!(run(seed), run(seed));
     }

@@ -42,7 +42,8 @@ fn done(error: i16, before: ErrorCode) -> Result<(), String> {
     }
 }
 
-/// Uses a short request timeout, because machines lose power during requests.
+/// The admin client's connection settings. The request timeout is short, because machines lose
+/// power during requests.
 fn settings() -> Settings {
     Settings {
         request_timeout: Some(Duration::from_millis(500)),
@@ -91,7 +92,8 @@ impl Administrator {
         self.partitions.borrow().iter().all(|(_, one)| has_all(one))
     }
 
-    /// Runs until the simulation ends.
+    /// Keeps refreshing the admin client's view of the cluster and performing its queued tasks,
+    /// until the simulation ends.
     pub(crate) async fn work(self: Rc<Self>, servers: String) {
         let mut cluster = None;
         loop {

@@ -1,4 +1,4 @@
-//! Consumers that keep seeking back into the history of tiered topics.
+//! Simulated consumers that keep seeking back to older offsets of tiered topics.
 
 use crate::clients::leaders::Leaders;
 use crate::clients::readers::seen;
@@ -8,8 +8,9 @@ use sim::history::{Operation, Outcome as Ended, Step};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Reads a few times from a random earlier position, until the faults stop. It is one of the
-/// `senders`. `Leaders` panics at OFFSET_OUT_OF_RANGE, because these topics keep every record.
+/// Repeatedly seeks to a random earlier offset and fetches a few times, until the faults stop. The
+/// task counts in `Shared::senders`, so the simulation waits for it. The `Leaders` client panics at
+/// OFFSET_OUT_OF_RANGE, because these topics keep every record.
 pub(crate) async fn read_history(shared: Rc<Shared>, process: u64, committed: bool) {
     let mut leaders = Leaders::new(&shared);
     let mut reached = BTreeMap::new();

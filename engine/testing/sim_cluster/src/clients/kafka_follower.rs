@@ -26,8 +26,8 @@ use wire::messages::{
 
 const TOPIC: &str = "followed";
 const VERSION: i16 = 17;
-/// Kafka's follower does not negotiate this version. It follows from the newest `metadata.version`
-/// that Weir advertises.
+/// The ListOffsets version that the modelled follower sends. Kafka's follower does not negotiate
+/// it, but derives it from the newest `metadata.version` that Weir advertises.
 const LIST_OFFSETS_VERSION: i16 = 11;
 /// `replica.fetch.backoff.ms`.
 const BACK_OFF: Duration = Duration::from_secs(1);
@@ -50,8 +50,9 @@ struct Follower {
     acknowledged_end: Cell<i64>,
 }
 
-/// Registers with the controller and replicates until the simulation ends. Its producer counts as
-/// one of the `senders`.
+/// Registers the modelled Kafka follower with the controller, and replicates until the simulation
+/// ends. It also starts a producer, which counts in `Shared::senders` so that the simulation waits
+/// for it.
 pub(crate) async fn run(shared: Rc<Shared>, node: Node) {
     let (broker_id, log_dirs) = (FOLLOWER.0, vec![TopicId([9; 16])]);
     let request = BrokerRegistrationRequest { broker_id, log_dirs, ..Default::default() };

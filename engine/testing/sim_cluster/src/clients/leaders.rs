@@ -281,7 +281,8 @@ impl Leaders {
         (Send { partition, value, offset, acknowledged, input: None }, acknowledged)
     }
 
-    /// Like `send_in`, for any batch. Returns its base offset, or `None` if the producer is fenced.
+    /// Sends a transactional batch, retrying until it is acknowledged. Returns its base offset, or
+    /// `None` if the producer is fenced.
     pub(crate) async fn send_batch_in(
         &mut self,
         id: &str,

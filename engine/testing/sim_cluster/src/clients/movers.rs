@@ -20,7 +20,8 @@ pub(crate) fn log_dirs(has_moves: bool) -> &'static str {
     if has_moves { "/data,/more" } else { "/data" }
 }
 
-/// Starts moves until the fault phase ends.
+/// Keeps moving random partitions between a broker's log directories, until the simulation stops
+/// injecting faults.
 pub(crate) async fn move_partitions(shared: Rc<Shared>, broker: SocketAddr) {
     let mut peer = Peer::at(&shared, broker);
     while shared.in_fault_phase() {

@@ -1,5 +1,6 @@
-//! Operators that concurrently create, delete and look up the same topics, each at the controller
-//! that it believes is active. Their history must be linearizable.
+//! Simulated admin clients that concurrently create, delete and look up the same topics, each at
+//! the controller that it believes is active. Their recorded calls and results must be
+//! linearizable.
 
 use crate::clients::leaders::address_of;
 use crate::clients::peer::Peer;
@@ -102,7 +103,8 @@ impl Operator {
         }
     }
 
-    /// Looks up each topic once more, and checks that its history is linearizable.
+    /// Looks up each topic once more, and checks that the recorded creates, deletes and lookups of
+    /// that topic are linearizable.
     async fn check(&mut self) {
         let names = self.calls.borrow().len();
         for number in 0..names {
@@ -115,8 +117,8 @@ impl Operator {
     }
 }
 
-/// Starts the operators. Together they count as one sender, and the last to finish checks the
-/// history.
+/// Starts the simulated admin clients. Together they count as one unfinished client in
+/// `Shared::senders`, and the last to finish checks that their calls are linearizable.
 pub(crate) fn start(shared: &Rc<Shared>) {
     shared.senders.set(shared.senders.get() + 1);
     let (calls, at_work) = (Rc::default(), Rc::new(Cell::new(OPERATORS)));

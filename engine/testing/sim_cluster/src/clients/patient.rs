@@ -19,8 +19,9 @@ use wire::messages::{
 const PROCESS: u64 = 12;
 /// The largest transaction timeout that brokers allow.
 const TIMEOUT_MS: i32 = 900_000;
-/// The limit on clock errors. Larger differences would expire the transactions, because a
-/// coordinator reads their start times from its log.
+/// The largest offset that the simulation gives a broker's clock while this transactional producer
+/// runs. Larger differences would expire the transactions, because a coordinator reads their start
+/// times from its log.
 pub(crate) const CLOCK_OFFSET_MS_MAX: i64 = TIMEOUT_MS as i64 / 4;
 
 type PartitionKey = (&'static str, i32);
@@ -32,8 +33,8 @@ struct Patient {
     id: String,
     producer: Producer,
     sequences: BTreeMap<PartitionKey, i32>,
-    /// Set when a request got no response. Without KIP-890, it could arrive late and become part of
-    /// the next transaction of this epoch.
+    /// Set when a request got no response. Without KIP-890, that request could arrive late and
+    /// become part of the next transaction of the same producer epoch.
     may_come_late: bool,
 }
 
@@ -48,8 +49,8 @@ pub(crate) async fn write_patiently(shared: Rc<Shared>, protocol: Protocol) {
         sequences: BTreeMap::new(),
         may_come_late: false,
     };
-    // Each attempt uses a new ID, because a delayed initial InitProducerId would fence the
-    // producer.
+    // Each attempt uses a new transactional ID, because a delayed initial InitProducerId would
+    // fence the producer.
     for number in 0.. {
         patient.id = format!("patient-{number}");
         if let Some((ErrorCode::None, producer)) = patient.init_producer_id().await {

@@ -39,7 +39,7 @@ pub(crate) async fn send_ahead(shared: Rc<Shared>, process: u64, acks: i16) {
             true
         };
         if !is_there {
-            // The outcome of these requests is unknown.
+            // The connection failed, so the outcome of the requests in flight is unknown.
             for lost in in_flight.drain(..) {
                 keep(&shared, process, &lost, |_| None);
             }
@@ -118,8 +118,8 @@ async fn take(shared: &Shared, peer: &mut Peer, process: u64, oldest: InFlight) 
     }
 }
 
-/// Records a Produce request in the history. `base_of` returns a partition's acknowledged offset,
-/// if there is one.
+/// Adds the records of a Produce request to the client operations that the final checker examines.
+/// `base_of` returns a partition's acknowledged offset, if there is one.
 fn keep(shared: &Shared, process: u64, requested: &InFlight, base_of: impl Fn(i32) -> Option<i64>) {
     let InFlight::Produce { values, .. } = requested else { return };
     let mut operations = Vec::new();

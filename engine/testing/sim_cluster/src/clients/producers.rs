@@ -21,7 +21,8 @@ use wire::messages::{
 };
 
 const TIMEOUT_MS: i32 = 120;
-/// A small fetch size, so that a worker processes only a few batches per transaction.
+/// The fetch size of a consume-transform-produce worker. It is small, so that each transaction
+/// processes only a few batches.
 const WORK_BYTES: i32 = 700;
 
 /// The reason why a producer stops.
@@ -221,7 +222,8 @@ impl Client {
         Ok(())
     }
 
-    /// Records the operations since the last call in the history.
+    /// Ends the current `Step` (the sends and polls since the last call, usually one transaction),
+    /// and records it with its outcome for the final checker.
     fn finish_step(&mut self, outcome: Option<Ended>) {
         let step = std::mem::take(&mut self.step);
         let in_doubt = std::mem::take(&mut self.in_doubt);
@@ -276,8 +278,8 @@ impl Client {
                     Some(_) => TOPICS[self.shared.below(2) as usize],
                     None => TOPICS[2],
                 };
-                // Every record in `OUT` must derive from an input, so this producer writes to `IN`
-                // or `PLAIN`.
+                // Every record in the topic `OUT` must derive from a consumed input record, so this
+                // producer writes to the topic `IN` or `PLAIN`.
                 let topic = if topic == OUT { PLAIN } else { topic };
                 let partition = self.shared.below(partitions.min(2) as u64) as i32;
                 if !announced.contains(&(topic, partition)) {
@@ -297,8 +299,9 @@ impl Client {
         Ok(())
     }
 
-    /// Transforms the records of an input partition until each has an output. With `rests`, the
-    /// worker stops when the fault phase ends.
+    /// Runs a consume-transform-produce worker until each record of partition `input` has an output
+    /// record. If `backoffs` is set, the worker stops earlier, when the simulation stops injecting
+    /// faults.
     pub(crate) async fn work_on(mut self, input: i32, backoffs: bool) {
         loop {
             let ended = self.work_until_fenced(input, backoffs).await;

@@ -6,7 +6,8 @@ use model::ErrorCode;
 use sim::history::{FinalRead, Operation, Outcome as Ended, Record, Step};
 use std::rc::Rc;
 
-/// Converts fetched records to the history's format.
+/// Converts fetched records to the `Record` type with which client operations are recorded for the
+/// final checker.
 pub(crate) fn seen(topic: &str, got: &FetchedRecords) -> Vec<Record> {
     let record = |(offset, value): &(i64, u64)| Record {
         partition: name_of(topic, got.partition),

@@ -216,7 +216,8 @@ impl Member {
         Some(())
     }
 
-    /// The partitions for a request: those in `fetched`, and any with pending acknowledgements.
+    /// The partitions to list in a ShareFetch or ShareAcknowledge request: those in `fetched`, and
+    /// any with pending acknowledgements, which move into the request.
     fn topics(&mut self, fetched: &[i32]) -> Vec<ShareFetchTopic> {
         let mut partitions: BTreeMap<i32, Vec<AcknowledgementBatch>> =
             fetched.iter().map(|index| (*index, Vec::new())).collect();

@@ -15,7 +15,8 @@ const KEYS: u64 = 6;
 /// A record's key, and its value unless it is a tombstone.
 type Entry = (u8, Option<u64>);
 
-/// A topic with one partition, and the record of its producer's writes.
+/// A one-partition topic from which compaction, retention or DeleteRecords removes records,
+/// together with what its producer has written.
 pub(crate) struct ShortLog {
     kind: Kind,
     /// The written records by offset, each with whether its commit is certain. Aborted records are
@@ -47,7 +48,8 @@ impl ShortLog {
         }
     }
 
-    /// Writes transactions until the fault phase ends. This counts as one of the `senders`.
+    /// Writes transactions until the simulation stops injecting faults. The task counts in
+    /// `Shared::senders`, so the simulation waits for it.
     pub(crate) async fn write(self: Rc<Self>, shared: Rc<Shared>) {
         let (mut leaders, mut producer) = (Leaders::new(&shared), None);
         while shared.in_fault_phase() || producer.is_none() {

@@ -16,7 +16,8 @@ use wire::messages::{
 /// The state of a topic, as far as the client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KnownState {
-    /// The creation was acknowledged, and so was this number of records.
+    /// The topic's creation was acknowledged. The number counts the records that were acknowledged
+    /// in the topic since.
     Exists(u64),
     /// A create or delete request has no definite result.
     Unknown,

@@ -23,7 +23,8 @@ pub(crate) const OFFSETS_PARTITIONS: i32 = 2;
 pub(crate) enum Controllers {
     /// A model of Apache Kafka's controller, on a separate machine.
     Model(Node),
-    /// Weir's controllers on combined nodes. The separate machine runs this administrator.
+    /// Weir's own controllers, on nodes that are both broker and controller. A separate simulated
+    /// machine runs the admin client that this variant holds.
     Combined(Rc<Administrator>),
 }
 
@@ -198,7 +199,7 @@ pub(crate) async fn commit_and_verify(
         Controllers::Model(node) => {
             node.controller.borrow().leader_of("__consumer_offsets", partition)
         }
-        // The administrator's view of the leaders is delayed, so it cannot be used here.
+        // The admin client's view of the leaders lags, so the current coordinator is unknown.
         Controllers::Combined(_) => None,
     };
     let (mut leaders, Commits { committed, late }) = (Leaders::new(&shared), &*commits);

@@ -12,10 +12,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const ROUNDS: u64 = 8;
-/// The fetch's `max_wait_ms`. It must return within `WAKE_UP_TIMEOUT`.
+/// The `max_wait_ms` of the long-polling fetch. The fetch must return much earlier, within
+/// `WAKE_UP_TIMEOUT`, because a record arrives.
 const WAIT_MS: i32 = 20_000;
 const WAKE_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The process IDs of the two clients in the history.
+/// The IDs under which the operations of the long-polling consumer and of the producer are recorded
+/// for the final checker.
 const READER: u64 = 900;
 const WRITER: u64 = 901;
 

@@ -1,7 +1,9 @@
 //! Checks the invariants of tiered storage on the contents of the object store.
 //!
-//! Every head is intact and names only objects that exist. Its entries neither overlap nor leave
-//! gaps, its writer and its end never go back, and no offset ever has two different records.
+//! Every head object (a partition's manifest in the bucket) is intact and names only data objects
+//! that exist. Their offset ranges neither overlap nor leave gaps. The head object's end offset
+//! never decreases, an earlier leader never replaces a later one as its writer, and no offset ever
+//! has two different records.
 
 use model::{Offset, TopicPartition};
 use object_store::fake::FakeStore;
@@ -15,21 +17,26 @@ type Content = (Option<Vec<u8>>, Option<Vec<u8>>);
 pub(crate) struct Stored {
     pub(crate) head: Head,
     encoded: Vec<u8>,
-    /// The keys of the objects that the head names.
+    /// The keys of the data objects that the head object (the partition's manifest in the bucket)
+    /// names.
     named: BTreeSet<String>,
-    /// Every record that a head has ever covered, and whether it is a transaction marker.
+    /// Every record that the partition's manifest in the bucket has ever covered, by offset, and
+    /// whether it is a transaction marker.
     records: BTreeMap<i64, (Content, bool)>,
 }
 
-/// The history of the store, as far as its invariants need it.
+/// Checks the invariants of tiered storage, and remembers as much of the object store's earlier
+/// states as they need.
 #[derive(Default)]
 pub(crate) struct BucketChecker {
     pub(crate) partitions: BTreeMap<TopicPartition, Stored>,
-    /// The keys of all objects that a head has ever named.
+    /// The keys of all data objects that a head object (a partition's manifest in the bucket) has
+    /// ever named.
     pub(crate) committed: BTreeSet<String>,
 }
 
-/// Parses a key. Brokers that are their own controllers choose a random cluster id.
+/// Parses an object's key into the bucket layout, the partition and the kind of object. The cluster
+/// id is taken from the key, because brokers that are their own controllers choose a random one.
 fn parse(key: &str) -> Option<(Layout, TopicPartition, PartitionKey)> {
     let layout = Layout::of(key.split_once('/')?.0);
     let (id, kind) = layout.parse(key)?;
@@ -73,7 +80,7 @@ impl BucketChecker {
         self.partitions.insert(id, Stored { head, encoded, named, records });
     }
 
-    /// The data objects that no head names.
+    /// The data objects that no head object (a partition's manifest in the bucket) names.
     pub(crate) fn orphans(&self, store: &FakeStore) -> Vec<String> {
         let is_orphan = |key: &String| match parse(key) {
             Some((_, id, PartitionKey::Object(_))) => {
@@ -84,14 +91,16 @@ impl BucketChecker {
         store.keys().into_iter().filter(is_orphan).collect()
     }
 
-    /// The end of a partition's head, or zero if it has none.
+    /// The end offset in a partition's head object (its manifest in the bucket), or zero if it has
+    /// no head object.
     pub(crate) fn end_of(&self, id: TopicPartition) -> Offset {
         self.partitions.get(&id).map_or(Offset::ZERO, |stored| stored.head.end)
     }
 }
 
 impl Stored {
-    /// The offset and the number of each record that the store has ever held.
+    /// The offset of each record that the object store has ever held, with the number in the first
+    /// 8 bytes of its value. Transaction markers are omitted.
     pub(crate) fn values(&self) -> Vec<(i64, u64)> {
         let records = self.records.iter().filter(|(_, (_, is_marker))| !is_marker);
         let number = |value: &Vec<u8>| value.first_chunk().copied().map(u64::from_be_bytes);

@@ -25,7 +25,8 @@ use wire::metadata_records::{
 /// A broker is fenced after this time without a heartbeat.
 pub(crate) const SESSION_MS: u64 = 400;
 
-/// The broker of `kafka_follower`, which is never elected.
+/// The broker ID of the modelled Apache Kafka follower (see `kafka_follower`), which is never
+/// elected leader.
 pub(crate) const FOLLOWER: BrokerId = BrokerId(9);
 
 const IN_SYNC_MIN: &str = "min.insync.replicas";
@@ -485,8 +486,8 @@ impl Controller {
         }
     }
 
-    /// The partitions of which a broker has a replica, each with whether that is in the ISR or
-    /// eligible to lead.
+    /// The partitions that have a replica on this broker, each with whether the replica is in the
+    /// ISR or is an eligible leader replica.
     fn replicas_of(&self, id: BrokerId) -> impl Iterator<Item = (Key, bool)> {
         self.cluster.topics.iter().flat_map(move |(topic_id, topic)| {
             let own = (0..)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-/// The result of a call.
+/// The result of an admin client's call to create, delete or look up a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallResult {
     /// The call created the topic (`true`) or deleted it.
@@ -15,7 +15,7 @@ pub(crate) enum CallResult {
     Unknown(bool),
 }
 
-/// A call with its start and end times.
+/// An admin client's call to create, delete or look up a topic, with its start and end times.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) start: u64,
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn only_concurrent_calls_may_be_reordered() {
+    fn linearizability_check_allows_reordering_only_of_concurrent_calls() {
         assert!(fits(&[(0, 9, Changed(true)), (1, 2, Found(false)), (3, 4, Found(true))]));
         assert!(!fits(&[(0, 9, Changed(true)), (1, 2, Found(true)), (3, 4, Found(false))]));
         assert!(!fits(&[(0, 1, Changed(true)), (2, 3, Found(false))]), "a stale read");

@@ -83,8 +83,8 @@ struct Run {
     shared: Rc<Shared>,
     controllers: Controllers,
     controller_machine: MachineNumber,
-    /// The controller that last lost its disk, and the lost directory ID. Until its new directory
-    /// is a voter, another loss could break the quorum.
+    /// The controller that last lost its disk, and the lost directory ID. Until that controller is
+    /// a voter again with its new directory ID, another disk loss could break the quorum.
     lost_log: Option<(i32, TopicId)>,
     members: Vec<Member>,
     client: MachineNumber,
@@ -94,7 +94,8 @@ struct Run {
     extra_faults: ExtraFaults,
     /// Overrides of the default settings, for brokers that start from now on.
     settings: Vec<(&'static str, String)>,
-    /// In the place of a random number of shards under an alternating load.
+    /// A fixed shard count and scripted CPU utilization for the brokers. With `None`, each broker
+    /// gets a random shard count and a utilization that alternates between saturated and idle.
     scaling: Option<(usize, Utilization)>,
     short_logs: Vec<Rc<ShortLog>>,
     commits: Rc<Commits>,
@@ -113,7 +114,8 @@ enum ExtraFaults {
     Corruption(i32),
 }
 
-/// Runs one seed of a cluster under the controller model.
+/// Simulates a cluster of brokers under the model of Apache Kafka's controller with one random
+/// seed, and returns the run's statistics.
 ///
 /// # Panics
 /// If an invariant is violated.
@@ -122,7 +124,8 @@ pub fn run_replicated(seed: u64) -> Outcome {
     run_under(seed, false)
 }
 
-/// Runs one seed of a cluster of combined nodes.
+/// Simulates a cluster of nodes that are both broker and controller with one random seed, and
+/// returns the run's statistics.
 ///
 /// # Panics
 /// If an invariant is violated.
@@ -632,7 +635,7 @@ impl Run {
             let at = self.random.below(16 * 1024);
             disk.byte_at(path, at).filter(|byte| *byte != 0).map(|_| (path, at))
         };
-        // The byte is chosen before the wait for full replication, so that all replicas have it.
+        // Choose the byte to corrupt before waiting for a full ISR, so that all replicas have it.
         let place = (0..200).find_map(any_byte);
         (0..self.members.len()).for_each(|number| self.heal(number));
         self.wait_until_stable(Duration::from_millis(1_200));
@@ -838,8 +841,9 @@ impl Run {
         self.read(&TOPICS, Records::new())
     }
 
-    /// Like `read_all`, and also checks the short logs and the group's committed offset at the
-    /// current leaders.
+    /// Reads all partitions of `TOPICS` from their current leaders. Also checks the group's
+    /// committed offset, and the topics from which compaction, retention or DeleteRecords removes
+    /// records.
     fn check_all(&mut self) -> Records {
         let all = self.read_all();
         let (shared, commits) = (Rc::clone(&self.shared), Rc::clone(&self.commits));

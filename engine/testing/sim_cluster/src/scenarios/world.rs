@@ -59,7 +59,8 @@ struct Run {
     has_moves: bool,
 }
 
-/// Runs one seed of a standalone broker.
+/// Simulates a standalone broker and its clients with one random seed, and returns the run's
+/// statistics.
 ///
 /// # Panics
 /// If an invariant is violated.
@@ -151,7 +152,7 @@ impl Run {
         ];
         let pairs = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let mut config = Config::from_pairs(pairs).expect("the settings are valid");
-        // This is below the configurable minimum, so that journal files are cleaned and reused.
+        // The journal size is below the configurable minimum, so its files are cleaned and reused.
         config.journal_bytes = JOURNAL_BYTES;
         let no_directory = Arc::clone(&self.no_directory);
         let resources = HostResources {

@@ -1,5 +1,5 @@
-//! A short budget of whole brokers in a simulated world; `cargo xtask sim --simulation cluster`
-//! runs a longer one.
+//! Runs a few seeds of the simulation of a whole standalone broker and its clients; `cargo xtask
+//! sim --simulation cluster` runs more.
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run};
@@ -22,6 +22,6 @@ fn cluster_guarantees_hold() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_outcome() {
+fn broker_simulation_gives_the_same_outcome_for_the_same_seed() {
     assert_eq!(run(1), run(1));
 }

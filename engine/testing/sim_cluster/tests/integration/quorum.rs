@@ -1,5 +1,5 @@
-//! A short budget of clusters that are their own controllers; `cargo xtask sim --simulation quorum`
-//! runs a longer one.
+//! Runs a few seeds of the simulation of a cluster whose nodes are both broker and controller;
+//! `cargo xtask sim --simulation quorum` runs more.
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run_quorum};

@@ -1,5 +1,5 @@
-//! A short budget of clusters in a simulated world; `cargo xtask sim --simulation replicated` runs
-//! a longer one.
+//! Runs a few seeds of the simulation of a replicated cluster under a model of Kafka's controller;
+//! `cargo xtask sim --simulation replicated` runs more.
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, USUAL_SEEDS, run_replicated};
@@ -19,7 +19,7 @@ fn replicated_guarantees_hold() {
 }
 
 #[test]
-fn logs_roll_and_forget_in_other_shapes() {
+fn replicated_simulation_with_varied_workloads_compacts_and_deletes_records() {
     let mut total = Outcome::default();
     for seed in USUAL_SEEDS..USUAL_SEEDS + 12 {
         println!("seed {seed}");

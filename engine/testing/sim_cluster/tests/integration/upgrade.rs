@@ -1,4 +1,5 @@
-//! The stored data directory of each release opens whole, however its first starts are interrupted.
+//! Checks that the current broker opens the archived data directory of each earlier release without
+//! losing data, however its first starts are interrupted.
 //!
 //! `WRITE_FIXTURES=1 cargo xtask releases fixture` writes the archives. Their content is defined in
 //! `engine/testing/system/operations/dataset.py`.
@@ -23,10 +24,12 @@ use wire::messages::{
 };
 
 const ADDRESS: &str = "192.0.2.1:9092";
-/// Each group has committed its position in this list, counted from 1, for partition 0 of `orders`.
+/// The consumer groups in the archived data. The nth group in this list, counted from 1, has
+/// committed offset n for partition 0 of `orders`.
 const GROUPS: &str = "billing orders shipping analytics my-group payments audit search-indexer fraud emails \
                       gruppe-ä group0 group1 group2 group3 group4 group5 group6 group7 group8";
-/// Each of these transactional ids has an open transaction with an offset of the group of its name.
+/// The transactional ids that have an open transaction in the archived data. Each transaction has a
+/// pending offset commit for the group with the same name as the transactional id.
 const OPEN: [&str; 3] = ["my-group", "audit", "billing"];
 const PENDING_OFFSET: i64 = 77;
 
@@ -144,7 +147,8 @@ async fn connect() -> Connection {
     Connection::open(ADDRESS, &Settings::plaintext("upgrade")).await.unwrap()
 }
 
-/// A group may be unavailable, but it must never look as if it had no offset.
+/// Checks that each group whose coordinator responds without an error has its expected committed
+/// offset. A group may be unavailable, but it must never look as if it had no offset.
 async fn check_no_group_is_empty() {
     let mut broker = connect().await;
     for (group, expected) in GROUPS.split(' ').zip(1..) {
@@ -181,7 +185,9 @@ async fn check_everything() {
     }
 }
 
-/// Returns how many starts were interrupted before the broker was ready.
+/// Starts the current broker on an earlier release's data directory, interrupts it with kills and
+/// power cuts, and checks that all data survives. Returns how many starts were interrupted before
+/// the broker was ready.
 fn upgrade(seed: u64, files: &Files, moves_groups: bool) -> u64 {
     const LONG: Duration = Duration::from_secs(60);
     let (shards, forms_cluster) = (1 + (seed / 2 % 2) as usize, seed % 2 == 1);
@@ -214,7 +220,7 @@ fn upgrade(seed: u64, files: &Files, moves_groups: bool) -> u64 {
         };
         upgrade.run(upgrade.broker, rename(dir.clone(), "/data/away".into()));
         upgrade.start(shards, forms_cluster, LONG);
-        // A cluster cannot be formed before the groups are in their new partitions.
+        // A cluster cannot form until the groups are in their new `__consumer_offsets` partitions.
         let starts = !(forms_cluster && moves_groups);
         assert_eq!(upgrade.is_ready.get(), starts, "{:?}", upgrade.failure.borrow());
         if starts {

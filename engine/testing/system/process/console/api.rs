@@ -1,4 +1,4 @@
-//! The JSON routes of the console, and the requests that it rejects.
+//! Tests the JSON endpoints of the web console (`weir ui`), and the HTTP requests that it rejects.
 
 use super::fixture::{
     BINARY_BYTES, Console, EXPLANATION, LARGE, MARKUP, broker_with_data, first_timestamp,
@@ -19,7 +19,7 @@ fn is_connected(body: &Value) -> bool {
 }
 
 #[test]
-fn the_cluster_its_topics_and_its_groups_are_described() {
+fn console_api_describes_the_cluster_its_topics_and_its_groups() {
     let broker = broker_with_data();
     let console = Console::start(&broker.address);
     let group = console.until("/api/group?name=billing", |body| body["explanation"] == EXPLANATION);
@@ -51,7 +51,7 @@ fn the_cluster_its_topics_and_its_groups_are_described() {
 }
 
 #[test]
-fn every_command_that_a_view_shows_is_valid() {
+fn every_weir_command_that_a_console_page_suggests_parses() {
     let broker = broker_with_data();
     let console = Console::start(&broker.address);
     let id = console.until("/api/cluster", is_connected)["brokers"][0]["id"].clone();
@@ -71,7 +71,7 @@ fn every_command_that_a_view_shows_is_valid() {
 }
 
 #[test]
-fn records_are_paged_searched_followed_and_exported() {
+fn console_api_pages_searches_tails_and_exports_records() {
     let broker = broker_with_data();
     let console = Console::start(&broker.address);
     console.until("/api/cluster", is_connected);
@@ -117,7 +117,7 @@ fn records_are_paged_searched_followed_and_exported() {
 }
 
 #[test]
-fn bad_queries_are_explained_and_create_nothing() {
+fn invalid_console_queries_get_an_error_message_and_create_no_topic_or_group() {
     let broker = Broker::start(&["--auto.create.topics.enable", "true"]);
     broker.client().create("t", 1);
     let console = Console::start(&broker.address);
@@ -138,7 +138,7 @@ fn bad_queries_are_explained_and_create_nothing() {
         assert!(actual == status && body.contains(message), "{path}: {actual} {body}");
     }
     assert_eq!(console.json("/api/records?topic=t")["records"], json!([]));
-    // The second new sample started after the requests above.
+    // Waits until the console samples the cluster twice: the second began after the requests above.
     for _ in 0..2 {
         let before = console.json("/api/cluster")["status"]["sampled_at_ms"].clone();
         console.until("/api/cluster", |body| body["status"]["sampled_at_ms"] != before);
@@ -149,7 +149,7 @@ fn bad_queries_are_explained_and_create_nothing() {
 }
 
 #[test]
-fn only_local_reads_are_served_even_beside_idle_connections() {
+fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connections() {
     let bootstrap = format!("127.0.0.1:{}", free_port());
     let mut console = Console::start(&bootstrap);
     let mut idle: Vec<_> =

@@ -11,14 +11,15 @@ use testkit::Command;
 const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-sync \
                      --disable-background-networking --disable-component-update \
                      --no-proxy-server --remote-debugging-pipe";
-/// Chromium looks up the names of its own services despite these flags.
+/// A Chromium flag that blocks DNS lookups of all hosts but localhost. Chromium looks up the names
+/// of its own services despite the flags in `FLAGS`.
 const NO_LOOKUPS: &str =
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost";
 
 pub(super) struct Browser {
     child: Child,
     output: BufReader<ChildStdout>,
-    /// The id of the connection to the tab.
+    /// The DevTools session ID of the browser tab.
     tab: Value,
     last_id: u64,
     /// Uncaught exceptions and violations of the content security policy.
@@ -27,7 +28,8 @@ pub(super) struct Browser {
 }
 
 impl Browser {
-    /// Returns `None` if `chromium` is not on the PATH.
+    /// Starts headless Chromium with one blank tab. Returns `None` if `chromium` is not on the
+    /// PATH.
     pub(super) fn start() -> Option<Self> {
         let path = std::env::var_os("PATH")?;
         let mut programs = std::env::split_paths(&path).map(|dir| dir.join("chromium"));
@@ -96,7 +98,7 @@ impl Browser {
         eventually(|| self.evaluate(script))
     }
 
-    /// Waits until the visible text of the page contains all of these.
+    /// Waits until the visible text of the page contains every string in `texts`.
     pub(super) fn shows(&mut self, texts: &[&str]) {
         eventually(|| {
             let page = self.evaluate("document.body.innerText")?;

@@ -14,10 +14,11 @@ use wire::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
 
-/// Markup, a terminal escape code and a right-to-left override.
+/// Test text that the console must escape: HTML markup, a terminal escape code and a right-to-left
+/// override.
 pub(super) const MARKUP: &str =
     "<img src=x onerror=\"document.title='run'\">\u{1b}[31m\u{202e}&lt;";
-/// That markup as the page must show it.
+/// The text that the console's page must display for `MARKUP`, with the control characters escaped.
 pub(super) const AS_TEXT: &str =
     r#"<img src=x onerror="document.title='run'">\u{1b}[31m\u{202e}&lt;"#;
 /// The smallest integer that a JavaScript number cannot hold.
@@ -26,7 +27,8 @@ pub(super) const BINARY_BYTES: usize = 1024 * 1024;
 pub(super) const EXPLANATION: &str =
     "billing is 3 h behind: 0/s in, 0/s out, 3 of 5 partitions have no consumer";
 
-/// Repeats `attempt` until it succeeds. The limit only ends a test that has failed.
+/// Repeats `attempt` until it succeeds, and panics with its last error after 60 s. The timeout only
+/// ends a test that has failed.
 pub(super) fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -80,7 +82,7 @@ impl Console {
         serde_json::from_str(&self.get(path).2).unwrap()
     }
 
-    /// The JSON at a path, once it satisfies a condition.
+    /// Polls `path` until its JSON response satisfies `condition`, and returns that response.
     pub(super) fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
         eventually(|| {
             let body = self.json(path);
@@ -96,13 +98,14 @@ impl Drop for Console {
     }
 }
 
-/// Three hours ago.
+/// The timestamp of the first test record: three hours before the first call, in Unix milliseconds.
 pub(super) fn first_timestamp() -> i64 {
     static FIRST: std::sync::OnceLock<i64> = std::sync::OnceLock::new();
     *FIRST.get_or_init(|| runtime::clock::unix_ms() - 3 * 3_600_000)
 }
 
-/// Produces order `number`, with a timestamp and a partition that follow from it.
+/// Produces one test record to the topic `orders`. Its key, value, timestamp and partition are
+/// derived from `number`.
 pub(super) fn produce_order(client: &mut Client, number: i32) {
     let (key, value) = (format!("key-{number}"), format!(r#"{{"order":{number},"id":{LARGE}}}"#));
     let (timestamp, trace) = (first_timestamp() + i64::from(number), format!("Trace-{number}"));
@@ -133,9 +136,10 @@ fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[i64]) {
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
-/// A broker that keeps its port across restarts. `orders` has 30 records in 3 partitions, and `odd`
-/// has a record of markup and a large binary one. The only member of `billing` has left `orders`
-/// unread. A second group is named with markup.
+/// Starts a broker with test data, which keeps its port across restarts. The topic `orders` has 30
+/// records in 3 partitions, and the topic `odd` has a record of HTML markup and a large binary
+/// record. The group `billing` lags on `orders`, and its only member subscribes to `odd` alone. A
+/// second group has HTML markup as its name.
 pub(super) fn broker_with_data() -> Broker {
     let listeners = format!("PLAINTEXT://127.0.0.1:{}", free_port());
     let broker = Broker::start(&["--listeners", &listeners, "--message.max.bytes", "2097152"]);

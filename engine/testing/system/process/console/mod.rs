@@ -1,4 +1,5 @@
-//! `weir ui`: its JSON routes and guards, and its page in a real browser.
+//! Tests of the web console (`weir ui`): its JSON endpoints, the requests that it rejects, and its
+//! page in a real browser.
 
 mod api;
 mod browser;

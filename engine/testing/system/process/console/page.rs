@@ -7,7 +7,7 @@ use super::fixture::{
 use serde_json::json;
 
 #[test]
-fn the_page_explains_lag_shows_markup_as_text_and_survives_an_outage() {
+fn console_page_explains_lag_shows_html_as_text_and_recovers_after_a_broker_outage() {
     let Some(mut browser) = Browser::start() else {
         println!("skipped: chromium is not installed");
         return;

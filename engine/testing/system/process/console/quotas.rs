@@ -9,7 +9,8 @@ use std::net::TcpListener;
 use std::process::Output;
 use testkit::Command;
 
-/// Serves the page that `page` returns for the number of each request.
+/// Starts a mock HTTP server and returns its address. It responds to its nth request with
+/// `page(n)`, counting from 0.
 fn metrics_server(page: fn(usize) -> String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -25,7 +26,8 @@ fn metrics_server(page: fn(usize) -> String) -> String {
     address
 }
 
-/// The throttle time of the client id with markup grows by 2 s with every request.
+/// The mock broker's metrics page for request `number`. The throttle time of the client whose ID is
+/// `MARKUP` grows by 2 s with every request.
 fn broker_page(number: usize) -> String {
     let markup = MARKUP.replace('"', "\\\"");
     let calm = r#"{quota="consumer_byte_rate",user="alice",client_id="",ip=""}"#;
@@ -64,7 +66,7 @@ fn broker_that_denies_everything() -> Broker {
 }
 
 #[test]
-fn quotas_and_throttle_times_are_reported_and_a_failed_address_hides_no_other() {
+fn console_reports_quotas_and_throttle_times_even_if_some_metrics_addresses_fail() {
     let broker = broker_with_quotas();
     let (good, other) = (metrics_server(broker_page), metrics_server(|_| "up 1\n".to_owned()));
     let closed = format!("127.0.0.1:{}", free_port());
@@ -94,7 +96,7 @@ fn quotas_and_throttle_times_are_reported_and_a_failed_address_hides_no_other() 
 }
 
 #[test]
-fn a_denial_is_not_an_empty_list_and_no_metrics_address_is_guessed() {
+fn console_reports_denied_quota_access_as_an_error_and_guesses_no_metrics_address() {
     let broker = broker_that_denies_everything();
     let console = Console::start(&broker.address);
     let body = console.until("/api/quotas", |body| body["is_denied"] == true);
@@ -111,7 +113,7 @@ fn a_denial_is_not_an_empty_list_and_no_metrics_address_is_guessed() {
 }
 
 #[test]
-fn the_page_shows_names_as_text_a_denial_and_how_to_enable_throttle_times() {
+fn quotas_page_escapes_client_ids_and_explains_acl_denial_and_missing_metrics_address() {
     let Some(mut browser) = Browser::start() else {
         println!("skipped: chromium is not installed");
         return;

@@ -19,7 +19,8 @@ use wire::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
 
-/// This many sequences follow the random requests.
+/// The number of generated multi-request scenarios (`Generator::sequence`) that are sent after the
+/// single random requests.
 const SEQUENCES: u64 = 30;
 
 /// A connection to one of the two compared clusters, and the state that the cluster has assigned.
@@ -161,9 +162,11 @@ impl Side {
 /// An intentional or known difference from compat/differences.toml.
 struct KnownDifference {
     api: String,
-    /// A substring of the request's description.
+    /// The entry applies only to requests whose description (`TestRequest::shown`) contains this
+    /// text.
     request: String,
-    /// A substring of the difference's line, after list keys in brackets are removed.
+    /// The entry applies only to reported differences (`path: Kafka | Weir`) that contain this
+    /// text, after the list keys in brackets are removed.
     differs: String,
 }
 
@@ -205,7 +208,7 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn every_excused_difference_is_named() {
+fn every_known_difference_from_kafka_names_its_api_its_field_and_a_reason() {
     assert!(!known().is_empty());
 }
 
@@ -273,7 +276,7 @@ fn responses_match_apache_kafka() {
     let mut found: BTreeMap<(String, String), (u64, String)> = BTreeMap::new();
     let mut requested: BTreeMap<String, u64> = BTreeMap::new();
     let mut requests: Vec<TestRequest> = (0..runs).map(|_| generator.next()).collect();
-    // The sequences come last, so they do not change which random requests a seed produces.
+    // Multi-request scenarios come last, so they do not change a seed's random requests.
     for number in (0..SEQUENCES).filter(|_| their_some.is_none()) {
         requests.extend(generator.sequence(number));
     }

@@ -729,7 +729,8 @@ impl Generator {
         self.plain::<_, AlterPartitionReassignmentsResponse>(request, true)
     }
 
-    /// Only validates, because a stored quota would throttle the requests that follow.
+    /// Generates an AlterClientQuotas request with `validate_only` set, because a stored quota
+    /// would throttle the requests that follow.
     fn alter_client_quotas(&mut self) -> TestRequest {
         let entity = self.some(1, |g| QuotaEntity {
             entity_type: g.pick(&["user", "user", "client-id", "ip", "nosuch"]).to_owned(),

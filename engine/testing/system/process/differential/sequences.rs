@@ -4,13 +4,14 @@
 use super::requests::{Generator, NOT_UTF8, TestRequest, placeholder, resolve_topic_id};
 use wire::messages::*;
 
-/// Marks a request of a sequence. Only an entry of differences.toml that names its request can
-/// excuse it.
+/// The prefix of the description of each request in a multi-request scenario. An entry of
+/// differences.toml accepts a difference in such a request only if its `request` field is set and
+/// matches.
 pub(crate) const IN_SEQUENCE: &str = "in a sequence: ";
 
 impl Generator {
-    /// Creates a topic, commits an offset, removes the offset in one of three ways, and then
-    /// examines the group.
+    /// Generates a multi-request scenario that creates a topic, commits an offset, removes the
+    /// offset by deleting it, its topic or its group, and then examines the group.
     pub(crate) fn sequence(&mut self, number: u64) -> Vec<TestRequest> {
         let topic = format!("sequence-{number}");
         let group = format!("{topic}{}", self.pick(&["", NOT_UTF8]));

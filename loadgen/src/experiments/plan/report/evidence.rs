@@ -138,7 +138,7 @@ fn validation(measured: &Measured) -> Section {
     Section { chart, ..Section::new("Validation", &lead, &head, vec![row]) }
 }
 
-/// A figure that is 0 if it was not measured.
+/// Formats a value for a table, or returns `-` if it is 0, which means that it was not measured.
 fn if_measured(value: f64) -> String {
     if value > 0.0 { figure(value) } else { "-".to_owned() }
 }

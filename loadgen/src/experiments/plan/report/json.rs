@@ -42,7 +42,7 @@ pub(super) fn of(planner: &Planner<'_>, sizing: &Sizing, summary: &Summary) -> V
         "cheapest": summary.cheapest.1, "fleet": planner.fleet(sizing).0,
         "knee_records_per_s": planner.knee.rate, "demands_s": planner.model.costs_s,
         "check": measured.checked, "measured": measured,
-        // These repeat fields of `measured` where the first release wrote them.
+        // Repeat these fields of `measured` at the top level, where the first release wrote them.
         "runs": measured.runs, "shape": measured.shape, "usl": measured.usl,
         "scaling": measured.scaling,
     })

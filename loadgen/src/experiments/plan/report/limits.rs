@@ -1,4 +1,5 @@
-//! Warns where a plan asks more of its measurements, its hardware or its replicas than they give.
+//! The warnings of a capacity plan that extrapolates beyond its measurements, needs more disk or
+//! bandwidth than a broker has, or has too few replicas for the failures to tolerate.
 
 use crate::experiments::plan::format::{figure, quantity};
 use crate::experiments::plan::measured::Fleet;
@@ -6,7 +7,8 @@ use crate::experiments::plan::sizing::{DISK_THROUGHPUT, DISK_WRITES, Planner, Si
 use crate::experiments::plan::tiering::Design;
 use crate::numbers::thousands;
 
-/// The MB/s for each core that general-purpose cloud instances sustain.
+/// The network throughput per core, in MB/s, that general-purpose cloud instances sustain.
+/// `SUSTAINED_DISK` is their disk throughput per core.
 const SUSTAINED_NETWORK: f64 = 49.0;
 const SUSTAINED_DISK: f64 = 40.0;
 
@@ -22,7 +24,8 @@ pub(super) fn fleet_text(fleet: Fleet) -> String {
     format!("{partitions}, {producers} and {} per group", quantity(fleet.consumers, "consumer"))
 }
 
-/// The disk space row counts the retained records, and brokers delete only whole segments.
+/// Returns a warning if a broker's disk is too small once expired records are included. The plan's
+/// disk space requirement counts only the retained records, but brokers delete only whole segments.
 fn segments(planner: &Planner<'_>) -> Option<String> {
     let (args, needed_gb) = (planner.args, Design::of(planner).disk_gb_min);
     (needed_gb * 1e9 > args.node_disk).then(|| {
@@ -34,7 +37,8 @@ fn segments(planner: &Planner<'_>) -> Option<String> {
     })
 }
 
-/// Spare brokers replace capacity, but not the replicas that were on the failed ones.
+/// Returns a warning if `--failures` failed brokers can take partitions offline or stop acks=all
+/// writes. Spare brokers replace capacity, but not the replicas that were on the failed ones.
 fn availability(planner: &Planner<'_>) -> Option<String> {
     let (failures, replicas) = (f64::from(planner.args.failures), planner.args.replicas.floor());
     let settings = planner.measured.options["topic-config"].as_array().into_iter().flatten();
@@ -84,7 +88,9 @@ fn own_limit(planner: &Planner<'_>) -> Option<String> {
     ))
 }
 
-/// The inputs may state a burst rate, which counts only if the plan relies on it.
+/// Returns a warning for network and for disk if each broker needs more throughput than cloud
+/// instances of its size typically sustain, because `--node-network` or `--node-disk-rate` may then
+/// be a burst rate.
 fn bandwidth(planner: &Planner<'_>, sizing: &Sizing) -> Vec<String> {
     let args = planner.args;
     let working = (sizing.brokers - f64::from(args.failures)).max(1.0);

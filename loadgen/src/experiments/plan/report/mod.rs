@@ -29,7 +29,7 @@ pub(super) fn write(
     let (args, tiering) = (planner.args, Comparison::of(&planner));
     let summary = Summary::of(&planner, &sizing, tiering.as_ref().map(|both| both.sentence(args)));
     let mut sections = tables::all(&planner, &sizing);
-    // The comparison follows the inputs, because it is part of the result.
+    // Put the tiered storage comparison right after the inputs, since it is part of the result.
     sections.splice(1..1, tiering.iter().flat_map(|both| both.sections(args)));
     sections.extend(evidence::all(&planner, &sizing));
     sections.retain(|section| !section.rows.is_empty());

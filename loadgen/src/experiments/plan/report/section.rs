@@ -60,7 +60,8 @@ impl Section {
         )
     }
 
-    /// Aligns every column but the last, which may be long.
+    /// Renders the title and the table as plain text for the terminal. Every column is padded to
+    /// equal width, except the last, which may be long.
     pub(super) fn text(&self) -> String {
         let rows = || std::iter::once(&self.head).chain(&self.rows);
         let mut text = format!("{}\n", self.title);

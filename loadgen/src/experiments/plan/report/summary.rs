@@ -79,7 +79,8 @@ impl Summary {
     }
 }
 
-/// Explains the broker count as a sum.
+/// Lists the parts of the recommended broker count: the brokers for the limiting resource, the
+/// spares, and those added for the replication factor or to balance the zones.
 pub(super) fn broker_sum(args: &PlanArgs, sizing: &Sizing) -> String {
     let need = sizing.largest_need();
     let (loaded, spares) = (need.brokers.ceil().max(1.0), f64::from(args.failures));
@@ -109,7 +110,7 @@ fn recommendation(planner: &Planner<'_>, sizing: &Sizing) -> String {
     )
 }
 
-/// A rate in both units.
+/// Formats a rate in both MB/s and records/s.
 pub(super) fn rate_text(planner: &Planner<'_>, records_per_s: f64) -> String {
     let mb_per_s = records_per_s * planner.record_bytes() / 1e6;
     format!("{} MB/s ({} records/s)", figure(mb_per_s), figure(records_per_s))
@@ -210,7 +211,8 @@ fn capacity(planner: &Planner<'_>, brokers: u32) -> String {
     }
 }
 
-/// What the measurements do not cover.
+/// Returns warnings about what the measurements do not cover, such as broker CPU, replication or
+/// the planned record size.
 fn measurement_warnings(planner: &Planner<'_>) -> Vec<String> {
     let (args, measured) = (planner.args, planner.measured);
     let (cluster, mut warnings) = (&measured.cluster, Vec::new());
@@ -266,7 +268,8 @@ fn measurement_warnings(planner: &Planner<'_>) -> Vec<String> {
     warnings
 }
 
-/// Where the recommended cluster goes beyond the measurements or the inputs.
+/// Returns warnings about the recommended cluster: it extrapolates beyond the measured rate or
+/// hardware, has too few partitions, or lies in one zone.
 fn sizing_warnings(planner: &Planner<'_>, sizing: &Sizing) -> Vec<String> {
     let (args, measured) = (planner.args, planner.measured);
     let mut warnings = Vec::new();

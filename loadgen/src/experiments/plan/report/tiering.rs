@@ -25,7 +25,8 @@ impl Comparison {
         })
     }
 
-    /// The result for the first screen.
+    /// Describes the cluster's size and cost with tiered storage, compared with those without it,
+    /// for the report's summary.
     pub(super) fn sentence(&self, args: &PlanArgs) -> String {
         let (local, tiered) = (total(&self.local.costs), total(&self.tiered.costs));
         let change = match self.tiered.sizing.brokers == self.local.sizing.brokers {
@@ -103,7 +104,8 @@ impl Comparison {
             .with_prose(0)
     }
 
-    /// The needs and costs whose calculation differs from that of the plan without tiering.
+    /// Returns the report section with the resource requirements and monthly costs whose
+    /// calculation differs from that of the plan without tiering.
     fn calculations(&self, args: &PlanArgs) -> Section {
         let (local, tiered) = (&self.local, &self.tiered);
         let needs = tiered.sizing.needs.iter().zip(&local.sizing.needs);

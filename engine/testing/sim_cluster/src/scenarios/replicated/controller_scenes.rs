@@ -70,7 +70,7 @@ fn nodes_with_data_but_no_metadata_do_not_bootstrap_a_new_cluster() {
 
 #[test]
 fn brokers_ignore_a_node_that_bootstrapped_another_cluster() {
-    // With some of these seeds the node was the active controller, and the others still list it.
+    // With some of these seeds node 1 was the active controller, and the others still list it.
     (0..5).for_each(|run| check_first_node_is_ignored(calmed(Run::new(8 * run, true))));
 }
 
@@ -198,7 +198,7 @@ fn deposed_controller_serves_no_stale_reads() {
 }
 
 #[test]
-fn an_old_copy_of_the_controllers_log_removes_no_topic() {
+fn restoring_an_old_metadata_log_stops_the_node_instead_of_deleting_newer_topics() {
     let mut run = calmed(Run::new(0, true));
     let copies = |run: &Run| {
         let of = |member: &Member| {
@@ -246,7 +246,7 @@ fn an_old_copy_of_the_controllers_log_removes_no_topic() {
 
 #[test]
 fn new_leader_is_followed_promptly_while_old_leader_is_unresponsive() {
-    // This matters only if a follower is connecting to the unresponsive node at that moment.
+    // The delay varies, to catch a follower while it is connecting to the unresponsive leader.
     for wait_ms in (0..200).step_by(10) {
         let mut run = calmed(Run::new(0, true));
         run.world.run_for(Duration::from_millis(wait_ms));
@@ -329,7 +329,7 @@ fn removing_voter_needed_for_majority_is_rejected() {
 }
 
 #[test]
-fn controller_failover_is_hidden_from_forwarded_request() {
+fn forwarded_create_topics_request_succeeds_across_a_controller_failover() {
     let mut run = Run::new(0, true);
     // The long session timeout prevents fencing during the test.
     run.settings = vec![("broker.session.timeout.ms", "9000".to_owned())];

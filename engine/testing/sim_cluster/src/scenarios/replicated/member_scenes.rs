@@ -46,7 +46,7 @@ fn leadership_moves_when_a_single_replica_fails() {
 }
 
 #[test]
-fn marker_below_min_isr_is_rejected_immediately() {
+fn transaction_marker_is_rejected_immediately_while_the_isr_is_below_min_isr() {
     let mut run = calm();
     (1..3).for_each(|number| run.world.kill(run.members[number].machine));
     run.world.run_for(Duration::from_secs(1));
@@ -224,7 +224,7 @@ fn broker_advertises_kraft_version() {
 }
 
 #[test]
-fn markers_of_one_producer_have_one_result() {
+fn write_txn_markers_response_merges_the_markers_of_one_producer_into_one_result() {
     let marker = |index| WritableTxnMarker {
         producer_id: 7,
         topics: vec![WritableTxnMarkerTopic {
@@ -368,7 +368,7 @@ fn resigned_leader_rejects_produce_while_its_catalog_write_hangs() {
     let mut run = calm_with_slow_disk_detection(0, 250);
     run.run_client(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(1)).await.unwrap());
     run.members[0].disk.set_slowness(HANGS);
-    // This change makes the broker write its catalog.
+    // This topic config change makes the broker write its catalog to the hung disk.
     run.model().set(WIDE, "retention.ms", "999999999");
     run.run_client(
         async |mut leaders| {
@@ -503,7 +503,7 @@ fn with_truncated_segment() -> (Run, Records) {
     // An idempotent producer causes a producer snapshot, so a restart reads no closed segment.
     assert_eq!(send_numbered(&mut run, 1, 5, 0), ErrorCode::None);
     let before = run.read_all();
-    // After this restart, the journal no longer holds those bytes.
+    // After this restart, the journal no longer holds a copy of the closed segment's bytes.
     run.restart_with(1, |_| ());
     run.restart_with(1, |disk| disk.truncate(&first_file(), 3 * one_record(0).len() as u64));
     while run.model().leader_of(WIDE, 0) != Some(BrokerId(1)) {
@@ -576,8 +576,9 @@ fn send_numbered(run: &mut Run, broker: i32, id: i64, sequence: i32) -> ErrorCod
     run.run_client(async move |_| peer.produce(9, None, -1, (WIDE, 0), &batch).await.unwrap().0)
 }
 
-/// Checks that later batches cannot overtake rejected ones. The broker rejected producer 1's second
-/// batch and producer 2's first, but would accept them now.
+/// Checks that a producer's later batches get the error `refused` until its rejected batch is sent
+/// again, so that they cannot overtake it. The caller has had producer 1's second batch rejected,
+/// producer 2's first batch is missing too, and the broker would accept both now.
 fn check_nothing_overtakes(run: &mut Run, broker: i32, refused: ErrorCode) {
     assert_eq!(send_numbered(run, broker, 1, 2), refused, "no sequence gap is reported");
     assert_eq!(send_numbered(run, broker, 2, 1), refused, "a new producer cannot skip a batch");

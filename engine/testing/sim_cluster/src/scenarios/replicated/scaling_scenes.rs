@@ -12,7 +12,7 @@ thread_local! {
 }
 
 #[test]
-fn a_partition_that_returns_to_another_shard_is_not_missing_what_went() {
+fn replica_reassigned_away_and_back_onto_another_shard_does_not_count_as_data_loss() {
     let mut run = calm();
     run.scaling = Some((2, Utilization::Scripted(|_| LOAD.get(), Duration::from_millis(2))));
     assert!(run.model().create("back", 2, 3, 1));
@@ -22,7 +22,7 @@ fn a_partition_that_returns_to_another_shard_is_not_missing_what_went() {
             leaders.produce("back", index, -1, &one_record(7)).await.unwrap();
         }
     });
-    // One of the two partitions is now handed over to shard 1, whose journal records its end.
+    // At this restart, one of the two partitions moves to shard 1, whose journal records its end.
     run.restart_with(1, |_| ());
     (0..2).for_each(|index| run.model().begin_move("back", index, &[BrokerId(2)]));
     run.wait_until_stable(Duration::from_millis(100));

@@ -121,8 +121,8 @@ fn corrupt_leader_exposes_no_aborted_record_and_recovers_after_repair() {
     assert_eq!(before[&name_of(TOPIC, 0)], [(1, u64::MAX)]);
     run.world.kill(run.members[1].machine);
     run.world.run_for(Duration::from_secs(1));
-    // In the second round, the broker has a producer snapshot that also records which state is
-    // unknown.
+    // In the second round, the broker starts from a producer snapshot that also records which
+    // producer state is unknown because of the corrupt batch.
     for is_first in [true, false] {
         let Member { machine, disk, stop, .. } = &run.members[0];
         let (machine, disk) = (*machine, disk.clone());
@@ -227,7 +227,7 @@ pub(super) async fn commit_by_hand(
 }
 
 #[test]
-fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
+fn late_duplicate_commit_marker_does_not_end_the_producers_next_transaction() {
     let mut run = calm();
     let committed = run.run_client(async |mut leaders| {
         let first = producer_of(&mut leaders, "t").await;
@@ -268,7 +268,7 @@ fn fsync_due_on_failed_disk_does_not_block_its_shard() {
 }
 
 #[test]
-fn coordinator_that_missed_an_intervening_leader_reloads() {
+fn transaction_coordinator_reloads_when_its_leadership_left_and_returned_unnoticed() {
     let mut run = calm();
     let producer = run.run_client(async |mut leaders| producer_of(&mut leaders, "t").await);
     // Six elections restore the original leader, whether two or three replicas take turns.
@@ -395,7 +395,7 @@ fn share_fetch_of_unsubscribed_topic_writes_no_share_state() {
 }
 
 #[test]
-fn changes_of_one_share_state_in_one_request_fail_together() {
+fn two_writes_to_one_share_partition_in_one_request_both_fail_if_one_is_fenced() {
     let mut run = calm_with_share_groups();
     let by = |leader_epoch| WriteStatePartition { leader_epoch, ..Default::default() };
     let (topic_id, partitions) = (TopicId::from_random([1; 16]), vec![by(5), by(4)]);
@@ -408,7 +408,7 @@ fn changes_of_one_share_state_in_one_request_fail_together() {
 }
 
 #[test]
-fn states_of_share_groups_that_are_not_compacted_are_pruned() {
+fn uncompacted_share_group_state_topic_is_pruned_and_keeps_the_latest_state() {
     const STATES: &str = "__share_group_state";
     let mut run = Run::new(0, false);
     run.settings = vec![("share.coordinator.state.topic.prune.interval.ms", "500".to_owned())];
@@ -448,7 +448,7 @@ fn two_of_three_nodes_recover_after_all_lose_power() {
             leaders.produce(WIDE, index, -1, &one_record(7)).await.unwrap();
         }
     });
-    // Whichever of the other two nodes is noticed first, only they have all the records.
+    // Node 3 leaves the ISR, so only nodes 1 and 2 count as complete, whichever is fenced first.
     run.world.cut_power(run.members[2].machine);
     run.world.run_for(Duration::from_secs(2));
     (0..2).for_each(|number| run.world.cut_power(run.members[number].machine));
@@ -525,8 +525,9 @@ async fn delete_all(leaders: &mut Leaders) -> ErrorCode {
     ErrorCode::from_code(response.topics[0].partitions[0].error_code)
 }
 
-/// A follower has a transaction's record, is down when the transaction aborts, and later becomes
-/// leader. The transaction must not be open there.
+/// Runs a scenario in which a follower has a transaction's record, is down when the transaction
+/// aborts, and later becomes leader. Checks that the transaction is not open on that new leader.
+/// `meanwhile` runs while the follower is down.
 fn one_misses_a_marker(meanwhile: impl FnOnce(&mut Run)) {
     let mut run = calm();
     run.run_client(async |mut leaders| {
@@ -549,7 +550,7 @@ fn one_misses_a_marker(meanwhile: impl FnOnce(&mut Run)) {
 }
 
 #[test]
-fn no_transaction_stays_open_where_its_marker_was_deleted() {
+fn transaction_does_not_stay_open_on_a_follower_that_missed_its_deleted_abort_marker() {
     one_misses_a_marker(|run| {
         run.run_client(async |mut leaders| {
             while leaders.of(WIDE, 0).await.is_none() {}
@@ -560,12 +561,12 @@ fn no_transaction_stays_open_where_its_marker_was_deleted() {
 }
 
 #[test]
-fn compaction_keeps_marker_for_offline_follower() {
+fn compaction_keeps_a_transaction_marker_that_an_offline_follower_has_not_fetched() {
     one_misses_a_marker(write_and_compact);
 }
 
 #[test]
-fn follower_ending_inside_compacted_gap_gets_rest_of_gap() {
+fn follower_fetching_inside_a_compacted_offset_gap_gets_an_empty_batch_for_the_rest() {
     let mut run = calm();
     run.world.kill(run.members[1].machine);
     run.world.run_for(Duration::from_secs(1));
@@ -612,7 +613,7 @@ fn write_and_compact(run: &mut Run) {
 }
 
 #[test]
-fn offsets_do_not_pass_to_another_topic_of_the_same_name() {
+fn committed_offsets_of_a_deleted_topic_do_not_apply_to_a_new_topic_of_that_name() {
     let mut run = calm();
     assert!(run.model().create_on(&[1], "__consumer_offsets", 1, 1, 1));
     run.wait_until_stable(Duration::from_millis(100));
@@ -679,7 +680,7 @@ fn transactions_continue_without_controllers() {
     let mut producer = run.run_client(async |mut leaders| producer_of(&mut leaders, "t").await);
     run.world.pause(run.controller_machine, Duration::from_secs(600));
     run.run_client(async move |mut leaders| {
-        // This is more than the number of producer IDs that a shard holds in reserve.
+        // 2,100 transactions are more than the producer IDs that a shard holds in reserve.
         for _ in 0..2_100 {
             producer = leaders.end("t", producer, false, 0).await.unwrap();
         }
@@ -847,7 +848,7 @@ fn follower_discards_late_response_from_previous_leader() {
 }
 
 #[test]
-fn groups_are_served_while_their_feature_is_on() {
+fn consumer_share_and_streams_groups_are_served_only_while_their_feature_is_enabled() {
     let mut run = calm();
     for level in [0, 1] {
         for name in ["group.version", "share.version", "streams.version"] {

@@ -139,7 +139,7 @@ fn delayed_add_voter_does_not_replace_live_voter() {
 }
 
 #[test]
-fn new_directory_that_saw_predecessor_as_voter_rejoins_after_restart() {
+fn controller_with_a_new_disk_that_saw_its_old_directory_as_voter_rejoins_after_restart() {
     let mut run = calmed(Run::new(0, true));
     let [active, new, third] = run.roles();
     // The node is removed first, so the voter set that it discovers does not include it.
@@ -162,7 +162,7 @@ fn new_directory_that_saw_predecessor_as_voter_rejoins_after_restart() {
             run.world.cut_power(run.machine_of(new));
         },
     );
-    // This is the first half of the replacement that the node requested.
+    // Replacing a voter's directory ID is a removal and then an addition. Do only the removal.
     run.run_client(async move |_| remove_voter_at(active, new).await);
     run.start(new);
     run.wait_until_voter(new);
@@ -222,7 +222,7 @@ fn caught_up_observer_that_stopped_fetching_is_not_added_as_voter() {
 }
 
 #[test]
-fn directory_added_as_voter_unnoticed_does_not_rejoin_after_removal() {
+fn controller_killed_before_learning_it_became_a_voter_does_not_rejoin_after_removal() {
     let mut run = calmed(Run::new(0, true));
     let [active, new, _] = run.roles();
     let former = run.vote_of(new).unwrap();

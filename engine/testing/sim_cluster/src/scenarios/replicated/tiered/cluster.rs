@@ -14,7 +14,8 @@ use std::rc::Rc;
 
 const STORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 202)), 9000);
 
-/// Sizes and intervals at which a few records go through every stage within a second.
+/// Broker settings with sizes and intervals so small that a few records go through every stage of
+/// tiered storage, such as upload, local eviction and deletion, within a second.
 const SMALL: [(&str, &str); 9] = [
     ("log.segment.bytes", "1024"),
     ("log.retention.ms", "-1"),
@@ -27,7 +28,8 @@ const SMALL: [(&str, &str); 9] = [
     ("remote.log.manager.task.interval.ms", "20"),
 ];
 
-/// The settings of a topic that evicts each segment as soon as it may.
+/// The settings of a tiered topic that deletes each local segment as soon as the bucket has its
+/// records.
 pub(super) fn tiered_topic() -> TopicSettings {
     vec![("remote.storage.enable", "true".to_owned()), ("local.retention.bytes", "1".to_owned())]
 }
@@ -44,7 +46,8 @@ pub(super) fn settings_for(store: SocketAddr) -> Vec<(&'static str, String)> {
     access.into_iter().chain(SMALL.map(|(name, value)| (name, value.to_owned()))).collect()
 }
 
-/// A replicated run, its store, and the checker of that store.
+/// A simulated cluster of brokers, its fake object store, and the checker of that store's
+/// invariants.
 pub(super) struct Cluster {
     pub(super) run: Run,
     pub(super) store: FakeStore,
@@ -54,7 +57,7 @@ pub(super) struct Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // The hook holds a clone of the store.
+        // The store's fault callback holds a clone of the store, so clear it to break the cycle.
         if !std::thread::panicking() {
             self.store.clear_faults();
         }
@@ -62,8 +65,8 @@ impl Drop for Cluster {
 }
 
 impl Cluster {
-    /// Adds a store to a run whose brokers have not started. The run's own settings take
-    /// precedence.
+    /// Adds a fake object store to a simulated cluster whose brokers have not started. The broker
+    /// settings already in `run` take precedence over those for the store.
     pub(super) fn around(mut run: Run, store: FakeStore) -> Self {
         run.settings.splice(..0, settings_for(STORE));
         let store_machine = run.world.add_machine(STORE.ip(), Disk::default());
@@ -97,7 +100,8 @@ impl Cluster {
         self.set_faults(|_| None);
     }
 
-    /// Checks the store now, and returns the objects that no head names.
+    /// Checks the object store's invariants now, and returns the data objects that no head object
+    /// (a partition's manifest in the bucket) names.
     pub(super) fn orphans(&self) -> Vec<String> {
         self.checker.borrow_mut().check(&self.store);
         self.checker.borrow().orphans(&self.store)
@@ -115,8 +119,8 @@ impl Cluster {
     }
 }
 
-/// Where a replica's files say that its local log starts. With a journal they may lag or be
-/// missing.
+/// A replica's local log start offset, according to its segment files and its file `start`. With a
+/// journal, those files may lag or be missing.
 pub(super) fn local_start(run: &Run, broker: i32, id: TopicPartition) -> Option<Offset> {
     let (disk, directory) = (&run.members[broker as usize - 1].disk, id.to_string());
     let mut files = disk.files();

@@ -14,7 +14,7 @@ impl Stage {
 }
 
 #[test]
-fn a_new_leader_counts_records_in_both_tiers_once() {
+fn retention_on_a_new_leader_counts_records_that_are_both_local_and_remote_once() {
     let mut stage = Stage::replicated();
     stage.set("local.retention.bytes", "-2");
     stage.set("retention.bytes", &(20 * batch(0, None).len()).to_string());
@@ -33,14 +33,14 @@ fn a_new_leader_counts_records_in_both_tiers_once() {
 }
 
 #[test]
-fn records_deleted_inside_an_object_never_return() {
+fn delete_records_inside_a_remote_object_holds_after_a_replica_is_wiped_and_elected() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(15);
     (1..=3).for_each(|broker| stage.until_evicted(broker));
     let entries = stage.head().entries;
     let inside = entries[1..].iter().find(|entry| entry.end.since(entry.base()) > 1).unwrap();
     let start = inside.base().0 + 1;
-    // The head keeps its old start, which a new replica must not bring back.
+    // The bucket's manifest keeps the old start offset, which a new replica must not bring back.
     stage.set_faults(|request| (request.operation == Operation::Swap).then_some(Fault::Denied));
     stage.delete_below(start);
     stage.wipe(3);
@@ -68,7 +68,7 @@ fn a_deposed_leader_removes_nothing_from_the_bucket() {
     let controller = stage.run.controller_machine;
     stage.separate(1, controller, true);
     stage.pass(1_000);
-    // The new leader has had no reason to claim the head, so the old one could still swap it.
+    // The new leader has not claimed the bucket's manifest, so the old one could still replace it.
     let (head, mut peer) = (stage.head(), stage.run.peer_of(1));
     assert_eq!(head.writer.epoch.0, 0);
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 9 }];
@@ -84,7 +84,7 @@ fn a_deposed_leader_removes_nothing_from_the_bucket() {
 }
 
 #[test]
-fn uploads_resume_at_a_log_start_that_passed_the_head_during_an_outage() {
+fn uploads_resume_at_the_log_start_offset_if_it_passed_the_uploaded_end_during_an_outage() {
     let mut stage = Stage::replicated();
     stage.set("retention.bytes", &(9 * batch(0, None).len()).to_string());
     stage.write_and_upload(6);
@@ -111,7 +111,7 @@ fn expired_objects_stay_for_the_delete_delay() {
     let keys = stage.data_keys();
     stage.pass(1_000);
     stage.delete_below(9);
-    // The leader's first sweep falls into this time.
+    // The leader's first scan for unreferenced objects happens during this wait.
     stage.pass(1_500);
     assert_eq!((stage.head().entries.len(), stage.data_keys()), (0, keys));
     stage.until_swept();
@@ -141,18 +141,18 @@ fn deleting_a_topic_during_an_upload_removes_only_the_objects_of_its_id() {
 }
 
 #[test]
-fn a_cluster_that_has_lost_its_metadata_deletes_nothing() {
+fn a_cluster_that_has_lost_its_metadata_deletes_nothing_from_the_bucket() {
     let store = FakeStore::new();
     let mut stage = Stage::new(0, 1, store.clone(), &[]).with_topic(1);
     stage.write_and_upload(6);
     let (head, keys) = (stage.head(), stage.data_keys());
-    // This cluster has the same id, and has never heard of the topic.
+    // A second cluster on the same bucket has the same cluster id, but does not know the topic.
     Stage::new(8, 1, store, &[]).pass(600);
     assert_eq!((stage.head(), stage.data_keys()), (head, keys));
 }
 
 #[test]
-fn objects_whose_head_is_missing_are_not_swept() {
+fn data_objects_are_not_deleted_as_orphans_when_the_partitions_manifest_is_missing() {
     let mut stage = Stage::single();
     stage.set("local.retention.bytes", "-1");
     stage.write_and_upload(6);

@@ -1,4 +1,5 @@
-//! Scenarios in which uploads are interrupted, or in which two writers compete for a head.
+//! Tiered storage scenarios in which uploads are interrupted, or in which two leaders compete to
+//! write a head object (a partition's manifest in the bucket).
 
 use crate::scenarios::replicated::tiered::stage::{
     Stage, TOPIC, batch, is_data, is_head_swap, produce,
@@ -12,7 +13,7 @@ use std::time::Duration;
 const HELD: Fault = Fault::Delay(Duration::from_millis(50));
 
 #[test]
-fn a_leader_that_thaws_after_an_election_changes_and_deletes_nothing() {
+fn paused_leader_that_resumes_after_an_election_changes_nothing_in_the_bucket() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(6);
     let held = stage.fail_once(HELD, |request| is_data(request, Operation::Put));
@@ -39,13 +40,13 @@ fn a_leader_that_thaws_after_an_election_changes_and_deletes_nothing() {
 }
 
 #[test]
-fn a_swap_whose_response_is_lost_adds_its_objects_once() {
+fn manifest_update_whose_response_is_lost_adds_its_data_objects_only_once() {
     let mut stage = Stage::single();
     for _ in 0..4 {
         let lost = stage.fail_once(Fault::LoseResponse, is_head_swap);
         stage.write_and_upload(4);
         assert!(lost.borrow().is_some());
-        // The sweep after the failure must not take the committed objects for orphans.
+        // The orphan cleanup after the lost response must keep the objects that the manifest names.
         stage.pass(250);
     }
     stage.until_evicted(1);
@@ -54,7 +55,7 @@ fn a_swap_whose_response_is_lost_adds_its_objects_once() {
 }
 
 #[test]
-fn a_swap_that_arrives_after_a_sweep_fails() {
+fn delayed_manifest_update_fails_after_its_data_object_was_deleted_as_an_orphan() {
     let mut stage = Stage::single();
     stage.write_and_upload(6);
     let (before, late) =
@@ -62,7 +63,7 @@ fn a_swap_that_arrives_after_a_sweep_fails() {
     stage.write(1);
     stage.until("a swap", |_| late.borrow().is_some());
     assert_eq!(stage.orphans().len(), 1);
-    // With no further upload, only the sweep's own claim can make the late swap fail.
+    // Stop uploads, so only the orphan cleanup's manifest write can make the delayed update fail.
     stage.run.model().set(TOPIC, "remote.log.copy.disable", "true");
     stage.until_swept();
     assert_eq!(stage.head().entries, before.entries);
@@ -74,7 +75,7 @@ fn a_swap_that_arrives_after_a_sweep_fails() {
 }
 
 #[test]
-fn kills_between_the_upload_and_the_swap_leave_no_gap_and_no_orphan() {
+fn kills_between_an_upload_and_its_manifest_update_leave_no_gap_and_no_orphan_object() {
     let mut stage = Stage::single();
     for _ in 0..10 {
         let held = stage.fail_once(HELD, |request| is_data(request, Operation::Put));
@@ -92,7 +93,7 @@ fn kills_between_the_upload_and_the_swap_leave_no_gap_and_no_orphan() {
 }
 
 #[test]
-fn a_power_failure_frees_no_offset_that_the_bucket_has() {
+fn offsets_uploaded_to_the_bucket_are_not_reused_after_a_power_failure() {
     let mut stage = Stage::single();
     for _ in 0..4 {
         let value = stage.run.shared.next_value();
@@ -111,7 +112,7 @@ fn a_power_failure_frees_no_offset_that_the_bucket_has() {
 
 /// Two simulated clusters have the same ids and epochs, as clones of the same disks would.
 #[test]
-fn of_two_clones_only_the_first_to_claim_uploads_and_evicts() {
+fn of_two_cloned_clusters_only_the_first_to_write_the_manifest_uploads_and_evicts() {
     let store = FakeStore::new();
     let mut first = Stage::new(0, 1, store.clone(), &[]).with_topic(1);
     let mut clone = Stage::new(8, 1, store, &[]).with_topic(1);
@@ -129,7 +130,7 @@ fn of_two_clones_only_the_first_to_claim_uploads_and_evicts() {
 }
 
 #[test]
-fn replicas_with_other_records_than_the_bucket_neither_claim_nor_evict() {
+fn replicas_whose_records_differ_from_the_bucket_neither_write_to_it_nor_evict_segments() {
     let store = FakeStore::new();
     let mut first = Stage::new(0, 1, store.clone(), &[]).with_topic(1);
     first.write_and_upload(6);
@@ -147,7 +148,7 @@ fn replicas_with_other_records_than_the_bucket_neither_claim_nor_evict() {
 }
 
 #[test]
-fn an_unclean_leader_that_reaches_the_store_after_its_successor_does_not_claim() {
+fn unclean_leader_that_reaches_the_bucket_after_its_successor_is_fenced() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(3);
     let (store, controller) = (stage.store_machine, stage.run.controller_machine);
@@ -164,7 +165,7 @@ fn an_unclean_leader_that_reaches_the_store_after_its_successor_does_not_claim()
 }
 
 #[test]
-fn a_cluster_whose_directory_has_a_new_owner_still_reads_but_uploads_nothing() {
+fn cluster_whose_bucket_prefix_is_owned_by_another_cluster_reads_but_uploads_nothing() {
     let mut stage = Stage::single();
     stage.write_and_upload(6);
     stage.until_evicted(1);

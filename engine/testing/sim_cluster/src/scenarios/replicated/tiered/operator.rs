@@ -1,8 +1,9 @@
-//! A random operator acts on a cluster with exactly-once workers, and restores it at random
-//! moments.
+//! A simulated operator performs random actions on a cluster with tiered storage and exactly-once
+//! workers, and restores the cluster from its bucket at random moments.
 //!
-//! Each worker copies its partition of `in` to both partitions of `out`, and to the compacted
-//! `table`. Every restore must show the same progress in all three and in the worker's offset.
+//! Each worker copies its partition of the topic `in` to both partitions of `out`, and to the
+//! compacted topic `table`. After every restore, those three partitions and the worker's committed
+//! offset must reflect the same input records.
 
 use crate::clients::leaders::Leaders;
 use crate::clients::peer::batch_of;
@@ -24,7 +25,8 @@ use wire::messages::{
 const WORKERS: [&str; 2] = ["first", "second"];
 const GROUP_KEY: i8 = 0;
 const ACTIONS: u8 = 8;
-/// An output is the worker's index times this number, plus the offset of its input.
+/// The value of an output record is the worker's index times this number, plus the offset of its
+/// input record.
 const PER_WORKER: u64 = 1_000_000;
 
 /// What the clients share with the test.
@@ -106,7 +108,8 @@ async fn transform(
     (response.topics[0].partitions[0].error_code == 0).then_some(())
 }
 
-/// Restores, checks the cut, and returns how far each worker is in it.
+/// Restores a broker from the bucket, and checks that each worker's output records agree with its
+/// committed offset there. Returns the restored committed offset of each worker.
 fn restore(stage: &mut Stage, number: u8) -> [i64; 2] {
     stage.with_restored(number, async |mut peer| {
         let outputs = [read_all(&mut peer, "out", 0).await, read_all(&mut peer, "out", 1).await];
@@ -196,7 +199,8 @@ fn act(stage: &mut Stage, random: &mut Random) {
     }
 }
 
-/// Returns the number of restores that had some of the transactions, and lacked others.
+/// Runs the random operator actions and restores for one seed. Returns the number of restores that
+/// had some of the first worker's committed transactions, but not all.
 fn run(seed: u64) -> u64 {
     let mut random = Random::new(seed);
     let interval = ["100", "700"][random.below(2) as usize];
@@ -251,7 +255,7 @@ fn run(seed: u64) -> u64 {
 }
 
 #[test]
-fn operators_lose_no_record_and_every_restore_is_a_consistent_cut() {
+fn random_operator_actions_lose_no_record_and_every_restore_keeps_transactions_atomic() {
     let (partial, is_enough) = run_seeds("tiered", 4, run, |sum, partial| *sum += partial);
     assert!(!is_enough || partial >= 4, "only {partial} restores had to drop transactions");
 }

@@ -39,7 +39,7 @@ fn disabling_tiering_keeps_the_records_that_only_a_follower_has_locally() {
 }
 
 #[test]
-fn a_replaced_broker_with_a_wrong_prefix_learns_the_identity_from_the_others() {
+fn wiped_broker_with_a_wrong_bucket_prefix_reports_a_mismatch_and_writes_nothing_there() {
     let mut stage = Stage::replicated();
     stage.set("local.retention.bytes", "-2");
     stage.wipe(1);
@@ -56,7 +56,7 @@ fn a_replaced_broker_with_a_wrong_prefix_learns_the_identity_from_the_others() {
 }
 
 #[test]
-fn a_lost_object_is_uploaded_again_instead_of_evicted() {
+fn records_of_a_lost_remote_object_are_uploaded_again_before_local_eviction() {
     let mut stage = Stage::single();
     stage.set("local.retention.bytes", "-2");
     stage.write_and_upload(9);
@@ -70,7 +70,7 @@ fn a_lost_object_is_uploaded_again_instead_of_evicted() {
 }
 
 #[test]
-fn the_upload_interval_continues_through_elections() {
+fn leader_elections_do_not_restart_the_upload_interval() {
     let interval = [("weir.remote.upload.interval.ms", "1000")];
     let mut stage = Stage::new(0, 3, FakeStore::new(), &interval).with_topic(1);
     stage.run.run_client(async |mut leaders| {
@@ -89,7 +89,7 @@ fn the_upload_interval_continues_through_elections() {
 }
 
 #[test]
-fn the_first_upload_of_a_compacted_log_counts_as_a_whole() {
+fn first_upload_of_a_compacted_log_becomes_visible_in_one_manifest_update() {
     let mut stage = Stage::single();
     stage.set("remote.storage.enable", "false");
     stage.write(30);
@@ -110,7 +110,7 @@ fn the_first_upload_of_a_compacted_log_counts_as_a_whole() {
 }
 
 #[test]
-fn an_unclean_leader_aborts_the_transaction_in_which_it_started_from_the_bucket() {
+fn unclean_leader_that_bootstrapped_from_the_bucket_inside_a_transaction_aborts_it() {
     let rare = [("weir.remote.upload.interval.ms", "1000000")];
     let mut stage = Stage::new(0, 3, FakeStore::new(), &rare).with_topic(1);
     stage.write(1);
@@ -173,7 +173,7 @@ fn a_deleted_topic_keeps_its_objects_for_the_retention() {
 }
 
 #[test]
-fn a_cluster_that_has_a_topic_cancels_the_deletion_by_its_clone() {
+fn cluster_that_still_has_a_topic_stops_a_cloned_cluster_from_purging_its_objects() {
     let (store, retention) =
         (FakeStore::new(), [("weir.remote.deleted.topic.retention.ms", "8000")]);
     let mut first = Stage::new(0, 1, store.clone(), &retention).with_topic(1);
@@ -190,11 +190,11 @@ fn a_cluster_that_has_a_topic_cancels_the_deletion_by_its_clone() {
 }
 
 #[test]
-fn purged_records_stay_in_the_bucket_until_the_cut_has_passed() {
+fn deleted_records_stay_in_the_bucket_until_the_restore_point_has_passed_the_deletion() {
     let rare = [("weir.remote.upload.interval.ms", "3000")];
     let mut stage = Stage::new(0, 3, FakeStore::new(), &rare).with_topic(2);
     stage.set("local.retention.bytes", "-2");
-    // The commit in the other partition holds the cut back until its upload.
+    // Until partition 1 uploads this commit, the time to which a restore recovers cannot advance.
     stage.run.run_client(async |mut leaders| {
         let producer = loop {
             if let Some(producer) = leaders.init("x").await {

@@ -33,7 +33,7 @@ fn slow_downloads_of_50_partitions_run_in_parallel_and_do_not_delay_a_hot_one() 
         while !cold.is_empty() {
             let hot = produce(&mut leaders, 0, 1, &batch(0, None)).await;
             let from: Vec<_> = [(0, hot)].into_iter().chain(cold.iter().map(|p| (*p, 0))).collect();
-            // The peer gives up on a response long before a download ends.
+            // The client's request timeout is far shorter than a download from the bucket.
             let got = peer.fetch_within(TOPIC, &from, false, MAX_BYTES, 300).await.unwrap();
             let records: usize = got.iter().map(|got| got.records.len()).sum();
             assert!(records * batch(0, None).len() <= MAX_BYTES as usize);
@@ -58,7 +58,7 @@ fn slow_downloads_of_50_partitions_run_in_parallel_and_do_not_delay_a_hot_one() 
 }
 
 #[test]
-fn many_cold_readers_finish_within_a_cache_that_is_smaller_than_their_batches_together() {
+fn many_consumers_of_remote_data_finish_although_their_batches_exceed_the_download_cache() {
     const BATCHES: u64 = 12;
     const READERS: u64 = 36;
     const CACHE_BYTES: f64 = 1_048_576.0;

@@ -1,4 +1,5 @@
-//! Scenarios in which replicas evict, change roles, or start from the bucket.
+//! Tiered storage scenarios in which replicas delete uploaded local segments, become leader or
+//! follower, or initialize their log from the bucket.
 
 use crate::scenarios::replicated::scenes::producer_of;
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data, produce};
@@ -8,7 +9,7 @@ use runtime::simulated::Link;
 use std::time::Duration;
 
 #[test]
-fn replicas_that_roll_at_different_offsets_continue_the_same_objects() {
+fn leaders_whose_segments_roll_at_different_offsets_continue_each_others_uploads() {
     let mut stage = Stage::new(0, 3, FakeStore::new(), &[]);
     for (broker, bytes) in [(2, "1200"), (3, "1900")] {
         stage.run.settings.push(("log.segment.bytes", bytes.to_owned()));
@@ -30,7 +31,7 @@ fn replicas_that_roll_at_different_offsets_continue_the_same_objects() {
 }
 
 #[test]
-fn eviction_moves_no_log_start_offset_even_after_restarts() {
+fn evicting_local_segments_does_not_move_the_log_start_offset_even_after_restarts() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(12);
     (1..=3).for_each(|broker| stage.until_evicted(broker));
@@ -85,8 +86,9 @@ fn a_follower_that_is_behind_the_leaders_local_log_skips_to_the_bucket() {
     stage.check_records(0);
 }
 
-/// Both the fetcher and the maintenance task want to discard such a replica. The fetcher has a slow
-/// link, so its decision arrives before, during or after the start from the bucket.
+/// Both the replica fetcher and the tiered storage maintenance task want to discard a follower's
+/// log that ends below the leader's log start offset. The fetcher has a slow link, so its decision
+/// arrives before, during or after the follower initializes its log from the bucket.
 #[test]
 fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
     let mut stage = Stage::replicated();
@@ -121,13 +123,13 @@ fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
 }
 
 #[test]
-fn an_unclean_leader_behind_the_head_adopts_the_bucket() {
+fn unclean_leader_whose_log_ends_before_the_uploaded_records_continues_from_the_bucket() {
     let mut stage = Stage::replicated();
     stage.write(4);
     stage.kill(3);
     stage.write_and_upload(8);
     (1..=2).for_each(|broker| stage.kill(broker));
-    // It takes no write until it has seen the bucket.
+    // The unclean leader accepts no produce request until it has reached the bucket.
     stage.set_faults(|_| Some(Fault::Unavailable));
     stage.start_as_unclean_leader(3);
     stage.pass(300);
@@ -172,7 +174,9 @@ fn an_unclean_leader_of_a_compacted_topic_notices_records_of_another_epoch() {
 }
 
 impl Stage {
-    /// Aborts a transaction of 14 records. The head then covers 12 of them, which one swap commits.
+    /// Writes and aborts a transaction of 14 records, and lets only 12 of them be uploaded, in one
+    /// update of the head object (the partition's manifest in the bucket). The uploaded range then
+    /// ends inside the transaction.
     fn abort_across_the_heads_end(&mut self) {
         let mut uploads = 0;
         self.set("remote.log.copy.disable", "true");
@@ -197,7 +201,7 @@ impl Stage {
 }
 
 #[test]
-fn a_replica_that_starts_inside_a_transaction_knows_its_abort_and_the_producers() {
+fn replica_bootstrapped_from_the_bucket_mid_transaction_knows_the_abort_and_producer_state() {
     let mut stage = Stage::replicated();
     let first = batch(u64::MAX, Some((Producer { id: ProducerId(77_000), epoch: 0 }, 0, false)));
     let resent = first.clone();
@@ -234,7 +238,7 @@ fn a_replica_that_starts_inside_a_transaction_knows_its_abort_and_the_producers(
 }
 
 #[test]
-fn an_unclean_leader_aborts_the_transaction_that_is_open_at_the_heads_end() {
+fn unclean_leader_aborts_the_transaction_that_is_open_at_the_end_of_the_uploaded_records() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(3);
     stage.abort_across_the_heads_end();
@@ -251,7 +255,7 @@ fn an_unclean_leader_aborts_the_transaction_that_is_open_at_the_heads_end() {
 }
 
 #[test]
-fn an_open_transaction_is_not_uploaded_until_its_abort_can_be_listed() {
+fn records_of_an_open_transaction_are_not_uploaded_and_stay_hidden_after_it_aborts() {
     let mut stage = Stage::replicated();
     stage.write_and_upload(3);
     let producer = stage.run.run_client(async |mut leaders| {

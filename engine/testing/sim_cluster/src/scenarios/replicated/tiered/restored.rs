@@ -15,7 +15,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The responses that cover the committed records of a partition.
+/// Fetches a partition from offset 0 to its high watermark with read_committed isolation, and
+/// returns the results of all fetches.
 pub(super) async fn read_all(
     peer: &mut Peer,
     topic: &'static str,
@@ -40,7 +41,8 @@ pub(super) async fn read_all(
 }
 
 impl Stage {
-    /// Restores onto the `number`th spare machine, and runs a client against it.
+    /// Restores a broker from a copy of the object store onto a new simulated machine, and runs
+    /// `client` against it. `number` selects the machine's IP address.
     pub(super) fn with_restored<T: 'static>(
         &mut self,
         number: u8,

@@ -23,10 +23,11 @@ use wire::messages::{MetadataRequest, MetadataResponse};
 
 /// A delayed request reaches the store within this time.
 const DELAY_MS_MAX: u64 = 1_500;
-/// The process under which the history has the contents of the store.
+/// The client ID under which the records in the object store are passed to the final checker, as if
+/// a consumer had read them.
 const STORE_PROCESS: u64 = 40;
 
-/// The partitions that keep every record, by their names in the history.
+/// The partitions from which no record is ever removed, by their names (`topic-partition`).
 type Complete = BTreeMap<String, TopicPartition>;
 
 /// Runs one cluster with tiered storage to its end.
@@ -223,7 +224,7 @@ impl Cluster {
         run.start(broker);
     }
 
-    /// No replica has evicted a record that the store does not have.
+    /// Checks that no replica has deleted a local record that the object store does not have.
     fn check_evictions(&self, complete: &Complete) {
         self.orphans();
         for (name, id) in complete {
@@ -236,7 +237,8 @@ impl Cluster {
         }
     }
 
-    /// Adds the records in the store to the history, as if a consumer had read them.
+    /// Adds the records in the object store to the client operations that the final checker
+    /// examines, as if a consumer had read them.
     fn record_store(&self, complete: &Complete) {
         for (name, id) in complete {
             let checker = self.checker.borrow();
@@ -249,7 +251,9 @@ impl Cluster {
         }
     }
 
-    /// Has new leaders upload a record each. They must claim their heads for that, and then sweep.
+    /// Elects new leaders, has each upload a record, and waits until the bucket has no orphan
+    /// objects. To upload, a new leader must take over the head object (the partition's manifest in
+    /// the bucket), after which it deletes the objects that the manifest does not name.
     fn sweep(&mut self, complete: &Complete) {
         let run = &mut self.run;
         for broker in 1..=run.brokers {

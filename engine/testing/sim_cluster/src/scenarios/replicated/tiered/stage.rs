@@ -21,7 +21,7 @@ pub(super) const TOPIC: &str = "tiered";
 const VALUE_BYTES: usize = 300;
 const METRICS_PORT: u16 = 9404;
 
-/// Offsets and values.
+/// The offset and the value of each record.
 pub(super) type Records = Vec<(i64, u64)>;
 
 /// A cluster without random faults, with one tiered topic whose first partition broker 1 leads.
@@ -46,7 +46,8 @@ impl DerefMut for Stage {
     }
 }
 
-/// A batch of one record, of a producer with this sequence, in a transaction or not.
+/// A batch of one record. `producer` is the producer, its sequence number and whether the batch is
+/// transactional.
 pub(super) fn batch(value: u64, producer: Option<(Producer, i32, bool)>) -> Vec<u8> {
     let mut bytes = value.to_be_bytes().to_vec();
     bytes.resize(VALUE_BYTES, 0);
@@ -73,17 +74,18 @@ pub(super) fn is_head_swap(request: &Request) -> bool {
 }
 
 impl Stage {
-    /// Three brokers, each with a replica.
+    /// Starts a cluster of three brokers, each with a replica of one tiered partition.
     pub(super) fn replicated() -> Self {
         Self::new(0, 3, FakeStore::new(), &[]).with_topic(1)
     }
 
-    /// One broker.
+    /// Starts a cluster of one broker with one tiered partition.
     pub(super) fn single() -> Self {
         Self::new(0, 1, FakeStore::new(), &[]).with_topic(1)
     }
 
-    /// Starts the brokers. The seed must be a multiple of 8, so that no disk wears out.
+    /// Starts the brokers and their object store. The seed must be a multiple of 8, because other
+    /// seeds may select extra faults such as disk errors.
     pub(super) fn new(
         seed: u64,
         brokers: i32,
@@ -193,7 +195,8 @@ impl Stage {
         self.written.extend(written);
     }
 
-    /// Produces records, and waits until the head covers them.
+    /// Produces records, and waits until the head object (the partition's manifest in the bucket)
+    /// covers them.
     pub(super) fn write_and_upload(&mut self, count: usize) {
         self.write(count);
         self.until_uploaded();
@@ -251,7 +254,8 @@ impl Stage {
         }
     }
 
-    /// Checks the store, and returns the partition's head.
+    /// Checks the object store's invariants, and returns the head object (the partition's manifest
+    /// in the bucket).
     pub(super) fn head(&self) -> Head {
         self.orphans();
         let checker = self.checker.borrow();
@@ -278,12 +282,14 @@ impl Stage {
         self.until("the upload", |stage| stage.head().end.0 == end);
     }
 
-    /// Waits until a replica has no more than the last two segments below the head's end.
+    /// Waits until a replica has deleted its local copies of the uploaded records, except for at
+    /// most the last two segments.
     pub(super) fn until_evicted(&mut self, broker: i32) {
         self.until("eviction", |stage| stage.local_start(broker) + 4 >= stage.head().end.0);
     }
 
-    /// Applies a fault to the first matching request. The result receives that request's key.
+    /// Applies a fault to the first matching request to the object store. The returned cell
+    /// receives that request's object key.
     pub(super) fn fail_once(
         &self,
         fault: Fault,
