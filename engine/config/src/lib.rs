@@ -15,7 +15,6 @@ mod environment;
 mod file_encoding;
 mod initial_users;
 mod jvm_restrictions;
-pub mod kafka_settings;
 mod limits;
 mod listener_security;
 pub mod listeners;

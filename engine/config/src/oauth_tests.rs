@@ -1,9 +1,9 @@
 //! Tests of configurations that enable OAUTHBEARER.
 
 use crate::config::Config;
-use crate::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::settings::Setting;
 use crate::sources::Sources;
+use metadata::kafka_settings::{Class, KAFKA_SETTINGS};
 use std::time::Duration;
 
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";

@@ -2,11 +2,11 @@
 //! pairs.
 
 use crate::config::Config;
-use crate::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::settings::Setting;
 use crate::sources::Sources;
 use crate::values::SYNONYMS;
 use auth::scram::Hash;
+use metadata::kafka_settings::{Class, KAFKA_SETTINGS};
 use runtime::fs::TemporaryDir;
 use transport::Protocol;
 

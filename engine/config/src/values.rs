@@ -1,8 +1,8 @@
 //! Classifies and validates each setting. Every form of configuration passes through here.
 
-use crate::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::settings::{INT_MAX, Kind, SETTINGS, Setting};
 use metadata::group_settings;
+use metadata::kafka_settings::{Class, KAFKA_SETTINGS};
 use model::text::{REDACTED, redacted};
 use properties::{is_setting_name, resolve_placeholders, trim};
 use std::cell::RefCell;

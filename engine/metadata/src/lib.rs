@@ -15,6 +15,7 @@ pub mod features;
 pub mod group_settings;
 pub mod image;
 pub mod image_updates;
+pub mod kafka_settings;
 pub mod log;
 pub mod log_level;
 pub mod new_topics;

@@ -2,12 +2,12 @@
 //! includes some fixed settings that clients expect of every broker.
 
 use crate::shard::node::{Node, ServedListener};
-use config::kafka_settings::{Class, KAFKA_SETTINGS};
 use config::listeners::Endpoint;
 use config::{Kind, SETTINGS, Setting, of_listener, visible_value};
 use metadata::alterations::{RESOURCE_BROKER, read_setting, setting_of};
 use metadata::effective_config::Source;
 use metadata::image::{DynamicValue, MetadataImage};
+use metadata::kafka_settings::{Class, KAFKA_SETTINGS};
 use std::collections::BTreeMap;
 use wire::messages::{DescribeConfigsEntry, DescribeConfigsSynonym};
 

@@ -286,7 +286,7 @@ def settings(_site):
     """The table has every setting that Kafka defines, with Kafka's default."""
     source = FILES.parent / "KafkaSettings.java"
     listed = subprocess.run([*JAVA, source], check=True, capture_output=True, text=True)
-    table = (TOP / "engine/config/src/kafka_settings.txt").read_text().splitlines()
+    table = (TOP / "engine/metadata/src/kafka_settings.txt").read_text().splitlines()
     missing = [line for line in listed.stdout.splitlines() if line not in table]
     assert listed.stdout and not missing, missing
 

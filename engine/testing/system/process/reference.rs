@@ -2,10 +2,10 @@
 //! settings, metrics and APIs, and check that the pages are up to date.
 
 use broker::observe::metrics::{KAFKA_ALIASES, METRICS, Metric};
-use config::kafka_settings::{Class, KAFKA_SETTINGS};
 use config::{self, SETTINGS};
 use metadata::alterations::{RESOURCE_BROKER, setting_of};
 use metadata::group_settings::GROUP_SETTINGS;
+use metadata::kafka_settings::{Class, KAFKA_SETTINGS};
 use metadata::topic_settings::{Kind, TOPIC_SETTINGS, TopicSetting};
 use page::{check, code, commands, table};
 use std::collections::BTreeMap;

@@ -29,7 +29,9 @@ pub struct KafkaSetting {
 }
 
 impl KafkaSetting {
-    pub(crate) fn is_default(&self, value: &str) -> bool {
+    /// Whether a value is empty or equals Kafka's default.
+    #[must_use]
+    pub fn is_default(&self, value: &str) -> bool {
         value.is_empty() || value.eq_ignore_ascii_case(self.default)
     }
 }
