@@ -28,6 +28,8 @@ use wire::primitives::Reader;
 
 /// The last version of OffsetCommit and OffsetFetch that identifies topics by name.
 const OFFSETS_BY_NAME: i16 = 9;
+/// The last version of TxnOffsetCommit that identifies topics by name.
+const TXN_OFFSETS_BY_NAME: i16 = 5;
 const RECEIVE_CHUNK_BYTES: usize = 4 * 1024 * 1024;
 /// A SASL session is renewed after this fraction of its lifetime, as in Kafka's clients.
 const RENEWED_AFTER: f64 = 0.85;
@@ -296,6 +298,7 @@ impl Connection {
     ) -> Result<A, ClientError> {
         let newest = match Q::KEY {
             ApiKey::OffsetCommit | ApiKey::OffsetFetch => OFFSETS_BY_NAME,
+            ApiKey::TxnOffsetCommit => TXN_OFFSETS_BY_NAME,
             key => key.api().version_max,
         };
         let version = self.version(Q::KEY, newest)?;

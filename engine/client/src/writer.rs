@@ -442,6 +442,7 @@ async fn round_trip(connection: &mut Connection) -> Result<(), ClientError> {
     let request = ApiVersionsRequest {
         client_software_name: "weir".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
     };
     connection.request::<_, ApiVersionsResponse>(&request).await.map(drop)
 }

@@ -159,12 +159,16 @@ pub(crate) fn endpoint(setting: &str, text: &str) -> Result<Endpoint, String> {
     Ok(Endpoint { host: host.to_owned(), port })
 }
 
-/// Resolves an endpoint to a socket address. An empty host resolves to the IPv4 wildcard.
+/// Resolves an endpoint to a socket address. An empty host resolves to the wildcard address.
 ///
 /// # Errors
 /// The host cannot be resolved. The message is one line.
 pub(crate) fn resolve(of: &str, endpoint: &Endpoint) -> Result<SocketAddr, String> {
-    let host = if endpoint.host.is_empty() { "0.0.0.0" } else { &endpoint.host };
+    let host = if endpoint.host.is_empty() {
+        all_addresses().trim_matches(['[', ']'])
+    } else {
+        &endpoint.host
+    };
     let found = runtime::names::resolve_blocking(host, endpoint.port);
     let found = found.map_err(|error| format!("{of}: {host} cannot be resolved: {error}"))?;
     // Java prefers IPv4.
@@ -191,6 +195,11 @@ pub(crate) fn protocol_map(text: &str) -> Result<BTreeMap<String, Protocol>, Str
         map.insert(name.trim().to_uppercase(), known);
     }
     Ok(map)
+}
+
+/// The wildcard address, which covers IPv4 and IPv6 if the kernel has both.
+pub(crate) fn all_addresses() -> &'static str {
+    if std::path::Path::new("/proc/net/if_inet6").exists() { "[::]" } else { "0.0.0.0" }
 }
 
 #[cfg(test)]
@@ -239,7 +248,10 @@ mod tests {
         for wildcard in ["0.0.0.0:9092", ":9092", "[::]:1", "[::ffff:0.0.0.0]:1"] {
             assert!(reported(wildcard).unwrap().is_wildcard(), "{wildcard}");
         }
-        assert_eq!(read(":7", "", "").unwrap()[0].address, "0.0.0.0:7".parse().unwrap());
+        assert_eq!(
+            read(":7", "", "").unwrap()[0].address,
+            format!("{}:7", all_addresses()).parse().unwrap()
+        );
         assert_eq!(Endpoint { host: "::1".to_owned(), port: 9092 }.to_string(), "[::1]:9092");
     }
 

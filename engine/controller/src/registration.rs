@@ -2,13 +2,16 @@
 
 use crate::controller::{BrokerSession, Controller};
 use crate::partition_change::Change;
+use metadata::features::METADATA_VERSION;
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeSet;
+use wire::messages::UnregisterControllerResponse;
 use wire::messages::{
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     ControllerRegistrationResponse, RegisteredFeature, RegisteredListener, UnregisterBrokerRequest,
     UnregisterBrokerResponse,
 };
+use wire::metadata_records::UnregisterControllerRecord;
 use wire::metadata_records::{
     Endpoint, MetadataRecord, RegisterBrokerRecord, RegisterControllerRecord, SupportedFeature,
     UnregisterBrokerRecord,
@@ -16,6 +19,9 @@ use wire::metadata_records::{
 
 /// The lowest valid directory id. Lower ids are reserved.
 const FIRST_ID: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 100]);
+
+/// The lowest `metadata.version` whose nodes can read an `UnregisterControllerRecord`.
+const UNREGISTERS_CONTROLLERS_SINCE: i16 = 33;
 
 fn endpoints(listeners: &[RegisteredListener]) -> Vec<Endpoint> {
     let endpoint = |at: &RegisteredListener| Endpoint {
@@ -147,6 +153,37 @@ impl Controller {
         match self.state.features.iter().all(can) {
             true => Ok(()),
             false => Err(ErrorCode::UnsupportedVersion),
+        }
+    }
+
+    /// Handles UnregisterController. `active` is the id of this controller.
+    pub fn unregister_controller(
+        &mut self,
+        id: i32,
+        active: Option<i32>,
+    ) -> UnregisterControllerResponse {
+        let level = self.state.features.get(METADATA_VERSION).copied().unwrap_or(0);
+        let (error, why) = if !self.is_standalone && level < UNREGISTERS_CONTROLLERS_SINCE {
+            let why = format!(
+                "{METADATA_VERSION} is {level}; raise it to {UNREGISTERS_CONTROLLERS_SINCE} (4.4) first"
+            );
+            (ErrorCode::UnsupportedVersion, why)
+        } else if active == Some(id) {
+            (
+                ErrorCode::InvalidRequest,
+                format!("controller {id} is active, so it stays registered"),
+            )
+        } else if !self.state.controllers.contains_key(&id) {
+            (ErrorCode::ControllerIdNotRegistered, format!("controller {id} is not registered"))
+        } else {
+            let record = UnregisterControllerRecord { controller_id: id };
+            self.write([MetadataRecord::UnregisterControllerRecord(record)]);
+            return UnregisterControllerResponse::default();
+        };
+        UnregisterControllerResponse {
+            error_code: error.code(),
+            error_message: Some(why),
+            ..Default::default()
         }
     }
 

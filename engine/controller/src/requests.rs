@@ -6,6 +6,7 @@
 use crate::controller::Controller;
 use metadata::authorization::{InParts, Permits, Withheld};
 use metadata::changes::reject_deletions;
+use metadata::security_changes::{describe_acls, describe_users};
 use model::ErrorCode;
 use std::collections::BTreeSet;
 use wire::ApiKey;
@@ -18,6 +19,8 @@ pub struct QuorumView {
     pub cluster_id: String,
     /// The node ids of the voters.
     pub voters: Vec<i32>,
+    /// The node id of the active controller.
+    pub leader: Option<i32>,
 }
 
 /// A request that changes or reads the controller's state.
@@ -145,6 +148,15 @@ requests! {
     UnregisterBrokerRequest => UnregisterBrokerResponse,
         controller.unregister(request),
         UnregisterBrokerResponse { error_code, ..Default::default() };
+    UnregisterControllerRequest => UnregisterControllerResponse,
+        controller.unregister_controller(request.controller_id, quorum.leader),
+        UnregisterControllerResponse { error_code, error_message, ..Default::default() };
+    DescribeAclsRequest => DescribeAclsResponse,
+        describe_acls(&controller.state().secured, request),
+        DescribeAclsResponse { error_code, error_message, ..Default::default() };
+    DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse,
+        describe_users(&controller.state().secured, request),
+        DescribeUserScramCredentialsResponse { error_code, error_message, ..Default::default() };
     AlterPartitionRequest => AlterPartitionResponse,
         controller.alter_partitions(request),
         AlterPartitionResponse { error_code, ..Default::default() };

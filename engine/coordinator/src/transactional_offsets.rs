@@ -60,6 +60,22 @@ impl GroupCoordinator {
         TxnOffsetCommitResponse { topics: topic_responses.collect(), ..Default::default() }
     }
 
+    /// Replaces `IllegalGeneration` with the more precise errors of TxnOffsetCommit v6, where the
+    /// group is missing or has member epochs (KIP-1319).
+    pub fn refine_generation_errors(&self, group_id: &str, response: &mut TxnOffsetCommitResponse) {
+        let error = match self.groups.get(group_id) {
+            None => ErrorCode::GroupIdNotFound,
+            Some(group) if matches!(group.kind, crate::group::Kind::Classic(_)) => return,
+            Some(_) => ErrorCode::StaleMemberEpoch,
+        };
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for partition in
+            partitions.filter(|one| one.error_code == ErrorCode::IllegalGeneration.code())
+        {
+            partition.error_code = error.code();
+        }
+    }
+
     /// Checks that the sender may commit. A request that claims membership must come from a valid
     /// member. Any other request is accepted, because the transactional id fences its producer.
     /// Returns `Some(epoch)` if the member's epoch is stale, in which case the caller checks each
@@ -187,6 +203,7 @@ mod tests {
             topics: vec![TxnOffsetCommitTopic {
                 name: "t".to_owned(),
                 partitions: vec![partition],
+                ..Default::default()
             }],
             ..Default::default()
         }

@@ -77,6 +77,7 @@ pub fn to_cluster(key: ApiKey) -> Option<Operation> {
         | K::AlterPartitionReassignments
         | K::UpdateFeatures
         | K::UnregisterBroker
+        | K::UnregisterController
         | K::AddRaftVoter
         | K::RemoveRaftVoter
         | K::CreateAcls

@@ -162,6 +162,9 @@ error_codes! {
     StreamsInvalidTopologyEpoch = 131, false, "The topology epoch is not valid.";
     StreamsTopologyFenced = 132, false, "The topology epoch is stale.";
     ShareSessionLimitReached = 133, true, "The broker has its maximum number of share sessions.";
+    GroupDeletionFailed = 134, false, "The group could not be deleted.";
+    StreamsTopologyDescriptionUpdateFailed = 135, false, "The topology description could not be stored.";
+    ControllerIdNotRegistered = 136, false, "The controller is not registered.";
 }
 
 impl ErrorCode {

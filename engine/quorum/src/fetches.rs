@@ -186,6 +186,9 @@ fn record_fetch(node: &Node, request: &LogFetchRequest, partition: &LogFetchPart
 
 /// Serves FetchSnapshot with a part of the snapshot file.
 pub(crate) fn snapshot(node: &Node, request: &FetchSnapshotRequest) -> FetchSnapshotResponse {
+    if let Err(error) = check_cluster(node, request.cluster_id.as_ref()) {
+        return FetchSnapshotResponse { error_code: error.code(), ..Default::default() };
+    }
     let topic = request.topics.first().filter(|topic| topic.name == METADATA_TOPIC);
     let Some(partition) = topic.and_then(|topic| topic.partitions.first()) else {
         let error_code = ErrorCode::UnknownTopicOrPartition.code();

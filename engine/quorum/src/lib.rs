@@ -38,5 +38,5 @@ pub use error::QuorumError;
 pub use force_recovery::Survivor;
 pub use node::{Handle, LogLine, Settings};
 pub use reports::Report;
-pub use serve::run;
+pub use serve::{SERVED, run};
 pub use status::{DeniedRequests, Refusals, Status};

@@ -38,6 +38,11 @@ pub(crate) fn is_client_api(key: ApiKey) -> bool {
         key,
         ApiKey::ApiVersions
             | ApiKey::DescribeCluster
+            | ApiKey::DescribeConfigs
+            | ApiKey::CreateDelegationToken
+            | ApiKey::RenewDelegationToken
+            | ApiKey::ExpireDelegationToken
+            | ApiKey::DescribeDelegationToken
             | ApiKey::CreateTopics
             | ApiKey::DeleteTopics
             | ApiKey::CreatePartitions
@@ -62,7 +67,11 @@ async fn decide_as<R: ControllerRequest>(
     let decide = |controller: &mut Controller| {
         let before = controller.end();
         let voters = node.voters().1.iter().map(|voter| voter.id).collect();
-        let quorum = QuorumView { cluster_id: node.cluster_id(), voters };
+        let quorum = QuorumView {
+            cluster_id: node.cluster_id(),
+            voters,
+            leader: Some(node.settings.node_id),
+        };
         let client = requester.filter(|_| is_client_api(R::KEY));
         controller.set_requester(client.map(|client| &client.identity));
         controller.charge_mutations_to(client, now_ms());
@@ -92,7 +101,9 @@ async fn decide_for<R: ControllerRequest>(
     let who = &requester.identity;
     let guard = node.settings.authorizer.as_ref();
     // Brokers without an authorizer refuse to serve a cluster that has ACLs.
-    if guard.is_none() && matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {
+    if guard.is_none()
+        && matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls | ApiKey::DescribeAcls)
+    {
         return request.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER));
     }
     let authorized = node.decide(|controller| {

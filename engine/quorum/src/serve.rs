@@ -42,9 +42,9 @@ use wire::primitives::Reader;
 use wire::{ApiKey, WireError};
 
 /// The APIs that a controller serves, each with its highest version.
-const SERVED: &[(ApiKey, i16)] = &[
-    (ApiKey::Fetch, 17),
-    (ApiKey::ApiVersions, 4),
+pub const SERVED: &[(ApiKey, i16)] = &[
+    (ApiKey::Fetch, 18),
+    (ApiKey::ApiVersions, 5),
     (ApiKey::CreateTopics, 7),
     (ApiKey::DeleteTopics, 6),
     (ApiKey::DescribeConfigs, 4),
@@ -64,18 +64,25 @@ const SERVED: &[(ApiKey, i16)] = &[
     (ApiKey::FetchSnapshot, 1),
     (ApiKey::DescribeCluster, 2),
     (ApiKey::BrokerRegistration, 4),
-    (ApiKey::BrokerHeartbeat, 1),
+    (ApiKey::BrokerHeartbeat, 2),
     (ApiKey::UnregisterBroker, 0),
     (ApiKey::AllocateProducerIds, 0),
     (ApiKey::ControllerRegistration, 0),
     (ApiKey::AssignReplicasToDirs, 0),
-    (ApiKey::AddRaftVoter, 0),
+    (ApiKey::AddRaftVoter, 1),
     (ApiKey::RemoveRaftVoter, 0),
     (ApiKey::UpdateRaftVoter, 0),
     (ApiKey::CreateAcls, 3),
     (ApiKey::DeleteAcls, 3),
     (ApiKey::AlterClientQuotas, 1),
     (ApiKey::AlterUserScramCredentials, 0),
+    (ApiKey::DescribeAcls, 3),
+    (ApiKey::DescribeUserScramCredentials, 0),
+    (ApiKey::UnregisterController, 0),
+    (ApiKey::CreateDelegationToken, 3),
+    (ApiKey::RenewDelegationToken, 2),
+    (ApiKey::ExpireDelegationToken, 2),
+    (ApiKey::DescribeDelegationToken, 3),
     (ApiKey::SaslHandshake, 1),
     (ApiKey::SaslAuthenticate, 2),
 ];
@@ -414,18 +421,6 @@ async fn decide_any(
 ) -> Result<(), WireError> {
     let version = header.version;
     let may = || to_cluster(key).is_none_or(|operation| require(node, who, key, operation));
-    let log_change = |sentence: &str, id: i32, error_code: i16| {
-        if error_code == 0 {
-            let text = log_event!(
-                sentence,
-                controller = id,
-                principal = who.principal,
-                address = who.host
-            );
-            let event = Event { kind: EventKind::Change, text, is_requested: true };
-            (node.settings.report)(Report::Decisions(&[event]));
-        }
-    };
     let error_code = ErrorCode::ClusterAuthorizationFailed.code();
     match key {
         ApiKey::DescribeQuorum if !may() => {
@@ -443,14 +438,26 @@ async fn decide_any(
         ApiKey::AddRaftVoter => {
             let request: AddRaftVoterRequest = read(body, version)?;
             let response = voter_changes::add(node, &request).await;
-            log_change("Added a voter.", request.voter_id, response.error_code);
+            log_voter_change(node, who, "Added a voter.", request.voter_id, response.error_code);
             response.encode(out, version);
         }
         ApiKey::RemoveRaftVoter => {
             let request: RemoveRaftVoterRequest = read(body, version)?;
             let response = voter_changes::remove(node, &request).await;
-            log_change("Removed a voter.", request.voter_id, response.error_code);
+            log_voter_change(node, who, "Removed a voter.", request.voter_id, response.error_code);
             response.encode(out, version);
+        }
+        ApiKey::CreateDelegationToken => {
+            reject_token::<CreateDelegationTokenRequest>(who, body, version, out)?
+        }
+        ApiKey::RenewDelegationToken => {
+            reject_token::<RenewDelegationTokenRequest>(who, body, version, out)?
+        }
+        ApiKey::ExpireDelegationToken => {
+            reject_token::<ExpireDelegationTokenRequest>(who, body, version, out)?
+        }
+        ApiKey::DescribeDelegationToken => {
+            reject_token::<DescribeDelegationTokenRequest>(who, body, version, out)?
         }
         ApiKey::DeleteTopics if !node.settings.deletes_topics => {
             deletion_disabled(&read(body, version)?, version).encode(out, version);
@@ -629,4 +636,24 @@ fn end_epoch(node: &Node, request: &EndQuorumEpochRequest) -> EndQuorumEpochResp
         node.with_raft(|voter, now| voter.on_resigned(leader, epoch, &successors, now));
     }
     EndQuorumEpochResponse { topics: epoch_known(node), ..Default::default() }
+}
+
+/// Logs the addition or removal of a voter, unless it has failed.
+fn log_voter_change(node: &Node, who: &Identity, sentence: &str, id: i32, error_code: i16) {
+    if error_code == 0 {
+        let text =
+            log_event!(sentence, controller = id, principal = who.principal, address = who.host);
+        let event = Event { kind: EventKind::Change, text, is_requested: true };
+        (node.settings.report)(Report::Decisions(&[event]));
+    }
+}
+
+fn reject_token<R: TokenRequest>(
+    who: &Identity,
+    body: Reader<'_>,
+    version: i16,
+    out: &mut Vec<u8>,
+) -> Result<(), WireError> {
+    read::<R>(body, version)?.disabled(&who.principal).encode(out, version);
+    Ok(())
 }

@@ -43,6 +43,16 @@ async fn change(
     until: clock::Nanos,
     update: impl FnOnce(Vec<VoterAt>) -> Result<Vec<VoterAt>, Refusal>,
 ) -> Result<(), Refusal> {
+    change_with_ack(node, until, true, update).await
+}
+
+/// As `change`. Without `awaits_commit`, it returns once the new set is appended.
+async fn change_with_ack(
+    node: &Node,
+    until: clock::Nanos,
+    awaits_commit: bool,
+    update: impl FnOnce(Vec<VoterAt>) -> Result<Vec<VoterAt>, Refusal>,
+) -> Result<(), Refusal> {
     let may = || {
         let voter = node.voter.borrow();
         let voter = voter.as_ref().filter(|voter| voter.is_leader());
@@ -68,7 +78,7 @@ async fn change(
     let ids: Vec<i32> = new.iter().map(|voter| voter.id).collect();
     node.info(&format!("The voter set changed. voters=\"{ids:?}\""));
     match node.append_voters(&new) {
-        Ok(Some(end)) if node.until_committed(end).await => Ok(()),
+        Ok(Some(end)) if !awaits_commit || node.until_committed(end).await => Ok(()),
         Ok(_) => Err(not_leader()),
         Err(why) => {
             node.fail(why.clone());
@@ -108,7 +118,7 @@ pub(crate) async fn add(node: &Node, request: &AddRaftVoterRequest) -> AddRaftVo
             let why = format!("the directory id of controller {} is required", new.id);
             return Err((ErrorCode::InvalidRequest, why));
         }
-        add_voter(node, new, request.timeout_ms).await
+        add_voter(node, new, request).await
     };
     let (error_code, error_message) = error_fields(added.await);
     AddRaftVoterResponse { error_code, error_message, ..Default::default() }
@@ -133,8 +143,12 @@ fn without_former(
     Ok(voters)
 }
 
-async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Refusal> {
-    let timeout = Duration::from_millis(timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
+async fn add_voter(
+    node: &Node,
+    new: VoterAt,
+    request: &AddRaftVoterRequest,
+) -> Result<(), Refusal> {
+    let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64).min(TIMEOUT_MAX);
     let until = clock::now() + timeout;
     let leader_at_start = node.leader();
     if leader_at_start.0 != node.settings.node_id {
@@ -183,7 +197,9 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
         voters.sort();
         Ok(voters)
     };
-    change(node, until, add).await?;
+    // A Kafka controller that adds itself does not fetch until it has the response, and the commit
+    // may need its fetch.
+    change_with_ack(node, until, request.ack_when_committed, add).await?;
     // Forget the fetch offsets recorded for this controller under its earlier directory ids.
     let is_before = |(id, disk): &(i32, TopicId)| *id == new.id && *disk != new.directory_id;
     node.seen.borrow_mut().retain(|key, _| key.1 == TopicId::ZERO || !is_before(key));

@@ -241,6 +241,7 @@ async fn request_add_voter(node: &Node, me: VoterAt) -> Result<(), QuorumError> 
         voter_id: me.id,
         voter_directory_id: me.directory_id,
         listeners: listener(node, &me),
+        ..Default::default()
     };
     let response: AddRaftVoterResponse = connect(node).await?.request(&request).await?;
     refused(

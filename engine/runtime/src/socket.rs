@@ -73,6 +73,10 @@ impl Listener {
         let descriptor = Some(unsafe { Descriptor::own(fd) });
         let listener = Self { fd, is_simulated: false, descriptor };
         set_option(listener.fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, 1)?;
+        if address.is_ipv6() {
+            // The wildcard address also accepts IPv4 clients, whatever the host's default is.
+            set_option(listener.fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 0)?;
+        }
         if share {
             set_option(listener.fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1)?;
         }
@@ -386,7 +390,9 @@ impl Socket {
         // of `storage`.
         let result =
             unsafe { libc::getpeername(self.fd, (&raw mut storage).cast(), &raw mut bytes) };
-        if result < 0 { None } else { read_sockaddr(&storage).ok() }
+        let peer = if result < 0 { None } else { read_sockaddr(&storage).ok() };
+        // An IPv4 client of an IPv6 listener has a mapped address.
+        peer.map(|peer| SocketAddr::new(peer.ip().to_canonical(), peer.port()))
     }
 }
 

@@ -67,7 +67,7 @@ apis! { served {
     DescribeGroups = 15, 0, 0..=6, 5;
     ListGroups = 16, 0, 0..=5, 3;
     SaslHandshake = 17, 0, 0..=1, 2;
-    ApiVersions = 18, 0, 0..=4, 3;
+    ApiVersions = 18, 0, 0..=5, 3;
     CreateTopics = 19, 2, 2..=7, 5;
     DeleteTopics = 20, 1, 1..=6, 4;
     DeleteRecords = 21, 0, 0..=2, 2;
@@ -77,17 +77,21 @@ apis! { served {
     AddOffsetsToTxn = 25, 0, 0..=4, 3;
     EndTxn = 26, 0, 0..=5, 3;
     WriteTxnMarkers = 27, 1, 1..=2, 1;
-    TxnOffsetCommit = 28, 0, 0..=5, 3;
+    TxnOffsetCommit = 28, 0, 0..=6, 3;
     DescribeAcls = 29, 1, 1..=3, 2;
     CreateAcls = 30, 1, 1..=3, 2;
     DeleteAcls = 31, 1, 1..=3, 2;
     DescribeConfigs = 32, 1, 1..=4, 4;
     AlterConfigs = 33, 0, 0..=2, 2;
     AlterReplicaLogDirs = 34, 1, 1..=2, 2;
-    DescribeLogDirs = 35, 1, 1..=4, 2;
+    DescribeLogDirs = 35, 1, 1..=5, 2;
     SaslAuthenticate = 36, 0, 0..=2, 2;
     CreatePartitions = 37, 0, 0..=3, 2;
-    DeleteGroups = 42, 0, 0..=2, 2;
+    CreateDelegationToken = 38, 1, 1..=3, 2;
+    RenewDelegationToken = 39, 1, 1..=2, 2;
+    ExpireDelegationToken = 40, 1, 1..=2, 2;
+    DescribeDelegationToken = 41, 1, 1..=3, 2;
+    DeleteGroups = 42, 0, 0..=3, 2;
     ElectLeaders = 43, 0, 0..=2, 2;
     IncrementalAlterConfigs = 44, 0, 0..=1, 1;
     AlterPartitionReassignments = 45, 0, 0..=1, 0;
@@ -112,7 +116,7 @@ apis! { served {
     ShareGroupDescribe = 77, 1, 1..=1, 0;
     ShareFetch = 78, 1, 1..=2, 0;
     ShareAcknowledge = 79, 1, 1..=2, 0;
-    AddRaftVoter = 80, 0, 0..=0, 0;
+    AddRaftVoter = 80, 0, 0..=1, 0;
     RemoveRaftVoter = 81, 0, 0..=0, 0;
     InitializeShareGroupState = 83, 0, 0..=0, 0;
     ReadShareGroupState = 84, 0, 0..=0, 0;
@@ -120,10 +124,12 @@ apis! { served {
     DeleteShareGroupState = 86, 0, 0..=0, 0;
     ReadShareGroupStateSummary = 87, 0, 0..=1, 0;
     StreamsGroupHeartbeat = 88, 0, 0..=1, 0;
-    StreamsGroupDescribe = 89, 0, 0..=0, 0;
+    StreamsGroupDescribe = 89, 0, 0..=1, 0;
     DescribeShareGroupOffsets = 90, 0, 0..=1, 0;
     AlterShareGroupOffsets = 91, 0, 0..=0, 0;
     DeleteShareGroupOffsets = 92, 0, 0..=0, 0;
+    StreamsGroupTopologyDescriptionUpdate = 93, 0, 0..=0, 0;
+    UnregisterController = 94, 0, 0..=0, 0;
 } asked {
     Vote = 52, 0, 0..=2, 0;
     BeginQuorumEpoch = 53, 0, 0..=1, 1;
@@ -132,7 +138,7 @@ apis! { served {
     Envelope = 58, 0, 0..=0, 0;
     FetchSnapshot = 59, 0, 0..=1, 0;
     BrokerRegistration = 62, 0, 0..=4, 0;
-    BrokerHeartbeat = 63, 0, 0..=1, 0;
+    BrokerHeartbeat = 63, 0, 0..=2, 0;
     AllocateProducerIds = 67, 0, 0..=0, 0;
     ControllerRegistration = 70, 0, 0..=0, 0;
     AssignReplicasToDirs = 73, 0, 0..=0, 0;

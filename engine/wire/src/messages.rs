@@ -14,6 +14,7 @@ use model::{LeaderEpoch, TopicId};
 mod admin;
 mod consumer_groups;
 mod controller;
+mod delegation_tokens;
 mod features;
 mod groups;
 mod quorum;
@@ -26,6 +27,7 @@ mod transactions;
 pub use admin::*;
 pub use consumer_groups::*;
 pub use controller::*;
+pub use delegation_tokens::*;
 pub use features::*;
 pub use groups::*;
 pub use quorum::*;
@@ -41,6 +43,9 @@ message! {
     ApiVersionsRequest of ApiVersions {
         client_software_name: String = String::new(), 3..,
         client_software_version: String = String::new(), 3..,
+        // The cluster and the node that the client expects to have reached (KIP-1242).
+        cluster_id: Option<String> = None, 5..,
+        node_id: i32 = -1, 5..,
     }
 }
 

@@ -57,6 +57,14 @@ fn bytes_from_throttle_time(payload: &[u8], key: ApiKey, version: i16) -> Result
     let (_, mut body) = read_response_header(payload, key, version)?;
     match key {
         ApiKey::Produce => produce::read_topics(&mut body, version, |_, _, _, _| {})?,
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => {
+            // The throttle time is the last field, before the empty list of tagged fields.
+            let left = size_of::<i32>() + usize::from(key.is_flexible(version));
+            return Ok(left.min(body.rest().len()));
+        }
         ApiKey::OffsetDelete => drop(body.i16()?),
         ApiKey::ApiVersions => {
             let flexible = key.is_flexible(version);

@@ -175,6 +175,7 @@ async fn features(connection: &mut Connection) -> BTreeMap<String, i16> {
     let request = ApiVersionsRequest {
         client_software_name: env!("CARGO_PKG_NAME").to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
     };
     let response = connection.request::<_, ApiVersionsResponse>(&request).await;
     let features = response.map(|response| response.features).unwrap_or_default();

@@ -128,6 +128,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
         voter_id: id,
         voter_directory_id: itself.replica_directory_id,
         listeners: node.map(|node| node.listeners.clone()).unwrap_or_default(),
+        ..Default::default()
     };
     let response: AddRaftVoterResponse = cluster.request_controller(&request).await?;
     let refusal =

@@ -173,10 +173,15 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let request = ApiVersionsRequest {
         client_software_name: "weir-admin".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
     };
     let versions: ApiVersionsResponse = cluster.request(&request).await?;
-    let features: Vec<String> =
-        versions.features.iter().map(|one| format!("{}={}", one.name, one.level)).collect();
+    let features: Vec<String> = versions
+        .features
+        .iter()
+        .filter(|one| one.level > 0)
+        .map(|one| format!("{}={}", one.name, one.level))
+        .collect();
     const NO_CONTROLLER: &str = "none answers: all else is what a broker heard last";
     let mut view = View::new(&["NAME", "VALUE"])
         .legacy_key("NAME", "what")

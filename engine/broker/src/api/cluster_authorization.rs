@@ -54,6 +54,7 @@ pub(crate) fn on_cluster(
         ApiKey::ListPartitionReassignments => top!(ListPartitionReassignmentsResponse),
         ApiKey::UpdateFeatures => top!(UpdateFeaturesResponse),
         ApiKey::UnregisterBroker => top!(UnregisterBrokerResponse),
+        ApiKey::UnregisterController => top!(UnregisterControllerResponse),
         ApiKey::AddRaftVoter => top!(AddRaftVoterResponse),
         ApiKey::RemoveRaftVoter => top!(RemoveRaftVoterResponse),
         ApiKey::DescribeQuorum => top!(DescribeQuorumResponse),

@@ -103,6 +103,7 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
         | ApiKey::AlterClientQuotas
         | ApiKey::AlterUserScramCredentials
         | ApiKey::UnregisterBroker
+        | ApiKey::UnregisterController
         | ApiKey::UpdateFeatures => {
             Box::pin(standalone_admin::handle(topics, key, request, size)).await?
         }
@@ -126,6 +127,15 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
         }
         ApiKey::DescribeUserScramCredentials => {
             answer!(security::describe_user_scram_credentials(topics, request, size))
+        }
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => {
+            security::delegation_tokens::handle(topics, key, request)?
+        }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
+            answer!(streams::topology_description_update(request))
         }
         ApiKey::SaslHandshake => answer!(security::sasl_handshake(request)),
         ApiKey::SaslAuthenticate => answer!(security::sasl_authenticate(request)),

@@ -50,6 +50,7 @@ fn changes_metadata(key: ApiKey) -> bool {
             | ApiKey::ElectLeaders
             | ApiKey::AlterPartitionReassignments
             | ApiKey::UnregisterBroker
+            | ApiKey::UnregisterController
             | ApiKey::UpdateFeatures
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls

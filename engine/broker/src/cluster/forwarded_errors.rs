@@ -32,6 +32,7 @@ pub(crate) fn count(counts: &ApiCounts, key: ApiKey, version: i16, outcome: &Out
         AlterPartitionReassignmentsResponse,
         ListPartitionReassignmentsResponse,
         UnregisterBrokerResponse,
+        UnregisterControllerResponse,
         UpdateFeaturesResponse,
         CreateAclsResponse,
         DeleteAclsResponse,

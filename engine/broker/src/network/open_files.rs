@@ -59,10 +59,12 @@ impl OpenFiles {
         connections_max: usize,
     ) -> Self {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let rest = (limit - limit / 2).saturating_sub(reserved(log_dirs, shards));
-        let connection_files = rest.max(SHARE_MIN);
+        let available = limit.saturating_sub(reserved(log_dirs, shards));
+        // With many shards, the reserve must not come out of the connections' share alone.
+        let of_logs = (limit / 2).min(available / 3 * 2);
+        let connection_files = (available - of_logs).max(SHARE_MIN);
         Self {
-            of_log_dir: (limit / 2 / log_dirs).max(SHARE_MIN),
+            of_log_dir: (of_logs / log_dirs).max(SHARE_MIN),
             connection_files,
             connections_limit: AtomicUsize::new(connections_max),
             connections: Slots::new(connection_files),
@@ -103,8 +105,14 @@ mod tests {
 
     #[test]
     fn log_and_connection_shares_fit_in_the_open_file_limit() {
-        for (limit, log_dirs, shards) in [(1024, 1, 2), (20_000, 3, 8), (1 << 20, 1, 1)] {
+        for (limit, log_dirs, shards) in
+            [(1024, 1, 2), (20_000, 3, 8), (1 << 20, 1, 1), (4096, 1, 64)]
+        {
             let files = OpenFiles::divide(limit, log_dirs, shards, usize::MAX);
+            assert!(
+                files.connections_max() as u64 > limit / 8,
+                "{shards} shards leave few connections"
+            );
             let wanted = files.of_log_dir * log_dirs + files.connections_max();
             let wanted = wanted + reserved(log_dirs, shards);
             assert!(wanted as u64 <= limit, "{wanted} of {limit}");

@@ -101,8 +101,11 @@ async fn claims(shard: &Shard) -> Result<Claims, Failure> {
     }
     claims.may_create = image.brokers.get(&me).is_some_and(|broker| !broker.is_fenced);
     let client_software_name = ASKS_FOR_STORE_ID.to_owned();
-    let request =
-        ApiVersionsRequest { client_software_name, client_software_version: "1".to_owned() };
+    let request = ApiVersionsRequest {
+        client_software_name,
+        client_software_version: "1".to_owned(),
+        ..Default::default()
+    };
     let mut unreachable = None;
     for (id, _) in image.brokers.iter().filter(|(id, broker)| **id != me && !broker.is_fenced) {
         match peers::send::<_, ApiVersionsResponse>(shard, *id, &request, 3).await {

@@ -67,6 +67,17 @@ impl Node {
         }))
     }
 
+    /// The IDs of the registered brokers that have no endpoint on the request's listener.
+    pub(crate) fn brokers_without_listener(
+        &self,
+        request: &Request,
+        image: &MetadataImage,
+    ) -> Vec<i32> {
+        let listener = &*self.listeners[usize::from(request.listener)].name;
+        let without = image.brokers.iter().filter(|(_, one)| !one.endpoints.contains_key(listener));
+        without.map(|(id, _)| id.0).collect()
+    }
+
     /// The partition's leader, if it is unfenced and has an endpoint on the request's listener.
     pub(crate) fn advertised_leader<'a>(
         &'a self,

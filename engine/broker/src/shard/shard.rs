@@ -334,15 +334,24 @@ impl Shard {
         self.hosted.borrow().keys().copied().collect()
     }
 
-    /// The error for a partition that this shard does not serve. It is a storage error if the
-    /// metadata names this broker as the leader.
+    /// The error for a partition that this shard does not serve. It is a storage error only if this
+    /// broker should lead the partition and its log has failed. A replica that is about to be
+    /// opened or promoted is not the leader yet.
     pub(crate) fn unavailable_error(&self, id: TopicPartition) -> ErrorCode {
         if self.is_stopping() {
             ErrorCode::NotLeaderOrFollower
         } else if let Some(topic) = self.image.borrow().by_id.get(&id.topic_id) {
             let placed = topic.placed(id.partition.0);
             let is_here = placed.is_some_and(|placed| placed.leader == self.node.id());
-            if is_here { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower }
+            let has_failed = || match self.replica(id) {
+                Some(hosted) => hosted.log.is_offline() || hosted.awaits_repair(),
+                None => self.logs.refusal(id).is_some(),
+            };
+            if is_here && has_failed() {
+                ErrorCode::KafkaStorageError
+            } else {
+                ErrorCode::NotLeaderOrFollower
+            }
         } else {
             ErrorCode::UnknownTopicOrPartition
         }

@@ -30,17 +30,12 @@ pub fn mounted_config_file() -> Option<String> {
     dirs.map(|dir| format!("{dir}/server.properties")).find(|path| Path::new(path).exists())
 }
 
-/// The wildcard address, which covers IPv6 if the kernel has it.
-fn all_addresses() -> &'static str {
-    if Path::new("/proc/net/if_inet6").exists() { "[::]" } else { "0.0.0.0" }
-}
-
 /// Replaces the host of each listener with the wildcard address.
 pub(super) fn on_all_addresses(listeners: &str) -> String {
     let replace = |listener: &str| {
         let scheme = listener.find("://").map_or("", |at| &listener[..at + 3]);
         match listener[scheme.len()..].rsplit_once(':') {
-            Some((_, port)) => format!("{scheme}{}:{port}", all_addresses()),
+            Some((_, port)) => format!("{scheme}{}:{port}", crate::listeners::all_addresses()),
             None => listener.to_owned(),
         }
     };
@@ -98,9 +93,17 @@ pub(super) fn add_defaults(sources: &mut Sources, is_bitnami: bool) {
         sources.fill("log.dirs", dir, ORIGIN);
         sources.warnings.extend(warning);
     }
-    sources.fill("weir.metrics.listen", &format!("{}:9404", all_addresses()), ORIGIN);
+    sources.fill(
+        "weir.metrics.listen",
+        &format!("{}:9404", crate::listeners::all_addresses()),
+        ORIGIN,
+    );
     if sources.given("listeners").is_none() {
-        sources.fill("listeners", &format!("PLAINTEXT://{}:9092", all_addresses()), ORIGIN);
+        sources.fill(
+            "listeners",
+            &format!("PLAINTEXT://{}:9092", crate::listeners::all_addresses()),
+            ORIGIN,
+        );
         // Bitnami's image advertises the host name, and so does Kafka with a file.
         if !is_bitnami && sources.file.is_none() {
             sources.fill("advertised.listeners", "PLAINTEXT://localhost:9092", ORIGIN);

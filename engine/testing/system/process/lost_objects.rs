@@ -27,7 +27,11 @@ fn transact(broker: &mut TieredBroker) -> i64 {
         group_id: "g".to_owned(),
         producer_id: producer.id.0,
         producer_epoch: producer.epoch,
-        topics: vec![TxnOffsetCommitTopic { name: "t".to_owned(), partitions }],
+        topics: vec![TxnOffsetCommitTopic {
+            name: "t".to_owned(),
+            partitions,
+            ..Default::default()
+        }],
         ..Default::default()
     };
     let find = FindCoordinatorRequest { key: "g".to_owned(), ..Default::default() };

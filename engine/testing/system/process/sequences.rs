@@ -122,6 +122,7 @@ fn an_invalid_client_software_name_is_refused() {
         let request = ApiVersionsRequest {
             client_software_name: name.to_owned(),
             client_software_version: version.to_owned(),
+            ..Default::default()
         };
         assert_eq!(broker.client().call::<_, ApiVersionsResponse>(&request, 3).error_code, error);
     }

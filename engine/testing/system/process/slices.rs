@@ -299,8 +299,11 @@ fn requests_for_many_unknown_topics_are_time_sliced() {
     let topics = many().map(topic).collect();
     let request = AddPartitionsToTxnRequest { topics, ..Default::default() };
     ask::<_, AddPartitionsToTxnResponse>(client, metrics, &request, 3);
-    let topic =
-        |name| TxnOffsetCommitTopic { name, partitions: vec![TxnOffsetCommitPartition::default()] };
+    let topic = |name| TxnOffsetCommitTopic {
+        name,
+        partitions: vec![TxnOffsetCommitPartition::default()],
+        ..Default::default()
+    };
     let topics = many().map(topic).collect();
     let request =
         TxnOffsetCommitRequest { group_id: group_id.clone(), topics, ..Default::default() };

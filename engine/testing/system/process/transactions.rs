@@ -253,7 +253,11 @@ fn open_transaction_and_its_pending_offsets_survive_sigkill() {
     let producer = client.init(Some("x")).unwrap();
     assert_eq!(client.write(12, "x", 0, &batch(producer, 0, 3, true)).0, ErrorCode::None);
     let partition = TxnOffsetCommitPartition { committed_offset: 42, ..Default::default() };
-    let topic = TxnOffsetCommitTopic { name: "t".to_owned(), partitions: vec![partition] };
+    let topic = TxnOffsetCommitTopic {
+        name: "t".to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
     let request = TxnOffsetCommitRequest {
         transactional_id: "x".to_owned(),
         group_id: "g".to_owned(),

@@ -136,6 +136,7 @@ message! {
         topics: Vec<DescribeLogDirsTopic> = Vec::new(), _,
         total_bytes: i64 = -1, 4..,
         usable_bytes: i64 = -1, 4..,
+        is_cordoned: bool = false, 5..,
         // Only with `with_health`: a write has failed for lack of space.
         is_full: bool = false, 2.. in 10_000,
     }
@@ -560,6 +561,20 @@ message! {
 message! {
     /// The result of the removal.
     UnregisterBrokerResponse of UnregisterBroker {
+        throttle_time_ms: i32 = 0, _,
+        error_code: i16 = 0, _,
+        error_message: Option<String> = None, _,
+    }
+}
+message! {
+    /// Removes the registration of a controller that has left the cluster.
+    UnregisterControllerRequest of UnregisterController {
+        controller_id: i32 = 0, _,
+    }
+}
+message! {
+    /// The result of unregistering a controller.
+    UnregisterControllerResponse of UnregisterController {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,

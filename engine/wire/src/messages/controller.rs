@@ -76,6 +76,7 @@ message! {
         want_fence: bool = false, _,
         want_shut_down: bool = false, _,
         offline_log_dirs: Vec<TopicId> = Vec::new(), 1.. in 0,
+        cordoned_log_dirs: Option<Vec<TopicId>> = None, 2.. in 1,
     }
 }
 message! {

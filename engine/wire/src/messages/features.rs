@@ -66,16 +66,29 @@ fn put_levels(out: &mut Vec<u8>, feature: &Feature, low: i16, high: i16) {
     put_no_tags(out, true);
 }
 
-/// Decodes the finalized features. This field does not carry the supported ranges.
-fn read_finalized_features(reader: &mut Reader<'_>) -> Result<Vec<Feature>, WireError> {
-    let mut features = Vec::new();
-    for _ in 0..reader.count(true)?.unwrap_or(0) {
-        let name = reader.string(true)?.unwrap_or_default().to_owned();
-        let (level, min_level) = (reader.i16()?, reader.i16()?);
-        reader.skip_tags(true)?;
-        features.push(Feature { name, min_level, max_level: level, level });
+/// Decodes a list of feature names, each with two levels in wire order.
+fn read_levels(reader: &mut Reader<'_>) -> Result<Vec<(String, i16, i16)>, WireError> {
+    const FEATURES_MAX: usize = 1_000;
+    let count = reader.count(true)?.unwrap_or(0);
+    if count > FEATURES_MAX {
+        return Err(WireError::Count);
     }
-    Ok(features)
+    let mut levels = Vec::new();
+    for _ in 0..count {
+        let name = reader.string(true)?.unwrap_or_default().to_owned();
+        levels.push((name, reader.i16()?, reader.i16()?));
+        reader.skip_tags(true)?;
+    }
+    Ok(levels)
+}
+
+/// The feature with this name, which is added at level 0 if it is missing.
+fn feature_named(features: &mut Vec<Feature>, name: String) -> &mut Feature {
+    let at = features.iter().position(|one| one.name == name).unwrap_or_else(|| {
+        features.push(Feature { name, min_level: 0, max_level: 0, level: 0 });
+        features.len() - 1
+    });
+    &mut features[at]
 }
 
 impl Field for ApiVersionsResponse {
@@ -136,8 +149,16 @@ impl Field for ApiVersionsResponse {
             let tag = reader.unsigned()?;
             let length = reader.unsigned()? as usize;
             let mut inside = Reader::new(reader.take(length)?);
-            if tag == TAG_FINALIZED {
-                features = read_finalized_features(&mut inside)?;
+            if tag == TAG_SUPPORTED {
+                for (name, min_level, max_level) in read_levels(&mut inside)? {
+                    let feature = feature_named(&mut features, name);
+                    (feature.min_level, feature.max_level) = (min_level, max_level);
+                }
+            } else if tag == TAG_FINALIZED {
+                for (name, level, _) in read_levels(&mut inside)? {
+                    let feature = feature_named(&mut features, name);
+                    (feature.level, feature.max_level) = (level, feature.max_level.max(level));
+                }
             } else if tag == TAG_STORE_ID {
                 store_id = Some(String::from_utf8_lossy(inside.take(length)?).into_owned());
             }

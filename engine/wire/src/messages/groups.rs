@@ -320,6 +320,7 @@ message! {
     DeletableGroupResult {
         group_id: String = String::new(), _,
         error_code: i16 = 0, _,
+        error_message: Option<String> = None, 3..,
     }
 }
 message! {

@@ -176,6 +176,8 @@ message! {
         voter_id: i32 = 0, _,
         voter_directory_id: TopicId = TopicId::ZERO, _,
         listeners: Vec<ControllerListener> = Vec::new(), _,
+        // If false, the leader responds as soon as it has appended the new voter set.
+        ack_when_committed: bool = true, 1..,
     }
 }
 message! {

@@ -147,6 +147,7 @@ message! {
     StreamsGroupDescribeRequest of StreamsGroupDescribe {
         group_ids: Vec<String> = Vec::new(), _,
         include_authorized_operations: bool = false, _,
+        include_topology_description: bool = false, 1..,
     }
 }
 message! {
@@ -207,6 +208,10 @@ message! {
         topology: Option<DescribedTopology> = None, _,
         members: Vec<DescribedStreamsMember> = Vec::new(), _,
         authorized_operations: i32 = i32::MIN, _,
+        topology_description: Option<TopologyDescription> = None, 1..,
+        // 0 means that the description was not requested, and 1 that none is stored.
+        topology_description_status: i8 = 0, 1..,
+        assignor_name: Option<String> = None, 1..,
     }
 }
 message! {
@@ -230,3 +235,54 @@ macro_rules! with_topics {
     )*};
 }
 with_topics!(Subtopology, DescribedSubtopology);
+
+message! {
+    /// A source, processor or sink of a topology.
+    TopologyNode {
+        name: String = String::new(), _,
+        node_type: i8 = 0, _,
+        source_topics: Vec<String> = Vec::new(), _,
+        sink_topic: Option<String> = None, _,
+        stores: Vec<String> = Vec::new(), _,
+        successors: Vec<String> = Vec::new(), _,
+    }
+}
+message! {
+    /// The nodes of one subtopology.
+    SubtopologyDescription {
+        subtopology_id: String = String::new(), _,
+        nodes: Vec<TopologyNode> = Vec::new(), _,
+    }
+}
+message! {
+    /// The two nodes that fill a global state store.
+    GlobalStoreDescription {
+        source: TopologyNode = TopologyNode::default(), _,
+        processor: TopologyNode = TopologyNode::default(), _,
+    }
+}
+message! {
+    /// The processing graph of a Kafka Streams application (KIP-1331).
+    TopologyDescription {
+        subtopologies: Vec<SubtopologyDescription> = Vec::new(), _,
+        global_stores: Vec<GlobalStoreDescription> = Vec::new(), _,
+    }
+}
+nullable!(TopologyDescription);
+message! {
+    /// Sends a group's topology description to the plug-in that stores it.
+    StreamsGroupTopologyDescriptionUpdateRequest of StreamsGroupTopologyDescriptionUpdate {
+        group_id: String = String::new(), _,
+        member_id: String = String::new(), _,
+        topology_epoch: i32 = 0, _,
+        topology_description: TopologyDescription = TopologyDescription::default(), _,
+    }
+}
+message! {
+    /// The result of storing a topology description.
+    StreamsGroupTopologyDescriptionUpdateResponse of StreamsGroupTopologyDescriptionUpdate {
+        throttle_time_ms: i32 = 0, _,
+        error_code: i16 = 0, _,
+        error_message: Option<String> = None, _,
+    }
+}

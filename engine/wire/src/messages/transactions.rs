@@ -3,6 +3,7 @@
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
 use crate::{ApiKey, WireError};
+use model::TopicId;
 use model::{ErrorCode, LeaderEpoch};
 
 message! {
@@ -63,7 +64,9 @@ message! {
 message! {
     /// The error codes of a topic's partitions.
     TopicErrors {
-        name: String = String::new(), _,
+        name: String = String::new(), 0..=5,
+        // Of the APIs that use this struct, only TxnOffsetCommit has a version 6 (KIP-1319).
+        topic_id: TopicId = TopicId::ZERO, 6..,
         partitions: Vec<PartitionError> = Vec::new(), _,
     }
 }
@@ -75,7 +78,11 @@ impl TopicErrors {
             partition_index,
             error_code: error.code(),
         };
-        Self { name: name.to_owned(), partitions: errors.map(error).collect() }
+        Self {
+            name: name.to_owned(),
+            topic_id: TopicId::ZERO,
+            partitions: errors.map(error).collect(),
+        }
     }
 }
 
@@ -182,7 +189,8 @@ message! {
 message! {
     /// A topic's offsets.
     TxnOffsetCommitTopic {
-        name: String = String::new(), _,
+        name: String = String::new(), 0..=5,
+        topic_id: TopicId = TopicId::ZERO, 6..,
         partitions: Vec<TxnOffsetCommitPartition> = Vec::new(), _,
     }
 }

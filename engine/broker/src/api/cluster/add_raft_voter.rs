@@ -1,4 +1,4 @@
-//! AddRaftVoter 0 (KIP-853) on a standalone broker, which rejects it. A broker in a cluster
+//! AddRaftVoter 0-1 (KIP-853) on a standalone broker, which rejects it. A broker in a cluster
 //! forwards the request to the controller.
 
 use crate::network::request::Request;

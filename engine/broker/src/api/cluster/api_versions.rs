@@ -1,4 +1,4 @@
-//! ApiVersions 0-4: v1 throttle time, v3 flexible and the client's software (KIP-511).
+//! ApiVersions 0-5: v1 throttle time, v3 flexible and the client's software (KIP-511).
 //!
 //! An unsupported version gets a version 0 response with UNSUPPORTED_VERSION (35) and the supported
 //! ranges, so that the client can downgrade.
@@ -68,10 +68,8 @@ pub(crate) fn handle(
         return Ok((0, response));
     }
     let body = read::<ApiVersionsRequest>(request)?;
-    if !is_valid_software(&body.client_software_name)
-        || !is_valid_software(&body.client_software_version)
-    {
-        let error_code = ErrorCode::InvalidRequest.code();
+    if let Err(error) = check(topics, &body) {
+        let error_code = error.code();
         return Ok((request.version, ApiVersionsResponse { error_code, ..Default::default() }));
     }
     let node = topics.node();
@@ -81,4 +79,23 @@ pub(crate) fn handle(
         response.store_id = Some(claim.map(|claim| claim.to_string()).unwrap_or_default());
     }
     Ok((request.version, response))
+}
+
+/// Checks the client's software, and that the client has reached the node that it expects
+/// (KIP-1242).
+fn check(topics: Topics<'_>, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    if !is_valid_software(&request.client_software_name)
+        || !is_valid_software(&request.client_software_version)
+        || request.cluster_id.is_some() == (request.node_id == -1)
+    {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let node = topics.node();
+    let is_elsewhere = |cluster: &String| {
+        cluster != node.cluster_id() || !node.advertises_id(&request.node_id.to_string())
+    };
+    match request.cluster_id.as_ref().is_some_and(is_elsewhere) {
+        true => Err(ErrorCode::RebootstrapRequired),
+        false => Ok(()),
+    }
 }

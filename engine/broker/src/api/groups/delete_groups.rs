@@ -1,4 +1,4 @@
-//! DeleteGroups 0-2: v2 flexible.
+//! DeleteGroups 0-3: v2 flexible, v3 error messages.
 
 use crate::api::context::{Groups, Shares};
 use crate::api::request_log::admin_change;
@@ -20,7 +20,11 @@ pub(crate) async fn handle(
     let authorizer = groups.authorizer(request);
     for group_id in distinct(body.groups_names).await {
         if let Err(error) = authorizer.group(Operation::Delete, &group_id) {
-            results.push(DeletableGroupResult { group_id, error_code: error.code() });
+            results.push(DeletableGroupResult {
+                group_id,
+                error_code: error.code(),
+                ..Default::default()
+            });
             continue;
         }
         // A share group's state is deleted first, because only the group lists its share
@@ -28,7 +32,11 @@ pub(crate) async fn handle(
         if shares.check_empty(&group_id).await.is_ok()
             && let Err(error) = shares.delete_state(&group_id, None).await
         {
-            results.push(DeletableGroupResult { group_id, error_code: error.code() });
+            results.push(DeletableGroupResult {
+                group_id,
+                error_code: error.code(),
+                ..Default::default()
+            });
             continue;
         }
         let group = group_id.clone();
@@ -37,7 +45,7 @@ pub(crate) async fn handle(
         if error_code == 0 {
             admin_change(request, event!("Deleted a group.", group = group_id));
         }
-        results.push(DeletableGroupResult { group_id, error_code });
+        results.push(DeletableGroupResult { group_id, error_code, ..Default::default() });
     }
     Ok(DeleteGroupsResponse { results, ..Default::default() })
 }

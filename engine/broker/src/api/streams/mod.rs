@@ -2,3 +2,4 @@
 
 pub(crate) mod streams_group_describe;
 pub(crate) mod streams_group_heartbeat;
+pub(crate) mod topology_description_update;

@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe 0 (KIP-1071).
+//! StreamsGroupDescribe 0-1 (KIP-1071): v1 adds the assignor and topology descriptions (KIP-1331).
 
 use crate::api::context::Groups;
 use crate::api::groups::described::{GroupDescription, describe_each};
@@ -17,12 +17,21 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<StreamsGroupDescribeResponse, WireError> {
-    let StreamsGroupDescribeRequest { group_ids, include_authorized_operations } = read(request)?;
+    let StreamsGroupDescribeRequest {
+        group_ids,
+        include_authorized_operations,
+        include_topology_description,
+    } = read(request)?;
     let show = |c: &GroupCoordinator, id: &str, _: StepContext<'_>| c.describe_streams_group(id);
     let authorizer = groups.authorizer(request);
     let groups =
         describe_each(groups, &authorizer, group_ids, include_authorized_operations, size, show);
-    Ok(StreamsGroupDescribeResponse { groups: groups.await?, ..Default::default() })
+    let mut groups: Vec<DescribedStreamsGroup> = groups.await?;
+    for group in groups.iter_mut().filter(|group| group.error_code == 0) {
+        group.assignor_name = Some("sticky".to_owned());
+        group.topology_description_status = i8::from(include_topology_description);
+    }
+    Ok(StreamsGroupDescribeResponse { groups, ..Default::default() })
 }
 
 impl GroupDescription for DescribedStreamsGroup {

@@ -4,8 +4,11 @@
 use crate::api::authorizer::Authorizer;
 use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::node::Node;
 use crate::shard::response::read;
 use auth::acl::Operation;
+use metadata::image::{MetadataImage, NO_LEADER, PartitionImage};
+use model::TopicPartition;
 use model::{ErrorCode, ids};
 use std::collections::BTreeSet;
 use wire::WireError;
@@ -26,7 +29,11 @@ pub(crate) async fn handle(
         let all = image.by_name.keys().map(|name| &**name);
         names = all.filter(|name| authorizer.may_describe_topic(name)).collect();
     }
-    if body.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
+    let is_invalid = |cursor: &TopicPartitionsCursor| {
+        cursor.partition_index < 0
+            || !body.topics.is_empty() && !names.contains(&*cursor.topic_name)
+    };
+    if body.cursor.as_ref().is_some_and(is_invalid) {
         let refused = |name: &str| bare_topic(&authorizer, name, ErrorCode::InvalidRequest);
         let topics = body.topics.iter().map(|topic| refused(&topic.name)).collect();
         let response = DescribeTopicPartitionsResponse { topics, ..Default::default() };
@@ -35,6 +42,7 @@ pub(crate) async fn handle(
     let from = body.cursor.as_ref().map(|c| (c.topic_name.as_str(), c.partition_index.max(0)));
     let mut left =
         body.response_partition_limit.clamp(1, topics.node().config.described_partitions_max);
+    let unreachable = node.brokers_without_listener(request, &image);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names.into_iter().filter(|name| from.is_none_or(|(first, _)| *name >= first)) {
         let cursor = |partition_index| {
@@ -60,20 +68,16 @@ pub(crate) async fn handle(
         (shown.topic_id, shown.is_internal) = (topic.id, topic.is_internal());
         let first = from.filter(|(first, _)| *first == name).map_or(0, |(_, index)| index);
         let last = topic.count().min(first.saturating_add(left));
-        shown.partitions = (first..last)
-            .filter_map(|index| Some((topic.partition(index)?, topic.placed(index)?)))
-            .map(|(id, placed)| TopicPartitionsPartition {
-                partition_index: id.partition.0,
-                leader_id: node.advertised_id_of(id, placed.leader),
-                leader_epoch: Some(placed.leader_epoch),
-                replica_nodes: node.advertised_ids(id, &placed.replicas),
-                isr_nodes: node.advertised_ids(id, &placed.in_sync),
-                eligible_leader_replicas: Some(node.advertised_ids(id, &placed.eligible)),
-                last_known_elr: Some(node.advertised_ids(id, &placed.last_eligible)),
-                offline_replicas: image.offline(placed),
-                ..Default::default()
-            })
-            .collect();
+        let partition = |index| {
+            Some(describe_partition(
+                node,
+                &image,
+                topic.partition(index)?,
+                topic.placed(index)?,
+                &unreachable,
+            ))
+        };
+        shown.partitions = (first..last).filter_map(partition).collect();
         left -= shown.partitions.len() as i32;
         response.topics.push(shown);
         if last < topic.count() {
@@ -99,4 +103,28 @@ fn bare_topic(
         unknown.topic_authorized_operations = authorizer.topic_operations(name);
     }
     unknown
+}
+
+/// Describes a partition. The brokers in `unreachable` lack the client's listener.
+fn describe_partition(
+    node: &Node,
+    image: &MetadataImage,
+    id: TopicPartition,
+    placed: &PartitionImage,
+    unreachable: &[i32],
+) -> TopicPartitionsPartition {
+    let leader = if unreachable.contains(&placed.leader.0) { NO_LEADER } else { placed.leader };
+    let offline = image.offline(placed);
+    let is_offline = |id: &i32| offline.contains(id) || unreachable.contains(id);
+    TopicPartitionsPartition {
+        partition_index: id.partition.0,
+        leader_id: node.advertised_id_of(id, leader),
+        leader_epoch: Some(placed.leader_epoch),
+        replica_nodes: node.advertised_ids(id, &placed.replicas),
+        isr_nodes: node.advertised_ids(id, &placed.in_sync),
+        eligible_leader_replicas: Some(node.advertised_ids(id, &placed.eligible)),
+        last_known_elr: Some(node.advertised_ids(id, &placed.last_eligible)),
+        offline_replicas: placed.replicas.iter().map(|id| id.0).filter(is_offline).collect(),
+        ..Default::default()
+    }
 }

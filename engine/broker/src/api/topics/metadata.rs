@@ -26,6 +26,7 @@ use wire::messages::{
 
 /// The first version that can look up a topic by ID.
 const BY_ID_SINCE: i16 = 12;
+const LISTENER_NOT_FOUND_SINCE: i16 = 6;
 
 pub(crate) async fn handle(
     topics: Topics<'_>,
@@ -75,6 +76,7 @@ pub(crate) async fn handle(
             topic.name.get_or_insert_default();
         }
     }
+    hide_unreachable_replicas(node, request, &topics.image(), &mut found);
     Ok(MetadataResponse {
         brokers: brokers_of(node, request, &topics.image()),
         cluster_id: Some(node.cluster_id().to_owned()),
@@ -122,7 +124,10 @@ async fn by_name_with_auto_create(
     if creates {
         create_missing(topics, request, &names).await;
     }
-    let mut found = by_name(topics.node(), &topics.image(), names, size).await?;
+    // In a cluster, the leader of a new topic may not know of it yet. As in Kafka, the creating
+    // request therefore reports the topic as unknown, and the client backs off.
+    let image = if image.has_peers() { image } else { topics.image() };
+    let mut found = by_name(topics.node(), &image, names, size).await?;
     let refused = refused.into_iter();
     found.extend(refused.map(|(name, error)| unknown(name, TopicId::ZERO, error)));
     Ok(found)
@@ -258,4 +263,31 @@ fn brokers_of(node: &Node, request: &Request, image: &MetadataImage) -> Vec<Meta
         brokers.push(broker(node.advertised_shard(request, 0)));
     }
     brokers
+}
+
+/// Reports the replicas on brokers that lack the request's listener as offline, and their
+/// partitions as leaderless.
+fn hide_unreachable_replicas(
+    node: &Node,
+    request: &Request,
+    image: &MetadataImage,
+    topics: &mut [MetadataTopic],
+) {
+    let unreachable = node.brokers_without_listener(request, image);
+    if unreachable.is_empty() {
+        return;
+    }
+    let error = match request.version >= LISTENER_NOT_FOUND_SINCE {
+        true => ErrorCode::ListenerNotFound,
+        false => ErrorCode::LeaderNotAvailable,
+    };
+    for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let is_offline =
+            |id: &i32| unreachable.contains(id) || partition.offline_replicas.contains(id);
+        partition.offline_replicas =
+            partition.replica_nodes.iter().copied().filter(is_offline).collect();
+        if unreachable.contains(&partition.leader_id) {
+            (partition.leader_id, partition.error_code) = (NO_LEADER.0, error.code());
+        }
+    }
 }

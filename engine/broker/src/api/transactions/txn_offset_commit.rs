@@ -1,5 +1,5 @@
-//! TxnOffsetCommit 0-5: v2 leader epochs, v3 flexible and group membership (KIP-447), v5 implicitly
-//! adds the offsets to the transaction (KIP-890).
+//! TxnOffsetCommit 0-6: v2 leader epochs, v3 flexible and group membership (KIP-447), v5 implicitly
+//! adds the offsets to the transaction (KIP-890), v6 topic IDs (KIP-1319).
 
 use crate::api::context::{Groups, Transactions};
 use crate::api::groups::offset_commit::{COMMIT_BYTES_MAX, RECORD_BYTES};
@@ -9,6 +9,7 @@ use crate::network::request::Request;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use coordinator::{ClientVersion, GroupCoordinator};
+use model::TopicId;
 use model::{ErrorCode, Producer, ProducerId};
 use runtime::Slice;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use wire::messages::{
     TxnOffsetCommitTopic,
 };
 
+const BY_ID_SINCE: i16 = 6;
 const JOINS_SINCE: i16 = 5;
 /// The first version whose clients understand TRANSACTION_ABORTABLE (KIP-890).
 const ABORTABLE_SINCE: i16 = 4;
@@ -28,12 +30,45 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<TxnOffsetCommitResponse, WireError> {
     let mut body = read::<TxnOffsetCommitRequest>(request)?;
+    if request.version < BY_ID_SINCE {
+        return Ok(commit_by_name(groups, transactions, request, body).await);
+    }
+    let (image, mut slice) = (transactions.image(), Slice::begin());
+    let mut unknown = Vec::new();
+    for mut topic in std::mem::take(&mut body.topics) {
+        match image.by_id.get(&topic.topic_id) {
+            Some(known) => {
+                topic.name = known.name.to_string();
+                body.topics.push(topic);
+            }
+            None => unknown.push(TopicErrors {
+                topic_id: topic.topic_id,
+                ..errors_of(&topic, ErrorCode::UnknownTopicId)
+            }),
+        }
+        slice.yield_if_over().await;
+    }
+    let mut response = commit_by_name(groups, transactions, request, body).await;
+    for topic in &mut response.topics {
+        topic.topic_id = image.topic(&topic.name).map_or(TopicId::ZERO, |known| known.id);
+        slice.yield_if_over().await;
+    }
+    response.topics.extend(unknown);
+    Ok(response)
+}
+
+async fn commit_by_name(
+    groups: Groups<'_>,
+    transactions: Transactions<'_>,
+    request: &Request,
+    mut body: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
     let authorizer = transactions.authorizer(request);
     let may = authorizer
         .transactional_id(Operation::Write, &body.transactional_id)
         .and_then(|()| authorizer.group(Operation::Read, &body.group_id));
     if let Err(error) = may {
-        return Ok(refused(&body, error));
+        return refused(&body, error);
     }
     let not_read = authorizer.remove_denied(&mut body.topics, |authorizer, topic| {
         authorizer.topic(Operation::Read, &topic.name)
@@ -52,7 +87,7 @@ pub(crate) async fn handle(
         // No partition exists, so the offsets partition is not added to the transaction.
         let mut response = refused(&asked, ErrorCode::UnknownTopicOrPartition);
         response.topics.extend(not_read);
-        return Ok(response);
+        return response;
     }
     let joins = request.version >= JOINS_SINCE;
     let version = if joins { ClientVersion::V2 } else { ClientVersion::V1 };
@@ -67,7 +102,7 @@ pub(crate) async fn handle(
         }
     }
     response.topics.extend(not_read);
-    Ok(response)
+    response
 }
 
 async fn commit(
@@ -111,7 +146,11 @@ async fn commit(
     let guard = verifications.of(0).map_err(for_client)?;
     let for_coordinator = TxnOffsetCommitRequest::clone(request);
     let step = move |here: StepContext<'_>, coordinator: &mut GroupCoordinator, now| {
-        coordinator.commit_in_transaction(now, &for_coordinator, &here.topics())
+        let mut response = coordinator.commit_in_transaction(now, &for_coordinator, &here.topics());
+        if api_version >= BY_ID_SINCE {
+            coordinator.refine_generation_errors(&for_coordinator.group_id, &mut response);
+        }
+        response
     };
     groups.step_in_transaction(&request.group_id, producer, guard, step).await
 }

@@ -68,6 +68,7 @@ async fn add_voter(cluster: &mut Cluster, id: i32) -> Result<(), String> {
         voter_id: id,
         voter_directory_id: it.ok_or("it does not know itself")?.replica_directory_id,
         listeners: vec![listener],
+        ..Default::default()
     };
     let response: AddRaftVoterResponse = cluster.request(&request).await?;
     done(response.error_code, ErrorCode::DuplicateVoter)

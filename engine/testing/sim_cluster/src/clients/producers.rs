@@ -395,7 +395,11 @@ impl Client {
             group_id: WORKERS.to_owned(),
             producer_id,
             producer_epoch,
-            topics: vec![TxnOffsetCommitTopic { name: IN.to_owned(), partitions: vec![partition] }],
+            topics: vec![TxnOffsetCommitTopic {
+                name: IN.to_owned(),
+                partitions: vec![partition],
+                ..Default::default()
+            }],
             ..Default::default()
         };
         let version = if self.is_v2() { 5 } else { 3 };

@@ -364,6 +364,7 @@ impl Generator {
                         },
                         |p| p.partition_index.to_string(),
                     ),
+                    ..Default::default()
                 },
                 |topic| topic.name.clone(),
             ),

@@ -243,7 +243,11 @@ impl Generator {
                 false,
             ),
             _ => self.plain::<_, StreamsGroupDescribeResponse>(
-                StreamsGroupDescribeRequest { group_ids, include_authorized_operations },
+                StreamsGroupDescribeRequest {
+                    group_ids,
+                    include_authorized_operations,
+                    ..Default::default()
+                },
                 false,
             ),
         }

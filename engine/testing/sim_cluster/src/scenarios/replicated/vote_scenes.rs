@@ -24,6 +24,7 @@ pub(super) fn add_voter_request(
         voter_id,
         voter_directory_id: disk,
         listeners: vec![ControllerListener { name: String::new(), host, port: PORT }],
+        ..Default::default()
     }
 }
 

@@ -100,7 +100,11 @@ async fn transform(
         group_id: name.to_owned(),
         producer_id: producer.id.0,
         producer_epoch: producer.epoch,
-        topics: vec![TxnOffsetCommitTopic { name: "in".to_owned(), partitions: vec![partition] }],
+        topics: vec![TxnOffsetCommitTopic {
+            name: "in".to_owned(),
+            partitions: vec![partition],
+            ..Default::default()
+        }],
         ..Default::default()
     };
     let response: TxnOffsetCommitResponse =
