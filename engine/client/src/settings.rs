@@ -115,6 +115,13 @@ impl Security {
         self.tls.as_ref().map(|tls| tls.reload())
     }
 
+    /// Applies the dynamic TLS settings of the listener whose settings this client shares.
+    pub fn set_tls_overrides(&self, overrides: &BTreeMap<String, String>) {
+        let of_tls =
+            overrides.clone().into_iter().filter(|(name, _)| name.starts_with("ssl.")).collect();
+        self.tls.iter().for_each(|tls| tls.set_overrides(&of_tls));
+    }
+
     /// As `Reloadable::is_stale`.
     #[must_use]
     pub fn is_tls_stale(&self) -> bool {

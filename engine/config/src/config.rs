@@ -87,6 +87,8 @@ pub struct DeadLetterTopics {
 #[allow(missing_docs)]
 pub struct Config {
     pub data_dirs: Vec<PathBuf>,
+    /// The entries of `data_dirs` that the static `cordoned.log.dirs` names.
+    pub cordoned: Vec<PathBuf>,
     /// The id that the cluster must have.
     pub cluster_id: Option<String>,
     /// The limit of the default number of shards where no CPU quota applies.
@@ -283,6 +285,7 @@ impl Config {
         let controller = controller.transpose()?;
         let mut config = Self {
             data_dirs,
+            cordoned: Vec::new(),
             cluster_id: values.cluster_id()?,
             default_shards_max: usize::MAX,
             journal_bytes: values.journal_bytes()?,
@@ -385,6 +388,9 @@ impl Config {
             _ => {}
         }
         config.member = member;
+        if config.is_broker() {
+            config.cordoned = config.cordoned_dirs(get("cordoned.log.dirs"))?;
+        }
         config.key_sets = values.key_sets(config.served_listeners())?;
         config.warn_of_unused_security(values)?;
         let warnings = values.warnings.borrow().clone();

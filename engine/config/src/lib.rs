@@ -24,6 +24,7 @@ mod oauth;
 #[cfg(test)]
 mod oauth_tests;
 pub mod observability;
+mod reconfiguration;
 mod remote_storage;
 mod roles;
 mod settings;
@@ -38,6 +39,7 @@ pub use environment::{Environment, mounted_config_file};
 pub use limits::{FetchSettings, ListenerLimits, QuotaWindows};
 pub use oauth::KeySetConfig;
 pub use observability::{LOG_FORMAT, parse_log_format};
+pub use reconfiguration::listener_overrides;
 pub use remote_storage::RemoteConfig;
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};

@@ -24,7 +24,7 @@ const JAAS: &str = "sasl.jaas.config";
 const OAUTH: &str = "OAUTHBEARER";
 const OF_OAUTH: &str = "sasl.oauthbearer.";
 const MAP: &str = "listener.security.protocol.map";
-const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(super) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const MECHANISMS: [&str; 5] = ["plain", "scram-sha-256", "scram-sha-512", "gssapi", "oauthbearer"];
 /// Kafka's authorizers. They all evaluate ACLs in the same way.
 const AUTHORIZERS: [&str; 3] = [

@@ -103,6 +103,9 @@ settings! {
     "log.dirs" / "data-dir" = "weir-data", Text("DIR[,DIR]"),
     "Log directories, over which the broker spreads its partitions. Missing directories are \
      created.";
+    "cordoned.log.dirs" = "", Text("DIR[,DIR]"),
+    "Log directories that get no new partitions, or * for all, in which case the controller \
+     assigns no new replica to this broker (KIP-1066).";
     "broker.rack" = "", Text("RACK"),
     "Rack of this broker. The controller spreads each partition's replicas across racks.";
     "weir.http.proxy" = "", Text("URL|none"),

@@ -70,6 +70,12 @@ impl Controller {
         received.metadata_offset = request.current_metadata_offset;
         self.on_directories_failed(id, &request.offline_log_dirs);
         let known = self.state.brokers[&id].clone();
+        if let Some(cordoned) = &request.cordoned_log_dirs {
+            self.set_cordoned(
+                id,
+                !cordoned.is_empty() && known.log_dirs.iter().all(|dir| cordoned.contains(dir)),
+            );
+        }
         // Reaching its own registration record is enough, because the log end keeps advancing.
         let is_caught_up = request.current_metadata_offset >= known.broker_epoch;
         let mut should_shut_down = false;

@@ -2,10 +2,12 @@
 
 use crate::controller::{Controller, IN_SYNC_MIN};
 use crate::topics::repeated;
+use metadata::alterations::RESOURCE_CLIENT_METRICS;
 use metadata::alterations::{
     self, PER_IP, PER_IP_OVERRIDES, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, check_changes,
     check_whole,
 };
+use metadata::broker_settings::is_per_broker;
 use metadata::changes::{Refusal, change_settings};
 use metadata::effective_config::{EffectiveConfig, SettingValues};
 use metadata::{group_settings, remote_storage_settings, topic_settings};
@@ -79,12 +81,21 @@ impl Controller {
                     Err((ErrorCode::InvalidRequest, why))
                 }
                 // As in Kafka, an unknown resource type is reported before any invalid setting.
-                false if !matches!(one.0, RESOURCE_TOPIC | RESOURCE_GROUP | RESOURCE_BROKER) => {
+                false
+                    if !matches!(
+                        one.0,
+                        RESOURCE_TOPIC | RESOURCE_GROUP | RESOURCE_BROKER | RESOURCE_CLIENT_METRICS
+                    ) =>
+                {
                     self.check_exists(*one)
                 }
                 false => change(self, place),
             };
-            if changed.is_ok() && !validate_only && one.0 != RESOURCE_GROUP && !self.is_standalone {
+            if changed.is_ok()
+                && !validate_only
+                && matches!(one.0, RESOURCE_TOPIC | RESOURCE_BROKER)
+                && !self.is_standalone
+            {
                 let topic = (one.0 == RESOURCE_TOPIC).then_some(one.1.as_str());
                 self.on_in_sync_min_changed(topic);
             }
@@ -110,26 +121,33 @@ impl Controller {
             RESOURCE_GROUP if name.is_empty() => {
                 Err((ErrorCode::InvalidRequest, "the group id is empty".to_owned()))
             }
-            RESOURCE_GROUP => Ok(()),
+            RESOURCE_CLIENT_METRICS if name.is_empty() => {
+                Err((ErrorCode::InvalidRequest, "the subscription's name is empty".to_owned()))
+            }
+            RESOURCE_GROUP | RESOURCE_CLIENT_METRICS => Ok(()),
             RESOURCE_BROKER if name.is_empty() => Ok(()),
             RESOURCE_BROKER => match self.state.brokers.keys().any(|id| id.to_string() == *name) {
                 true => Ok(()),
                 false => Err((ErrorCode::InvalidRequest, format!("broker {name} does not exist"))),
             },
             _ => {
-                let why = "only topic, group and broker configurations can be altered";
+                let why =
+                    "only topic, group, broker and client metrics configurations can be altered";
                 Err((ErrorCode::InvalidRequest, why.to_owned()))
             }
         }
     }
 
     /// Bounds the catalog of a standalone broker, because a group need not exist to have settings.
-    fn check_group_count(&self) -> Result<(), Refusal> {
-        const GROUPS_MAX: usize = 10_000;
+    fn check_count(&self, resource_type: i8, resources: &str) -> Result<(), Refusal> {
+        const COUNT_MAX: usize = 10_000;
         let settings = &self.state.settings;
-        let groups = || settings.range((RESOURCE_GROUP, String::new())..).count();
-        if self.is_standalone && settings.len() >= GROUPS_MAX && groups() >= GROUPS_MAX {
-            let why = format!("at most {GROUPS_MAX} groups can have their own configuration");
+        let range = (resource_type, String::new())..(resource_type + 1, String::new());
+        if self.is_standalone
+            && settings.len() >= COUNT_MAX
+            && settings.range(range).count() >= COUNT_MAX
+        {
+            let why = format!("at most {COUNT_MAX} {resources} can have their own configuration");
             return Err((ErrorCode::PolicyViolation, why));
         }
         Ok(())
@@ -144,6 +162,10 @@ impl Controller {
     ) -> Result<(), Refusal> {
         for (key, value) in after.iter().filter(|(key, value)| before.get(*key) != Some(value)) {
             alterations::check_broker_value(key, value)?;
+            if name.is_empty() && is_per_broker(key) {
+                let why = format!("{key} cannot be set cluster-wide; set it for one broker");
+                return Err((ErrorCode::InvalidConfig, why));
+            }
         }
         let [before, after] = [before, after].map(|set| self.on_broker_with(name, set));
         let on_topic = &SettingValues::new();
@@ -199,7 +221,13 @@ impl Controller {
                 let checked = group_settings::check_together(&set, &on_brokers);
                 checked.map_err(|why| (ErrorCode::InvalidConfig, why))?;
                 if before.is_empty() && !set.is_empty() {
-                    self.check_group_count()?;
+                    self.check_count(RESOURCE_GROUP, "groups")?;
+                }
+            }
+            RESOURCE_CLIENT_METRICS => {
+                change(&mut set, &on_brokers)?;
+                if before.is_empty() && !set.is_empty() {
+                    self.check_count(RESOURCE_CLIENT_METRICS, "subscriptions")?;
                 }
             }
             _ => {
@@ -212,20 +240,7 @@ impl Controller {
         if validate_only {
             return Ok(());
         }
-        let gone = before.keys().filter(|key| !set.contains_key(*key));
-        let gone = gone.map(|key| (key.clone(), None));
-        let new = set.iter().filter(|(key, value)| before.get(*key) != Some(value));
-        let new = new.map(|(key, value)| (key.clone(), Some(value.clone())));
-        let record = |(key, value): (String, Option<String>)| {
-            MetadataRecord::ConfigRecord(ConfigRecord {
-                resource_type,
-                resource_name: name.clone(),
-                name: key,
-                value,
-            })
-        };
-        let records: Vec<_> = gone.chain(new).map(record).collect();
-        self.write(records);
+        self.write(config_changes(named, &before, &set));
         Ok(())
     }
 }
@@ -252,4 +267,25 @@ fn check_in_sync_min(
         }
         _ => Ok(()),
     }
+}
+
+/// The records that change the settings of a resource from `before` to `set`.
+fn config_changes(
+    (resource_type, name): Named<'_>,
+    before: &SettingValues,
+    set: &SettingValues,
+) -> Vec<MetadataRecord> {
+    let gone = before.keys().filter(|key| !set.contains_key(*key));
+    let gone = gone.map(|key| (key.clone(), None));
+    let new = set.iter().filter(|(key, value)| before.get(*key) != Some(value));
+    let new = new.map(|(key, value)| (key.clone(), Some(value.clone())));
+    let record = |(key, value): (String, Option<String>)| {
+        MetadataRecord::ConfigRecord(ConfigRecord {
+            resource_type,
+            resource_name: name.clone(),
+            name: key,
+            value,
+        })
+    };
+    gone.chain(new).map(record).collect()
 }

@@ -73,6 +73,8 @@ pub(crate) struct BrokerSession {
     pub(crate) presumed_alive_until_ms: u64,
     /// Whether the last heartbeat reported no offline log directory.
     pub(crate) has_all_disks: bool,
+    /// Whether the broker last reported all its log directories as cordoned (KIP-1066).
+    pub(crate) is_cordoned: bool,
     /// The offset of the last metadata record that the broker has applied.
     pub(crate) metadata_offset: i64,
     /// During a controlled shutdown, the offset that all other active brokers must apply before

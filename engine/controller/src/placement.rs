@@ -2,11 +2,25 @@
 //! racks.
 
 use crate::controller::Controller;
+use metadata::alterations::RESOURCE_BROKER;
+use metadata::broker_settings::CORDONED_DIRS;
 use metadata::changes::Refusal;
 use model::ErrorCode;
 use std::collections::BTreeMap;
 
 impl Controller {
+    /// Records whether all log directories of a broker are cordoned.
+    pub fn set_cordoned(&mut self, id: i32, is_cordoned: bool) {
+        self.sessions.entry(id).or_default().is_cordoned = is_cordoned;
+    }
+
+    /// Whether a broker takes no new replicas. A dynamic `*` counts before the broker reports it.
+    fn is_cordoned(&self, id: i32) -> bool {
+        let dynamic = self.state.settings.get(&(RESOURCE_BROKER, id.to_string()));
+        self.sessions.get(&id).is_some_and(|session| session.is_cordoned)
+            || dynamic.and_then(|set| set.get(CORDONED_DIRS)).is_some_and(|dirs| dirs == "*")
+    }
+
     /// Assigns replicas to this number of new partitions. Active brokers are used first, and the
     /// preferred leader is always active.
     pub(crate) fn place(
@@ -19,6 +33,12 @@ impl Controller {
         if copies > there {
             return invalid(format!(
                 "replication factor {copies} exceeds the number of registered brokers, {there}"
+            ));
+        }
+        let usable = self.state.brokers.keys().filter(|id| !self.is_cordoned(**id)).count();
+        if copies > usable {
+            return invalid(format!(
+                "replication factor {copies} exceeds the number of brokers that are not cordoned, {usable}; see {CORDONED_DIRS}"
             ));
         }
         let alive = self.interleaved_by_rack(true);
@@ -62,7 +82,7 @@ impl Controller {
     fn interleaved_by_rack(&self, active: bool) -> Vec<i32> {
         let mut racks: BTreeMap<Option<&str>, Vec<i32>> = BTreeMap::new();
         for broker in self.state.brokers.values() {
-            if self.is_active(broker.broker_id) == active {
+            if self.is_active(broker.broker_id) == active && !self.is_cordoned(broker.broker_id) {
                 racks.entry(broker.rack.as_deref()).or_default().push(broker.broker_id);
             }
         }
@@ -72,13 +92,24 @@ impl Controller {
     }
 
     /// Checks that a manual assignment lists distinct, registered brokers and is not empty.
-    pub(crate) fn check_assignment(&self, replicas: &[i32]) -> Result<(), Refusal> {
+    /// Only the brokers in `current`, which already have a replica, may be cordoned.
+    pub(crate) fn check_assignment(
+        &self,
+        replicas: &[i32],
+        current: &[i32],
+    ) -> Result<(), Refusal> {
         let invalid = |why: String| Err((ErrorCode::InvalidReplicaAssignment, why));
         if replicas.is_empty() {
             return invalid("a partition needs at least one replica".to_owned());
         }
         if let Some(id) = metadata::alterations::first_repeated(replicas) {
             return invalid(format!("broker {id} is named twice for one partition"));
+        }
+        if let Some(id) = replicas.iter().find(|id| !current.contains(id) && self.is_cordoned(**id))
+        {
+            return invalid(format!(
+                "all log directories of broker {id} are cordoned; see {CORDONED_DIRS}"
+            ));
         }
         match replicas.iter().find(|id| !self.state.brokers.contains_key(id)) {
             Some(id) => invalid(format!("broker {id} is not registered")),

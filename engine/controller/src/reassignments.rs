@@ -79,7 +79,7 @@ impl Controller {
                 Reassignment { replicas, ..Reassignment::default() }
             }
             Some(target) => {
-                self.check_assignment(target)?;
+                self.check_assignment(target, &known.replicas)?;
                 let stays = |id: &&i32| !known.removing_replicas.contains(id);
                 let copies = known.replicas.iter().filter(stays).count();
                 if !allow_factor_change && target.len() != copies {

@@ -201,7 +201,7 @@ impl Controller {
         replication_factor: usize,
     ) -> Result<(), Refusal> {
         for replicas in replicas {
-            self.check_assignment(replicas)?;
+            self.check_assignment(replicas, &[])?;
             let invalid = |why: &str| Err((ErrorCode::InvalidReplicaAssignment, why.to_owned()));
             if replicas.len() != replication_factor {
                 return invalid("all partitions of a topic must have the same number of replicas");

@@ -1,6 +1,8 @@
 //! Validates and applies configuration changes, for both standalone brokers and controllers.
 
+use crate::broker_settings::{self, BROKER_SETTINGS};
 use crate::changes::Refusal;
+use crate::client_metrics;
 use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::group_settings;
 use crate::log_level::LOG_LEVEL;
@@ -45,80 +47,6 @@ pub const PER_IP: &str = "max.connections.per.ip";
 /// The addresses that have their own limit.
 pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// The dynamic broker settings that are not topic defaults.
-const BROKER_SETTINGS: &[TopicSetting] = &[
-    TopicSetting {
-        name: LOG_LEVEL,
-        from_broker: None,
-        default: "info",
-        kind: Kind::LogLevel,
-        about: "The least severe level that the broker logs",
-    },
-    TopicSetting {
-        name: FETCH_LINGER,
-        from_broker: None,
-        default: "1",
-        kind: Kind::Number(0, 100),
-        about: "The maximum time for which the broker gathers batches for a caught-up consumer",
-    },
-    TopicSetting {
-        name: CONNECTIONS_MAX,
-        from_broker: None,
-        default: "2147483647",
-        kind: Kind::Number(1, i32::MAX as i64),
-        about: "The maximum number of connections to the broker",
-    },
-    TopicSetting {
-        name: PER_IP,
-        from_broker: None,
-        default: "2147483647",
-        kind: Kind::Number(0, i32::MAX as i64),
-        about: "The maximum number of connections from one IP address",
-    },
-    TopicSetting {
-        name: PER_IP_OVERRIDES,
-        from_broker: None,
-        default: "",
-        kind: Kind::AddressLimits,
-        about: "The connection limits of individual IP addresses",
-    },
-    TopicSetting {
-        name: "leader.replication.throttled.rate",
-        from_broker: None,
-        default: "9223372036854775807",
-        kind: Kind::Number(0, i64::MAX),
-        about: "The maximum bytes per second that a leader sends to throttled replicas",
-    },
-    TopicSetting {
-        name: "follower.replication.throttled.rate",
-        from_broker: None,
-        default: "9223372036854775807",
-        kind: Kind::Number(0, i64::MAX),
-        about: "The maximum bytes per second that a follower fetches for throttled replicas",
-    },
-    TopicSetting {
-        name: MOVE_RATE,
-        from_broker: None,
-        default: "9223372036854775807",
-        kind: Kind::Number(0, i64::MAX),
-        about: "The maximum bytes per second that a broker moves between its log directories",
-    },
-    TopicSetting {
-        name: REMOTE_COPY_RATE,
-        from_broker: None,
-        default: "9223372036854775807",
-        kind: Kind::Number(1, i64::MAX),
-        about: "The maximum bytes per second that a broker uploads to the object store",
-    },
-    TopicSetting {
-        name: REMOTE_FETCH_RATE,
-        from_broker: None,
-        default: "9223372036854775807",
-        kind: Kind::Number(1, i64::MAX),
-        about: "The maximum bytes per second that a broker downloads from the object store",
-    },
-];
-
 /// As `overridden_on_broker`, for a node that is only a controller. It applies only the topic
 /// defaults.
 #[must_use]
@@ -151,15 +79,8 @@ pub fn overridden_on_broker(configured: &SettingValues, in_force: &SettingValues
 pub fn setting_of(resource_type: i8, name: &str) -> Result<&'static TopicSetting, String> {
     match resource_type {
         RESOURCE_GROUP => group_settings::setting(name),
-        RESOURCE_BROKER => {
-            let of_topics = TOPIC_SETTINGS.iter().find(|set| set.from_broker == Some(name));
-            let found = of_topics.or_else(|| BROKER_SETTINGS.iter().find(|set| set.name == name));
-            found.ok_or_else(|| {
-                format!(
-                    "{name} is not a dynamic broker setting; if `weir serve --help` lists it, it changes with a restart"
-                )
-            })
-        }
+        RESOURCE_BROKER => broker_settings::setting(name),
+        RESOURCE_CLIENT_METRICS => client_metrics::setting(name),
         _ => topic_settings::setting(name),
     }
 }
@@ -170,17 +91,18 @@ pub fn setting_of(resource_type: i8, name: &str) -> Result<&'static TopicSetting
 /// The setting is unknown, or the value is invalid.
 pub fn read_setting(resource_type: i8, name: &str, value: &str) -> Result<String, Refusal> {
     let read = match resource_type {
-        RESOURCE_BROKER if value.len() > SETTING_BYTES_MAX => Err(format!(
-            "{name}: the value has {} bytes; the limit is {SETTING_BYTES_MAX}",
-            value.len()
-        )),
         RESOURCE_GROUP => group_settings::read(name, value),
-        RESOURCE_BROKER => setting_of(resource_type, name).and_then(|setting| {
-            setting.kind.read(value).map_err(|why| format!("{name}={value:?}: {why}"))
-        }),
+        RESOURCE_BROKER => broker_settings::read(name, value),
+        RESOURCE_CLIENT_METRICS => client_metrics::read(name, value),
         _ => topic_settings::read(name, value),
     };
-    read.map_err(|why| (ErrorCode::InvalidConfig, why))
+    // Kafka reports an unknown setting of a subscription, or an interval out of range, as an invalid
+    // request.
+    let is_of_request = resource_type == RESOURCE_CLIENT_METRICS
+        && (client_metrics::setting(name).is_err()
+            || value.trim().parse::<i32>().is_ok() && name == "interval.ms");
+    let error = if is_of_request { ErrorCode::InvalidRequest } else { ErrorCode::InvalidConfig };
+    read.map_err(|why| (error, why))
 }
 
 /// Returns the first duplicate key. It does not yield, so use it only for short lists.
@@ -256,7 +178,7 @@ pub fn check_changes(resource_type: i8, changes: &[IncrementalConfig]) -> Result
         let name = &change.name;
         let invalid = |why: String| (ErrorCode::InvalidConfig, why);
         let setting = setting_of(resource_type, name).map_err(invalid)?;
-        if !matches!(setting.kind, Kind::Words(_) | Kind::Replicas) {
+        if !matches!(setting.kind, Kind::Words(_) | Kind::Replicas | Kind::List) {
             return Err(invalid(format!("{name} is not a list, so it can only be set or deleted")));
         }
     }
@@ -333,10 +255,10 @@ pub fn apply(
         set.remove(name);
         return Ok(());
     }
-    let setting = setting_of(resource_type, name).map_err(invalid)?;
     let value = match change.config_operation {
         SET => change.value.clone().unwrap_or_default(),
         operation @ (APPEND | SUBTRACT) => {
+            let setting = setting_of(resource_type, name).map_err(invalid)?;
             let before = match set.get(name) {
                 Some(value) => value.clone(),
                 None => EffectiveConfig { on_topic: set, on_broker }.value_of(setting).value,

@@ -21,6 +21,7 @@ use wire::metadata_records::{
 /// The configuration resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
 /// A topic in the cluster metadata.
@@ -43,6 +44,8 @@ pub struct Cluster {
     pub on_topics: SharedMap<String, SettingValues>,
     /// The dynamic configuration of each group.
     pub on_groups: SharedMap<String, SettingValues>,
+    /// The client metrics subscriptions, by name.
+    pub subscriptions: SharedMap<String, SettingValues>,
     /// The cluster-wide dynamic broker configuration.
     pub on_cluster: SettingValues,
     /// The dynamic configuration of individual brokers.
@@ -206,7 +209,7 @@ impl Cluster {
             (BROKER, "") => return set(&mut self.on_cluster, name, value),
             (BROKER, _) => &mut self.on_brokers,
             (GROUP, _) => &mut self.on_groups,
-            // Client metrics subscriptions are ignored.
+            (CLIENT_METRICS, _) => &mut self.subscriptions,
             _ => return,
         };
         let mut values = of.get(&resource_name).cloned().unwrap_or_default();

@@ -172,6 +172,8 @@ pub struct MetadataImage {
     pub by_id: SharedMap<TopicId, Arc<TopicImage>>,
     /// The dynamic configuration of each group, by group id.
     pub groups: SharedMap<String, SettingValues>,
+    /// The client metrics subscriptions, by name.
+    pub subscriptions: SharedMap<String, SettingValues>,
     /// The registered brokers. It is empty on a standalone broker.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
     /// The finalized feature levels, and the metadata offset at which they apply.
@@ -192,6 +194,13 @@ pub struct MetadataImage {
 pub type ChangedTopic<'a> = (Option<&'a TopicImage>, Option<&'a TopicImage>);
 
 impl MetadataImage {
+    /// This broker's dynamic value of a setting. Kafka's controllers also store invalid values,
+    /// which do not count.
+    #[must_use]
+    pub fn dynamic_value<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
+        crate::broker_settings::read(name, &self.dynamic.get(name)?.value).ok()?.parse().ok()
+    }
+
     /// Checks that a feature is enabled. On a standalone broker all features are.
     ///
     /// # Errors

@@ -53,6 +53,7 @@ impl MetadataImage {
         let own = stored.on_brokers.get(&node.id.to_string());
         (image.dynamic, image.on_broker) = broker_config(configured, &image.on_all_brokers, own);
         image.secured = Arc::clone(&stored.security);
+        image.subscriptions = stored.subscriptions.clone();
         let has_same_defaults = self.on_broker == image.on_broker;
         if !has_same_defaults {
             for topic in self.by_id.values() {
@@ -126,6 +127,7 @@ impl MetadataImage {
             (cluster.brokers.clone(), (cluster.features.clone(), offset));
         (image.on_all_brokers, image.secured) =
             (cluster.on_cluster.clone(), Arc::clone(&cluster.secured));
+        image.subscriptions = cluster.subscriptions.clone();
         image.source = Some(Arc::new(cluster.clone()));
         for (group, _, set) in cluster.on_groups.differences(&before.on_groups, PartialEq::eq) {
             // Apache Kafka's controllers store values verbatim, so validate and normalize them.

@@ -7,7 +7,9 @@
 pub mod alterations;
 mod assignment;
 pub mod authorization;
+pub mod broker_settings;
 pub mod changes;
+pub mod client_metrics;
 pub mod cluster;
 mod duration;
 pub mod effective_config;

@@ -2,8 +2,10 @@
 //! dynamic broker configuration. Topics and groups have their own sections there.
 
 use crate::alterations::RESOURCE_BROKER;
+use crate::alterations::RESOURCE_CLIENT_METRICS;
 use crate::effective_config::SettingValues;
 use crate::security::SecurityMetadata;
+use crate::shared_map::SharedMap;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use wire::metadata_records::{ConfigRecord, MetadataRecord};
@@ -15,6 +17,8 @@ pub struct StoredRecords {
     pub security: Arc<SecurityMetadata>,
     /// The dynamic configuration by broker id. The empty id is the default of all brokers.
     pub on_brokers: BTreeMap<String, SettingValues>,
+    /// The client metrics subscriptions, by name.
+    pub subscriptions: SharedMap<String, SettingValues>,
 }
 
 impl StoredRecords {
@@ -38,6 +42,16 @@ impl StoredRecords {
         let MetadataRecord::ConfigRecord(record) = record else {
             return Arc::make_mut(&mut self.security).apply(record);
         };
+        if record.resource_type == RESOURCE_CLIENT_METRICS {
+            let name = &record.resource_name;
+            let mut settings = self.subscriptions.get(name).cloned().unwrap_or_default();
+            apply_config(&mut settings, record);
+            match settings.is_empty() {
+                true => _ = self.subscriptions.remove(name),
+                false => self.subscriptions.insert(name.clone(), settings),
+            }
+            return Ok(());
+        }
         apply_config(self.on_brokers.entry(record.resource_name.clone()).or_default(), record);
         Ok(())
     }
@@ -52,7 +66,11 @@ impl StoredRecords {
     pub fn encoded(&self) -> impl Iterator<Item = Vec<u8>> {
         let configs =
             self.on_brokers.iter().flat_map(|(id, set)| config_records(RESOURCE_BROKER, id, set));
-        self.security.records().chain(configs).map(|record| record.encode())
+        let subscriptions = self
+            .subscriptions
+            .iter()
+            .flat_map(|(name, set)| config_records(RESOURCE_CLIENT_METRICS, name, set));
+        self.security.records().chain(configs).chain(subscriptions).map(|record| record.encode())
     }
 }
 

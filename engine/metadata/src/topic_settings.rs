@@ -44,6 +44,12 @@ pub enum Kind {
     AddressLimits,
     /// A log level in Weir's or Kafka's spelling.
     LogLevel,
+    /// A number that may have a fraction.
+    Decimal,
+    /// Any text.
+    Text,
+    /// A comma-separated list of any texts.
+    List,
 }
 
 impl Kind {
@@ -57,11 +63,12 @@ impl Kind {
             | Self::Start
             | Self::TopicName
             | Self::AddressLimits
+            | Self::Text
             | Self::LogLevel => 2,
             Self::Number(_, high) if *high <= i64::from(i32::MAX) => 3,
             Self::Number(..) => 5,
-            Self::Ratio => 6,
-            Self::Words(_) | Self::Replicas => 7,
+            Self::Ratio | Self::Decimal => 6,
+            Self::Words(_) | Self::Replicas | Self::List => 7,
         }
     }
 
@@ -98,21 +105,7 @@ impl Kind {
                 }
             }
             Self::Flag => one_of(&["true", "false"], &value.to_ascii_lowercase()),
-            Self::Replicas => {
-                let is_pair = |pair: &str| {
-                    let numbers = pair.split_once(':');
-                    numbers.is_some_and(|(partition, broker)| {
-                        partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
-                    })
-                };
-                let pairs: Vec<&str> = value.split(',').map(str::trim).collect();
-                let are = value.is_empty() || value == "*" || pairs.iter().all(|p| is_pair(p));
-                if are {
-                    Ok(pairs.join(","))
-                } else {
-                    Err("*, or partition:broker,... is expected".to_owned())
-                }
-            }
+            Self::Replicas => read_replicas(value),
             Self::Start => match value.strip_prefix("by_duration:") {
                 Some(back) if duration_ms(back).is_some() => Ok(value.to_owned()),
                 Some(_) => Err("a duration such as by_duration:P1DT2H is expected".to_owned()),
@@ -129,6 +122,11 @@ impl Kind {
                 are_ips.then(|| value.to_owned()).ok_or_else(|| "use IP addresses here".to_owned())
             }
             Self::LogLevel => log_level::canonical(value).map(str::to_owned),
+            Self::Decimal if value.parse::<f64>().is_err() => {
+                Err("a number is expected".to_owned())
+            }
+            Self::Decimal | Self::Text => Ok(value.to_owned()),
+            Self::List => Ok(distinct(value).join(",")),
             Self::Word(words) => one_of(words, value),
             // An empty list is valid.
             Self::Words(_) if value.is_empty() => Ok(String::new()),
@@ -389,6 +387,18 @@ pub(crate) fn default_name(topic_setting: &'static str) -> Option<&'static str> 
         name if name.starts_with("remote.") => return None,
         name => name,
     })
+}
+
+fn read_replicas(value: &str) -> Result<String, String> {
+    let is_pair = |pair: &str| {
+        let numbers = pair.split_once(':');
+        numbers.is_some_and(|(partition, broker)| {
+            partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
+        })
+    };
+    let pairs: Vec<&str> = value.split(',').map(str::trim).collect();
+    let are = value.is_empty() || value == "*" || pairs.iter().all(|p| is_pair(p));
+    if are { Ok(pairs.join(",")) } else { Err("*, or partition:broker,... is expected".to_owned()) }
 }
 
 #[cfg(test)]

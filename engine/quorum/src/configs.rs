@@ -4,6 +4,7 @@ use crate::node::Node;
 use auth::Identity;
 use auth::acl::{CLUSTER, Kind, Operation};
 use controller::state::State;
+use metadata::alterations::RESOURCE_CLIENT_METRICS;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use model::ErrorCode;
 use std::collections::BTreeSet;
@@ -13,8 +14,8 @@ use wire::messages::{
     DescribeConfigsResult,
 };
 
-/// Lists the dynamic values of each resource. Only the active controller responds with them, and
-/// only to a principal that may describe the cluster's configuration.
+/// Describes this node's configuration, and the dynamic values of any other resource. Only the
+/// active controller has dynamic values and ACLs, so another one describes only itself.
 pub(crate) fn describe(
     node: &Node,
     who: &Identity,
@@ -31,7 +32,23 @@ pub(crate) fn describe(
                 false => Err(ErrorCode::ClusterAuthorizationFailed),
             }
         });
-        let found = found.map_or(Err(ErrorCode::NotController), |(found, _)| found);
+        let is_own = resource.resource_type == RESOURCE_BROKER
+            && resource.resource_name == node.settings.node_id.to_string();
+        let is_super_user = || {
+            node.settings
+                .authorizer
+                .as_ref()
+                .is_none_or(|guard| guard.super_users.contains(&who.principal))
+        };
+        let found = match found {
+            Some((found, _)) => found,
+            None if is_own && is_super_user() => Ok(Vec::new()),
+            None => Err(ErrorCode::NotController),
+        };
+        let found = found.map(|dynamic| match is_own {
+            true => with_static(node, request, resource, dynamic),
+            false => dynamic,
+        });
         DescribeConfigsResult {
             error_code: found.as_ref().err().map_or(0, |error| error.code()),
             resource_type: resource.resource_type,
@@ -63,6 +80,7 @@ fn entries(
         RESOURCE_TOPIC => return Err(ErrorCode::UnknownTopicOrPartition),
         RESOURCE_BROKER if name.is_empty() => 3,
         RESOURCE_BROKER => 2,
+        RESOURCE_CLIENT_METRICS => 7,
         RESOURCE_GROUP => 8,
         _ => return Err(ErrorCode::InvalidRequest),
     };
@@ -77,4 +95,32 @@ fn entries(
     };
     let set = state.set_on(resource.resource_type, name).into_iter();
     Ok(set.filter(|(name, _)| keys.is_empty() || keys.contains(name)).map(entry).collect())
+}
+
+/// Adds the requested static settings that `entries` does not override.
+fn with_static(
+    node: &Node,
+    request: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    mut entries: Vec<DescribeConfigsEntry>,
+) -> Vec<DescribeConfigsEntry> {
+    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
+    for entry in &node.settings.configured {
+        let is_requested = keys.is_empty() || keys.contains(&entry.name);
+        if is_requested && entries.iter().all(|known| known.name != entry.name) {
+            entries.push(DescribeConfigsEntry {
+                documentation: entry
+                    .documentation
+                    .clone()
+                    .filter(|_| request.include_documentation),
+                synonyms: if request.include_synonyms {
+                    entry.synonyms.clone()
+                } else {
+                    Vec::new()
+                },
+                ..entry.clone()
+            });
+        }
+    }
+    entries
 }

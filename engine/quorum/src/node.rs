@@ -91,6 +91,8 @@ pub struct Settings {
     pub listener_users: SecurityMetadata,
     /// `delete.topic.enable`.
     pub deletes_topics: bool,
+    /// The node's static configuration without its secrets, for DescribeConfigs.
+    pub configured: Vec<wire::messages::DescribeConfigsEntry>,
     /// The defaults that this controller applies while it is active.
     pub defaults: Defaults,
     /// Writes a line to the server log.

@@ -34,7 +34,7 @@ pub struct ListenerSecurity {
     tls: Option<Arc<Reloadable<ListenerTls>>>,
     names: NameRules,
     /// The enabled SASL mechanisms and the PLAIN passwords.
-    sasl: Option<Arc<Mechanisms>>,
+    sasl: Option<Arc<Reloadable<Mechanisms>>>,
     /// Present if the listener enables OAUTHBEARER.
     tokens: Option<Arc<TokenValidator>>,
     limits: LoginLimits,
@@ -50,7 +50,7 @@ pub struct ListenerSecurity {
 impl std::fmt::Debug for ListenerSecurity {
     /// Formats the listener's security protocol and SASL mechanisms, without any secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {:?}", self.protocol.name(), self.sasl)
+        write!(f, "{} {:?}", self.protocol.name(), self.sasl.as_ref().map(|sasl| sasl.current()))
     }
 }
 
@@ -67,9 +67,12 @@ impl ListenerSecurity {
     ) -> Result<Self, String> {
         let text = |name: &str| properties.get(name).map_or("", String::as_str);
         let ms = |name: &str| text(name).parse().map(Duration::from_millis).unwrap_or_default();
-        let sasl = protocol.has_sasl().then(|| mechanisms(properties)).transpose()?;
+        let build = |settings: &BTreeMap<String, String>| mechanisms(settings).map(Arc::new);
+        let of_sasl = |(name, _): &(String, String)| !name.starts_with("ssl.");
+        let settings = properties.clone().into_iter().filter(of_sasl).collect();
+        let sasl = protocol.has_sasl().then(|| Reloadable::new(&settings, build)).transpose()?;
         let has_tokens =
-            sasl.as_ref().is_some_and(|on| on.served.contains(&Mechanism::OauthBearer));
+            sasl.as_ref().is_some_and(|on| on.current().served.contains(&Mechanism::OauthBearer));
         let tokens = has_tokens.then(|| TokenValidator::of(properties)).transpose()?;
         let tls = protocol.has_tls().then(|| Reloadable::new(properties, listener_tls));
         Ok(Self {
@@ -83,6 +86,37 @@ impl ListenerSecurity {
             has_been_ready: Arc::default(),
             failed_authentication_delay: ms("connection.failed.authentication.delay.ms"),
         })
+    }
+
+    /// Checks that the listener could start with these dynamic settings.
+    ///
+    /// # Errors
+    /// A value is invalid, or it has no effect on this listener.
+    pub fn check_overrides(&self, overrides: &BTreeMap<String, String>) -> Result<(), String> {
+        let (of_tls, of_sasl) = split_overrides(overrides);
+        let unused = of_tls
+            .keys()
+            .filter(|_| self.tls.is_none())
+            .chain(of_sasl.keys().filter(|_| self.sasl.is_none()))
+            .next();
+        if let Some(name) = unused {
+            return Err(format!("{name} has no effect with the protocol {}", self.protocol.name()));
+        }
+        self.tls.as_ref().map(|tls| tls.try_overrides(&of_tls)).transpose()?;
+        let sasl = self.sasl.as_ref().map(|sasl| sasl.try_overrides(&of_sasl)).transpose()?;
+        match sasl.is_some_and(|on| on.served.contains(&Mechanism::OauthBearer))
+            && self.tokens.is_none()
+        {
+            true => Err("OAUTHBEARER can be enabled only at a start".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Applies these dynamic settings to new connections, in place of any earlier ones.
+    pub fn set_overrides(&self, overrides: &BTreeMap<String, String>) {
+        let (of_tls, of_sasl) = split_overrides(overrides);
+        self.tls.iter().for_each(|tls| tls.set_overrides(&of_tls));
+        self.sasl.iter().for_each(|sasl| sasl.set_overrides(&of_sasl));
     }
 
     /// The validator of a listener that enables OAUTHBEARER.
@@ -187,7 +221,8 @@ impl ListenerSecurity {
             }
         };
         let identity = Identity { principal, host: host.unwrap_or_default() };
-        let mut login = Login::new(self.sasl.clone(), self.tokens.clone(), self.limits, identity);
+        let sasl = self.sasl.as_ref().map(|sasl| sasl.now(self.on_reload_error));
+        let mut login = Login::new(sasl, self.tokens.clone(), self.limits, identity);
         login.certificate = certificate.transpose()?.flatten().map(Arc::new);
         login.is_by_certificate = !chain.is_empty() && !self.protocol.has_sasl();
         Ok((stream, login))
@@ -239,6 +274,13 @@ pub fn jaas_of(
     text.filter(|text| !text.is_empty()).map(|text| Jaas::read(text)).transpose()
 }
 
+/// Separates the TLS settings from the SASL settings.
+fn split_overrides(
+    overrides: &BTreeMap<String, String>,
+) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+    overrides.clone().into_iter().partition(|(name, _)| name.starts_with("ssl."))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -266,7 +308,7 @@ mod tests {
         let jaas =
             ("sasl.jaas.config", "a.PlainLoginModule required username=x user_alice=secret;");
         let open = listener(Protocol::SaslPlaintext, &[plain, jaas]).unwrap();
-        assert_eq!(open.sasl.as_ref().unwrap().passwords["alice"], "secret");
+        assert_eq!(open.sasl.as_ref().unwrap().current().passwords["alice"], "secret");
         assert!(!format!("{open:?}").contains("secret"));
     }
 }

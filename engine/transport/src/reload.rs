@@ -25,6 +25,7 @@ type Stamp = Vec<Option<(u64, u64, i64, i64)>>;
 
 /// A value that is built from files and rebuilt when they change.
 pub struct Reloadable<T> {
+    /// The static settings.
     properties: BTreeMap<String, String>,
     make: Make<T>,
     state: Mutex<State<T>>,
@@ -33,6 +34,10 @@ pub struct Reloadable<T> {
 }
 
 struct State<T> {
+    /// The static settings with the overrides, from which the next value is built.
+    settings: Arc<BTreeMap<String, String>>,
+    /// Whether `settings` has changed since the last attempt to build the value.
+    is_reconfigured: bool,
     value: Arc<T>,
     /// The inode, length and change time of each watched file at the last attempt to build the
     /// value.
@@ -61,13 +66,43 @@ impl<T> Reloadable<T> {
     pub fn new(properties: &BTreeMap<String, String>, make: Make<T>) -> Result<Self, String> {
         // Record the files' metadata first, so that a change while they are read is noticed later.
         let stamp = stamp_of(properties);
-        let state =
-            State { value: make(properties)?, stamp, failure: None, looked_at: clock::now() };
+        let state = State {
+            settings: Arc::new(properties.clone()),
+            is_reconfigured: false,
+            value: make(properties)?,
+            stamp,
+            failure: None,
+            looked_at: clock::now(),
+        };
         Ok(Self { properties: properties.clone(), make, state: state.into(), version: 0.into() })
     }
 
     fn state(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn settings(&self) -> Arc<BTreeMap<String, String>> {
+        Arc::clone(&self.state().settings)
+    }
+
+    fn with_overrides(&self, overrides: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        self.properties.clone().into_iter().chain(overrides.clone()).collect()
+    }
+
+    /// Builds the value that these overrides of the static settings would give.
+    pub(crate) fn try_overrides(
+        &self,
+        overrides: &BTreeMap<String, String>,
+    ) -> Result<Arc<T>, String> {
+        (self.make)(&self.with_overrides(overrides))
+    }
+
+    /// Replaces the overrides of the static settings. The next use rebuilds the value.
+    pub fn set_overrides(&self, overrides: &BTreeMap<String, String>) {
+        let (settings, mut state) = (self.with_overrides(overrides), self.state());
+        if settings != *state.settings {
+            (state.settings, state.is_reconfigured) = (Arc::new(settings), true);
+        }
     }
 
     /// The current TLS configuration, without checking whether its files have changed.
@@ -85,8 +120,11 @@ impl<T> Reloadable<T> {
     /// files are checked at most every 30 s. If they are unusable, the previous configuration stays
     /// in use and `report` gets the cause.
     pub fn now(&self, report: impl FnOnce(&str)) -> Arc<T> {
-        let looked_at = self.state().looked_at;
-        if clock::now() >= looked_at + LOOK_EVERY
+        let (looked_at, is_reconfigured) = {
+            let state = self.state();
+            (state.looked_at, state.is_reconfigured)
+        };
+        if (is_reconfigured || clock::now() >= looked_at + LOOK_EVERY)
             && let Err(why) = self.reload()
         {
             report(&why);
@@ -96,10 +134,13 @@ impl<T> Reloadable<T> {
 
     /// Whether `reload` would read the files.
     pub fn is_stale(&self) -> bool {
-        let (stamp, now) = (stamp_of(&self.properties), clock::now());
+        let settings = self.settings();
+        let (stamp, now) = (stamp_of(&settings), clock::now());
         let mut state = self.state();
         state.looked_at = now;
-        stamp != state.stamp || state.failure.as_ref().is_some_and(|(_, retry_at)| now >= *retry_at)
+        state.is_reconfigured
+            || stamp != state.stamp
+            || state.failure.as_ref().is_some_and(|(_, retry_at)| now >= *retry_at)
     }
 
     /// Rebuilds the value if one of its files has changed, and returns whether it did.
@@ -110,8 +151,14 @@ impl<T> Reloadable<T> {
         if !self.is_stale() {
             return self.state().failure.clone().map_or(Ok(false), |(why, _)| Err(why));
         }
-        let stamp = stamp_of(&self.properties);
-        let (created, mut state) = ((self.make)(&self.properties), self.state());
+        let settings = self.settings();
+        let stamp = stamp_of(&settings);
+        let (created, mut state) = ((self.make)(&settings), self.state());
+        if !Arc::ptr_eq(&settings, &state.settings) {
+            // The overrides changed during the read, so the next call builds the value.
+            return Ok(false);
+        }
+        state.is_reconfigured = false;
         state.stamp = stamp;
         state.failure = created.as_ref().err().map(|why| (why.clone(), clock::now() + LOOK_EVERY));
         let previous = std::mem::replace(&mut state.value, created?);

@@ -63,8 +63,16 @@ fn replicas_in(
 }
 
 pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), String> {
-    let columns =
-        ["BROKER", "DIRECTORY", "STATE", "PARTITIONS", "BYTES", "FUTURE-REPLICAS", "FREE-BYTES"];
+    let columns = [
+        "BROKER",
+        "DIRECTORY",
+        "STATE",
+        "PARTITIONS",
+        "BYTES",
+        "FUTURE-REPLICAS",
+        "FREE-BYTES",
+        "CORDONED",
+    ];
     let (mut view, mut failures) =
         (View::new(&columns).legacy_key("FUTURE-REPLICAS", "coming"), Vec::new());
     for node in cluster.nodes().to_vec() {
@@ -79,6 +87,7 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
                 json!(replicas_in(&dir, false).map(|(_, one)| one.partition_size).sum::<i64>()),
                 json!(replicas_in(&dir, true).count()),
                 json!((dir.usable_bytes >= 0).then_some(dir.usable_bytes)),
+                json!(dir.is_cordoned),
             ]);
         }
     }

@@ -34,15 +34,8 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
             let synced = Box::pin(groups::sync_group::handle(Groups(&shard), request)).await;
             synced.map(|response| respond(&shard, to, &response))
         }
-        ApiKey::AlterConfigs if forward::is_forwarded(&shard, key) => {
-            Box::pin(forward_configs::whole(&shard, &request)).await
-        }
-        ApiKey::IncrementalAlterConfigs => {
-            let others = async |rest: &Request| match forward::is_forwarded(&shard, key) {
-                true => forward_configs::incremental(&shard, rest).await,
-                false => control(&shard, key, rest).await,
-            };
-            Box::pin(configs::broker_loggers::alter(Topics(&shard), &request, others)).await
+        ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => {
+            Box::pin(alter_configs(&shard, key, &request)).await
         }
         ApiKey::DeleteTopics if !shard.node.config.deletes_topics => read(&request).map(|topics| {
             respond(&shard, request.response_to(), &deletion_disabled(&topics, version))
@@ -238,6 +231,28 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
         | ApiKey::ControllerRegistration
         | ApiKey::UpdateRaftVoter => unreachable!("only controllers serve it"),
     })
+}
+
+/// Serves either AlterConfigs API. This broker handles its loggers and validates its own files, and
+/// the controller decides the rest.
+async fn alter_configs(
+    shard: &Rc<Shard>,
+    key: ApiKey,
+    request: &Request,
+) -> Result<Outcome, WireError> {
+    let is_whole = key == ApiKey::AlterConfigs;
+    let decide = async |rest: &Request| match forward::is_forwarded(shard, key) {
+        true if is_whole => forward_configs::whole(shard, rest).await,
+        true => forward_configs::incremental(shard, rest).await,
+        false => Box::pin(control(shard, key, rest)).await,
+    };
+    if is_whole {
+        return configs::local_checks::whole(Topics(shard), request, decide).await;
+    }
+    let others = async |rest: &Request| {
+        configs::local_checks::incremental(Topics(shard), rest, decide).await
+    };
+    configs::broker_loggers::alter(Topics(shard), request, others).await
 }
 
 #[cfg(test)]

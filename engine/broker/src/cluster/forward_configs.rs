@@ -61,7 +61,7 @@ checked!(
     IncrementalAlterConfigs, Vec::as_slice
 );
 
-fn as_changes(configs: &[AlterableConfig]) -> Vec<IncrementalConfig> {
+pub(crate) fn as_changes(configs: &[AlterableConfig]) -> Vec<IncrementalConfig> {
     let set =
         |AlterableConfig { name, value }| IncrementalConfig { name, config_operation: SET, value };
     configs.iter().cloned().map(set).collect()

@@ -329,6 +329,7 @@ async fn heartbeat(
         None => connection.insert(controllers::open(shard).await?),
     };
     let offline = shard.node.dirs.iter().filter(|dir| dir.health.is_offline());
+    let cordoned = shard.node.dirs.iter().filter(|dir| dir.health.is_cordoned());
     let request = BrokerHeartbeatRequest {
         broker_id: shard.node.id().0,
         broker_epoch: shard.node.broker_epoch(),
@@ -337,8 +338,9 @@ async fn heartbeat(
         want_shut_down: member.wants_shutdown.get(),
         // The controller moves the leaderships out of these directories.
         offline_log_dirs: offline.map(|dir| dir.id).collect(),
+        cordoned_log_dirs: member.is_caught_up.get().then(|| cordoned.map(|dir| dir.id).collect()),
     };
-    let version = connection.version(ApiKey::BrokerHeartbeat, 1)?;
+    let version = connection.version(ApiKey::BrokerHeartbeat, 2)?;
     let sent_at = clock::now();
     let response: BrokerHeartbeatResponse =
         connection.request_in_version(&request, version, HEARTBEAT_TIMEOUT).await?;

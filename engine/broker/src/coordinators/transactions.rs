@@ -583,7 +583,7 @@ pub(crate) async fn run_maintenance(shard: Rc<Shard>) {
         // Producer IDs do not expire at startup, when producers retry their batches and the clock
         // is most likely wrong.
         timer::sleep(EXPIRATION_INTERVAL).await;
-        let before = clock::unix_ms().saturating_sub(shard.node.config.producer_id_expiration_ms);
+        let before = clock::unix_ms().saturating_sub(shard.producer_expiration_ms());
         for hosted in shard.all_hosted() {
             hosted.producers.borrow_mut().expire(before);
         }

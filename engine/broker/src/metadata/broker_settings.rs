@@ -2,12 +2,15 @@
 //! includes some fixed settings that clients expect of every broker.
 
 use crate::shard::node::{Node, ServedListener};
+use config::Config;
 use config::listeners::Endpoint;
 use config::{Kind, SETTINGS, Setting, of_listener, visible_value};
 use metadata::alterations::{RESOURCE_BROKER, read_setting, setting_of};
+use metadata::broker_settings::{IGNORED_SETTINGS, LISTENER_SECURITY, is_listener_security};
 use metadata::effective_config::Source;
 use metadata::image::{DynamicValue, MetadataImage};
 use metadata::kafka_settings::{Class, KAFKA_SETTINGS};
+use metadata::topic_settings::TopicSetting;
 use std::collections::BTreeMap;
 use wire::messages::{DescribeConfigsEntry, DescribeConfigsSynonym};
 
@@ -26,8 +29,7 @@ const PASSWORD: i8 = 9;
 
 /// The name, type and default of settings that clients expect of every Kafka broker, and that
 /// cannot be changed dynamically.
-const FIXED: [(&str, i8, Option<&str>); 4] = [
-    ("log.cleaner.threads", INT, Some("1")),
+const FIXED: [(&str, i8, Option<&str>); 3] = [
     ("log.retention.hours", INT, Some("168")),
     ("log.retention.minutes", INT, None),
     ("log.roll.hours", INT, Some("168")),
@@ -93,6 +95,7 @@ fn endpoints(listeners: &[ServedListener], of: impl Fn(&ServedListener) -> &Endp
 fn is_secret(name: &str, value: &str) -> bool {
     match SETTINGS.iter().find(|setting| setting.name == name).or_else(|| of_listener(name)) {
         Some(known) => matches!(known.kind, Kind::Secret(_)),
+        None if setting_of(RESOURCE_BROKER, name).is_ok() => false,
         None => {
             let is_text = value.parse::<f64>().is_err() && value.parse::<bool>().is_err();
             is_text || ["password", "secret", "key"].iter().any(|word| name.contains(word))
@@ -102,32 +105,38 @@ fn is_secret(name: &str, value: &str) -> bool {
 
 /// Whether a dynamic value of this setting takes effect.
 fn is_dynamic(name: &str) -> bool {
-    setting_of(RESOURCE_BROKER, name).is_ok()
+    setting_of(RESOURCE_BROKER, name).is_ok() || is_listener_security(name)
 }
 
 /// Describes each dynamic value, set through Kafka's controllers, that this broker does not apply.
 pub(crate) fn unapplied(image: &MetadataImage) -> impl Iterator<Item = String> {
     let matters =
         |name: &str| KAFKA_SETTINGS.get(name).is_none_or(|one| one.class != Class::Harmless);
-    let names = image.dynamic.iter().filter(move |(name, set)| {
-        matters(name) && read_setting(RESOURCE_BROKER, name, &set.value).is_err()
-    });
-    names.map(|(name, _)| {
-        format!("the dynamic value of {name}; put it in this broker's configuration")
-    })
+    let of = move |(name, set): (&String, &DynamicValue)| {
+        let is_valid = read_setting(RESOURCE_BROKER, name, &set.value).is_ok();
+        match KAFKA_SETTINGS.get(name.as_str()) {
+            Some(row) if row.class == Class::Noted && !row.is_default(&set.value) => {
+                Some(format!("{name} has no effect. {}", row.reason))
+            }
+            _ => (matters(name) && !is_valid).then(|| {
+                format!("the dynamic value of {name}; put it in this broker's configuration")
+            }),
+        }
+    };
+    image.dynamic.iter().filter_map(of)
 }
 
 /// Describes the configured settings that apply to a single listener, such as
 /// `listener.name.NAME.ssl.keystore.key`.
-fn of_listeners(node: &Node) -> impl Iterator<Item = DescribeConfigsEntry> {
-    node.config.set.iter().filter_map(|(name, value)| {
+fn of_listeners(config: &Config) -> impl Iterator<Item = DescribeConfigsEntry> {
+    config.set.iter().filter_map(|(name, value)| {
         let setting = of_listener(name)?;
         let value = visible_value(name, value);
         Some(DescribeConfigsEntry {
             name: name.clone(),
             is_sensitive: value.is_none(),
             value,
-            read_only: true,
+            read_only: !is_dynamic(name),
             config_source: Source::Broker.code(),
             config_type: type_of(setting),
             ..Default::default()
@@ -184,24 +193,35 @@ pub(crate) fn all(
     synonyms: bool,
 ) -> Vec<DescribeConfigsEntry> {
     let is_sole_broker = node.is_alone() && image.brokers.len() <= 1;
+    let adjust = |name: &str, value: String, is_set: bool| match name {
+        "listeners" => endpoints(&node.listeners, |listener| &listener.at),
+        "advertised.listeners" => endpoints(&node.listeners, |listener| &listener.advertised[0]),
+        // A standalone broker has both roles.
+        "process.roles" if value.is_empty() => "broker,controller".to_owned(),
+        // In a cluster, a configured value applies. The default is reported as 1 only on a sole
+        // broker.
+        name if is_replica_count(name) && (!node.is_in_cluster() || !is_set && is_sole_broker) => {
+            "1".to_owned()
+        }
+        _ => value,
+    };
+    let mut entries = configured(&node.config, adjust, documentation, synonyms);
+    put_dynamic(&mut entries, &image.dynamic, synonyms);
+    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries
+}
+
+/// Describes the static configuration. `adjust` maps a setting's name, its value and whether it is
+/// set to the value that is in force.
+pub(crate) fn configured(
+    config: &Config,
+    adjust: impl Fn(&str, String, bool) -> String,
+    documentation: bool,
+    synonyms: bool,
+) -> Vec<DescribeConfigsEntry> {
     let of = |setting: &Setting| {
-        let (value, is_set) = node.config.value_of(setting);
-        let value = match setting.name {
-            "listeners" => endpoints(&node.listeners, |listener| &listener.at),
-            "advertised.listeners" => {
-                endpoints(&node.listeners, |listener| &listener.advertised[0])
-            }
-            // A standalone broker has both roles.
-            "process.roles" if value.is_empty() => "broker,controller".to_owned(),
-            // In a cluster, a configured value applies. The default is reported as 1 only on a sole
-            // broker.
-            name if is_replica_count(name)
-                && (!node.is_in_cluster() || !is_set && is_sole_broker) =>
-            {
-                "1".to_owned()
-            }
-            _ => value,
-        };
+        let (value, is_set) = config.value_of(setting);
+        let value = adjust(setting.name, value, is_set);
         let synonym = |value: &str, source| DescribeConfigsSynonym {
             name: setting.name.to_owned(),
             value: Some(value.to_owned()),
@@ -214,7 +234,7 @@ pub(crate) fn all(
         let default = synonym(setting.default, Source::Default.code());
         DescribeConfigsEntry {
             name: setting.name.to_owned(),
-            read_only: !is_dynamic(setting.name),
+            read_only: !is_dynamic(setting.name) && !LISTENER_SECURITY.contains(&setting.name),
             is_sensitive,
             config_source: if is_set { Source::Broker.code() } else { Source::Default.code() },
             synonyms: match synonyms {
@@ -229,9 +249,9 @@ pub(crate) fn all(
     };
     let fixed = |(name, config_type, value): &(&str, i8, Option<&str>)| DescribeConfigsEntry {
         name: (*name).to_owned(),
-        value: node.config.set.get(*name).cloned().or(value.map(str::to_owned)),
+        value: config.set.get(*name).cloned().or(value.map(str::to_owned)),
         read_only: true,
-        config_source: match node.config.set.contains_key(*name) {
+        config_source: match config.set.contains_key(*name) {
             true => Source::Broker.code(),
             false => Source::Default.code(),
         },
@@ -239,13 +259,24 @@ pub(crate) fn all(
         documentation: documentation.then(|| "Reported for compatibility with Kafka".to_owned()),
         ..Default::default()
     };
-    let id = fixed(&("broker.id", INT, Some(&node.config.node_id.to_string())));
+    let id = fixed(&("broker.id", INT, Some(&config.node_id.to_string())));
     let mut entries: Vec<_> =
         SETTINGS.iter().map(of).chain(FIXED.iter().map(fixed)).chain([id]).collect();
-    entries.extend(of_listeners(node));
-    put_dynamic(&mut entries, &image.dynamic, synonyms);
-    entries.sort_by(|a, b| a.name.cmp(&b.name));
+    entries.extend(of_listeners(config));
+    entries.extend(IGNORED_SETTINGS.iter().map(|setting| ignored(setting, documentation)));
     entries
+}
+
+/// Describes a setting that is dynamic in Kafka and has no effect in Weir.
+fn ignored(setting: &TopicSetting, documentation: bool) -> DescribeConfigsEntry {
+    DescribeConfigsEntry {
+        name: setting.name.to_owned(),
+        value: Some(setting.default.to_owned()).filter(|value| !value.is_empty()),
+        config_source: Source::Default.code(),
+        config_type: setting.kind.code(),
+        documentation: documentation.then(|| format!("Has no effect. {}", setting.about)),
+        ..Default::default()
+    }
 }
 
 #[cfg(test)]

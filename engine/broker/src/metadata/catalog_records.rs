@@ -1,5 +1,6 @@
 //! Converts between a standalone broker's catalog and the metadata records of the controller.
 
+use metadata::alterations::RESOURCE_CLIENT_METRICS;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use metadata::image::MetadataImage;
 use metadata::image_updates::Edits;
@@ -43,7 +44,7 @@ pub(crate) fn of(
 /// Whether a record belongs in the catalog's sections for topics and groups.
 pub(super) fn is_of_topic_or_group(record: &R) -> bool {
     match record {
-        R::ConfigRecord(config) => config.resource_type != RESOURCE_BROKER,
+        R::ConfigRecord(config) => matches!(config.resource_type, RESOURCE_TOPIC | RESOURCE_GROUP),
         _ => matches!(record, R::TopicRecord(_) | R::PartitionRecord(_) | R::RemoveTopicRecord(_)),
     }
 }
@@ -98,7 +99,9 @@ pub(super) fn edits(image: &MetadataImage, records: &[R]) -> Option<Edits> {
 /// Whether a record belongs in the catalog's section for ACLs, users, quotas and broker settings.
 pub(super) fn is_stored_as_record(record: &R) -> bool {
     match record {
-        R::ConfigRecord(config) => config.resource_type == RESOURCE_BROKER,
+        R::ConfigRecord(config) => {
+            matches!(config.resource_type, RESOURCE_BROKER | RESOURCE_CLIENT_METRICS)
+        }
         R::AccessControlEntryRecord(_)
         | R::RemoveAccessControlEntryRecord(_)
         | R::ClientQuotaRecord(_)

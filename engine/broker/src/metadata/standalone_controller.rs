@@ -80,6 +80,10 @@ async fn transact(
         Some(controller) => controller,
         None => load(shard).await?,
     };
+    controller.set_cordoned(
+        shard.node.id().0,
+        shard.node.dirs.iter().all(|dir| dir.health.is_cordoned()),
+    );
     controller.replace_mutation_buckets(catalogue.mutation_buckets.take());
     controller.charge_mutations_to(client, clock::now().0 / 1_000_000);
     decision(&mut controller).await;

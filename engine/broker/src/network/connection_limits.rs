@@ -5,6 +5,7 @@
 
 use config::Config;
 use metadata::alterations::{PER_IP, PER_IP_OVERRIDES};
+use metadata::broker_settings::{CONNECTION_RATE, LISTENER_PREFIX};
 use metadata::image::MetadataImage;
 use metadata::topic_settings::address_limits;
 use runtime::clock::Nanos;
@@ -35,10 +36,9 @@ pub(crate) struct ConnectionPermit {
 }
 
 /// A limit on new connections per second.
+#[derive(Default)]
 struct Rate {
-    /// The average time between two connections.
-    distance: Duration,
-    /// The time at which the next connection would start if all connections were `distance` apart.
+    /// When the next connection would start if all were evenly spaced at the limit.
     next: Mutex<Nanos>,
 }
 
@@ -54,18 +54,15 @@ pub(crate) fn address_limit(config: &Config, image: &MetadataImage, address: IpA
 }
 
 impl Rate {
-    fn new(per_second_max: usize) -> Self {
-        Self { distance: Duration::from_secs(1) / per_second_max as u32, next: Mutex::default() }
-    }
-
     /// Reserves the start time of a connection that arrives `now`. It starts at once unless the
     /// last second's quota is used up.
-    fn begins_at(&self, now: Nanos) -> Nanos {
+    fn begins_at(&self, per_second_max: usize, now: Nanos) -> Nanos {
+        let distance = Duration::from_secs(1) / per_second_max as u32;
         let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
         let in_order = if next.since(now) > 0 { *next } else { now };
-        *next = in_order + self.distance;
+        *next = in_order + distance;
         // This allows a burst of one second's connections.
-        let ahead = Duration::from_secs(1).saturating_sub(self.distance).as_nanos() as u64;
+        let ahead = Duration::from_secs(1).saturating_sub(distance).as_nanos() as u64;
         Nanos(in_order.0.saturating_sub(ahead)).max(now)
     }
 }
@@ -74,15 +71,27 @@ impl ConnectionLimits {
     pub(crate) fn new(config: &Config) -> Arc<Self> {
         let listeners = config.listener_limits.iter();
         Arc::new(Self {
-            broker_rate: Rate::new(config.connections_per_s_max),
-            listener_rates: listeners.map(|one| Rate::new(one.connections_per_s_max)).collect(),
+            broker_rate: Rate::default(),
+            listener_rates: listeners.map(|_| Rate::default()).collect(),
             connections: Mutex::default(),
         })
     }
 
     /// When the rates of the broker and of its listener let a new connection start.
-    pub(crate) fn begins_at(&self, listener: usize, now: Nanos) -> Nanos {
-        self.broker_rate.begins_at(now).max(self.listener_rates[listener].begins_at(now))
+    pub(crate) fn begins_at(
+        &self,
+        config: &Config,
+        image: &MetadataImage,
+        listener: usize,
+        now: Nanos,
+    ) -> Nanos {
+        let of_broker =
+            image.dynamic_value(CONNECTION_RATE).unwrap_or(config.connections_per_s_max);
+        let of_listener = listener_limit(config, image, listener, CONNECTION_RATE)
+            .unwrap_or(config.listener_limits[listener].connections_per_s_max);
+        self.broker_rate
+            .begins_at(of_broker, now)
+            .max(self.listener_rates[listener].begins_at(of_listener, now))
     }
 
     /// The number of open connections in a scope.
@@ -119,24 +128,35 @@ impl Drop for ConnectionPermit {
     }
 }
 
+/// The dynamic value of a limit for one listener.
+pub(crate) fn listener_limit(
+    config: &Config,
+    image: &MetadataImage,
+    listener: usize,
+    setting: &str,
+) -> Option<usize> {
+    let listener = config.listeners[listener].name.to_ascii_lowercase();
+    image.dynamic_value(&format!("{LISTENER_PREFIX}{listener}.{setting}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn connection_rate_allows_a_burst_of_one_second() {
-        let peers = Rate::new(10);
+        let peers = Rate::default();
         let now = Nanos(5_000_000_000);
         let waits: Vec<u64> =
-            (0..13).map(|_| peers.begins_at(now).since(now) / 1_000_000).collect();
+            (0..13).map(|_| peers.begins_at(10, now).since(now) / 1_000_000).collect();
         assert_eq!(waits, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 100, 200, 300]);
         // A second later, the three delayed connections have started and seven more are allowed.
         let later = now + Duration::from_secs(1);
         let waits: Vec<u64> =
-            (0..8).map(|_| peers.begins_at(later).since(later) / 1_000_000).collect();
+            (0..8).map(|_| peers.begins_at(10, later).since(later) / 1_000_000).collect();
         assert_eq!(waits, [0, 0, 0, 0, 0, 0, 0, 100]);
-        let unbounded = Rate::new(i32::MAX as usize);
-        assert!((0..100_000).all(|_| unbounded.begins_at(now) == now));
+        let unbounded = Rate::default();
+        assert!((0..100_000).all(|_| unbounded.begins_at(i32::MAX as usize, now) == now));
     }
 
     #[test]

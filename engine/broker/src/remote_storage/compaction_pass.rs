@@ -142,7 +142,7 @@ impl Pass {
         let from = head.dirty_start();
         let dirty = head.entries_from(from).iter().take_while(|entry| entry.end <= limit);
         let dirty_bytes: u64 = dirty.map(|entry| entry.data_bytes).sum();
-        let map_bytes = leader.shard.node.config.cleaner_map_bytes.min(2 * dirty_bytes as usize);
+        let map_bytes = leader.shard.cleaner_map_bytes().min(2 * dirty_bytes as usize);
         Self {
             writer: leader.writer(),
             started: clock::now(),
@@ -177,7 +177,7 @@ impl Pass {
             min_lag_ms: rules.lag_ms_min,
             delete_retention_ms: rules.delete_retention_ms,
             grace_ms: cleaning::grace_ms(shard, hosted),
-            map_bytes: shard.node.config.cleaner_map_bytes,
+            map_bytes: shard.cleaner_map_bytes(),
             last_batches: hosted.producers.borrow().last_batches().collect(),
             aborted: Vec::new(),
             is_cancelled: &|| false,

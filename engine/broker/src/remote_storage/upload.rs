@@ -288,7 +288,7 @@ async fn cut(
     }
     producers.on_high_watermark(end);
     producers.on_log_start(end);
-    producers.expire(clock::unix_ms().saturating_sub(config.producer_id_expiration_ms));
+    producers.expire(clock::unix_ms().saturating_sub(leader.shard.producer_expiration_ms()));
     let aborted = hosted.producers.borrow().aborted(head.end, end).collect();
     let written_ms = log.last_write_at(end.plus(-1)).min(clock::unix_ms());
     let object = builder.finish(leader.writer(), &producers, aborted, written_ms);

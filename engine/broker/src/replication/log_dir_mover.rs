@@ -32,6 +32,9 @@ pub(crate) fn request_move(
     if hosted.log.is_offline() || shard.node.dirs[to].health.is_offline() {
         return Err(ErrorCode::KafkaStorageError);
     }
+    if shard.node.dirs[to].health.is_cordoned() && shard.logs.dir_index_of(&hosted.log) != to {
+        return Err(ErrorCode::InvalidReplicaAssignment);
+    }
     // The replica's current log directory is a valid target too. If an earlier move is too advanced
     // to cancel, this request moves the replica back.
     let wanted = MoveRequest { log: Rc::downgrade(&hosted.log), to, copied: Copied::default() };

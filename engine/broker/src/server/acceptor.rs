@@ -1,6 +1,7 @@
 //! Accepts connections on a shard's listeners and enforces the connection limits.
 
 use crate::api::dispatch::start as start_request;
+use crate::network::connection_limits::listener_limit;
 use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit};
 use crate::network::handoff::{ClientConnection, Moving, Permits};
 use crate::network::memory::HeldResponse;
@@ -9,6 +10,7 @@ use crate::server::revocation::Access;
 use crate::server::{connection, logins};
 use crate::shard::shard::{Message, Shard};
 use config::logging::{warning, warning_of};
+use metadata::alterations::CONNECTIONS_MAX;
 use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer};
 use std::cell::{Cell, RefCell};
@@ -245,7 +247,6 @@ fn is_only_for_brokers(shard: &Shard, listener: usize) -> bool {
 /// first. As in Kafka, further connections wait in the listener's backlog meanwhile.
 async fn acquire_permits(shard: &Shard, listener: usize) -> Option<(Slot, ConnectionPermit)> {
     let (files, config) = (&shard.node.open_files, &shard.node.config);
-    let listener_max = config.listener_limits[listener].connections_max;
     // As in Kafka, clients at the limit cannot keep other brokers or the operator out.
     let is_exempt = is_only_for_brokers(shard, listener);
     let connect = || match is_exempt {
@@ -254,6 +255,8 @@ async fn acquire_permits(shard: &Shard, listener: usize) -> Option<(Slot, Connec
     };
     let mut logged_at = None;
     loop {
+        let listener_max = listener_limit(config, &shard.image(), listener, CONNECTIONS_MAX)
+            .unwrap_or(config.listener_limits[listener].connections_max);
         let limit = match shard.node.peers.connect(Scope::Listener(listener), listener_max) {
             Some(of_listener) => match connect() {
                 Ok(place) => return Some((place, of_listener)),
@@ -303,7 +306,8 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                 };
                 let socket = Rc::new(socket);
                 let now = clock::now();
-                let begins_at = shard.node.peers.begins_at(listener, now);
+                let begins_at =
+                    shard.node.peers.begins_at(&shard.node.config, &shard.image(), listener, now);
                 if begins_at > now {
                     timer::sleep_until(begins_at).await;
                     if socket.has_hung_up() {

@@ -1,6 +1,7 @@
 //! Runs the controller on a dedicated thread, so that metadata and client traffic never block each
 //! other.
 
+use crate::metadata::broker_settings;
 use crate::observe::audit::{self, CONTROLLER as COMPONENT};
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
@@ -61,6 +62,7 @@ fn settings(
         },
         listener_users: here.listener_users.clone(),
         deletes_topics: config.deletes_topics,
+        configured: broker_settings::configured(config, |_, value, _| value, true, true),
         defaults: quorum::Defaults {
             partitions: config.num_partitions,
             replication_factor: here.replication_factor,

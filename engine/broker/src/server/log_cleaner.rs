@@ -12,6 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 use storage::{AbortedSpan, CompactionPlan, DirtyStats};
 
+const BACKOFF_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
 /// The priority of a log's compaction: its dirty ratio, plus 1 after `max.compaction.lag.ms`.
 /// Returns `None` if no compaction is due.
 fn urgency(rules: &CompactionRules, dirt: DirtyStats, now_ms: i64) -> Option<f64> {
@@ -24,9 +26,14 @@ fn urgency(rules: &CompactionRules, dirt: DirtyStats, now_ms: i64) -> Option<f64
 
 /// Periodically compacts all logs that are due.
 pub(crate) async fn run(shard: Rc<Shard>) {
-    let every = Duration::from_millis(shard.node.config.cleaner_backoff_ms);
     loop {
-        timer::sleep(every).await;
+        // A shorter dynamic interval also ends the wait that is in progress.
+        let began = clock::now();
+        let left =
+            || shard.cleaner_backoff().checked_sub(Duration::from_nanos(clock::now().since(began)));
+        while let Some(left) = left().filter(|left| !left.is_zero()) {
+            timer::sleep(left.min(BACKOFF_CHECK_INTERVAL)).await;
+        }
         while let Some((hosted, rules)) = dirtiest(&shard).await {
             if !compact(&shard, &hosted, rules).await {
                 break;
@@ -100,7 +107,7 @@ async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: Compact
         min_lag_ms: rules.lag_ms_min,
         delete_retention_ms: rules.delete_retention_ms,
         grace_ms: grace_ms(shard, hosted),
-        map_bytes: shard.node.config.cleaner_map_bytes,
+        map_bytes: shard.cleaner_map_bytes(),
         last_batches,
         aborted,
         is_cancelled: &stops,

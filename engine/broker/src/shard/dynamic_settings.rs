@@ -1,19 +1,18 @@
-//! Applies the dynamic broker settings that are too costly to look up in the image at each use.
+//! Looks up the dynamic broker settings, and applies those that are too costly to look up at each
+//! use.
 
 use crate::shard::shard::Shard;
+use config::listener_overrides;
 use config::logging::warning;
 use config::observability::{change_log_level, parse_log_level};
 use metadata::alterations::{CONNECTIONS_MAX, FETCH_LINGER, RESOURCE_BROKER, read_setting};
+use metadata::broker_settings::{
+    CLEANER_BACKOFF, CLEANER_BUFFER, CORDONED_DIRS, PRODUCER_EXPIRATION,
+};
 use metadata::image::MetadataImage;
 use metadata::log_level::LOG_LEVEL;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The dynamic value of a setting. Kafka's controllers also store invalid values, which do not
-/// count.
-fn valid_value(image: &MetadataImage, name: &str) -> Option<String> {
-    read_setting(RESOURCE_BROKER, name, &image.dynamic.get(name)?.value).ok()
-}
 
 /// Logs each topic that has become tiered, on a broker that has no store.
 fn warn_of_tiered_topics(before: &MetadataImage, image: &MetadataImage) {
@@ -37,7 +36,7 @@ impl Shard {
             self.security_watch.on_change(&image.secured);
         }
         let config = &self.node.config;
-        let number = |name| valid_value(image, name)?.parse::<u64>().ok();
+        let number = |name| image.dynamic_value::<u64>(name);
         self.fetches
             .lingers
             .set(number(FETCH_LINGER).map_or(config.fetch_linger, Duration::from_millis));
@@ -47,14 +46,63 @@ impl Shard {
         if config.remote.store.is_none() {
             warn_of_tiered_topics(&self.image(), image);
         }
+        self.cordon_log_dirs(image);
+        self.reconfigure_listeners(image);
         let connections_max = number(CONNECTIONS_MAX).map(|limit| limit as usize);
         self.node.open_files.limit_connections(connections_max.unwrap_or(config.connections_max));
         // An unrelated change of the metadata must not undo a level that was set on the root
         // logger.
-        let level = valid_value(image, LOG_LEVEL);
-        if level != valid_value(&self.image(), LOG_LEVEL) {
+        let level = image.dynamic_value::<String>(LOG_LEVEL);
+        if level != self.image().dynamic_value(LOG_LEVEL) {
             let level = level.and_then(|text| parse_log_level(&text).ok());
             change_log_level(level.unwrap_or(config.log_level), LOG_LEVEL);
         }
+    }
+
+    fn cordon_log_dirs(&self, image: &MetadataImage) {
+        let config = &self.node.config;
+        let dynamic = image.dynamic_value::<String>(CORDONED_DIRS);
+        let cordoned =
+            dynamic.map(|list| config.cordoned_dirs(&list)).transpose().unwrap_or_else(|why| {
+                if image.dynamic.get(CORDONED_DIRS) != self.image().dynamic.get(CORDONED_DIRS) {
+                    warning!("The dynamic value of {CORDONED_DIRS} is not applied.", error = why);
+                }
+                None
+            });
+        let cordoned = cordoned.as_ref().unwrap_or(&config.cordoned);
+        for dir in &self.node.dirs {
+            dir.health.set_cordoned(cordoned.contains(&dir.path));
+        }
+    }
+
+    fn reconfigure_listeners(&self, image: &MetadataImage) {
+        let config = &self.node.config;
+        let dynamic = || image.dynamic.iter().map(|(name, set)| (name, &set.value));
+        for (listener, security) in config.listeners.iter().zip(&config.listener_security) {
+            let overrides = listener_overrides(&listener.name, dynamic());
+            security.set_overrides(&overrides);
+            if let Some(member) = config.member.as_ref().filter(|one| one.listener == listener.name)
+            {
+                member.to_brokers.set_tls_overrides(&overrides);
+            }
+        }
+    }
+
+    /// The value of `log.cleaner.backoff.ms` that is in force.
+    pub(crate) fn cleaner_backoff(&self) -> Duration {
+        let dynamic = self.image().dynamic_value(CLEANER_BACKOFF);
+        Duration::from_millis(dynamic.unwrap_or(self.node.config.cleaner_backoff_ms).max(1))
+    }
+
+    /// The value of `log.cleaner.dedupe.buffer.size` that is in force.
+    pub(crate) fn cleaner_map_bytes(&self) -> usize {
+        let dynamic = self.image().dynamic_value::<usize>(CLEANER_BUFFER);
+        dynamic.map_or(self.node.config.cleaner_map_bytes, |bytes| bytes.clamp(4096, 1 << 40))
+    }
+
+    /// The value of `producer.id.expiration.ms` that is in force.
+    pub(crate) fn producer_expiration_ms(&self) -> i64 {
+        let dynamic = self.image().dynamic_value(PRODUCER_EXPIRATION);
+        dynamic.unwrap_or(self.node.config.producer_id_expiration_ms)
     }
 }

@@ -10,6 +10,7 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::lookup;
 use crate::shard::shard::Shard;
 use config::logging::event;
+use metadata::broker_settings::{CREATES_DEAD_LETTER_TOPICS, DEAD_LETTER_PREFIX};
 use metadata::changes::NewTopic;
 use metadata::group_settings::dead_letter_queue;
 use metadata::image::{NO_LEADER, TopicImage};
@@ -100,14 +101,16 @@ async fn queue_of(
     let config = &owner.node.config;
     let set = dead_letter_queue(owner.image().on_group(group), &config.set);
     let Some(queue) = set else { return Ok(None) };
-    let (name, prefix) = (queue.topic, &config.dead_letters.prefix);
+    let prefix = owner.image().dynamic_value::<String>(DEAD_LETTER_PREFIX);
+    let (name, prefix) = (queue.topic, prefix.as_ref().unwrap_or(&config.dead_letters.prefix));
     if name.starts_with("__") || !name.starts_with(prefix) {
         return Err(BrokerError::Configuration(format!(
             "the dead letter topic {name} must start with {prefix} and must not be internal"
         )));
     }
     if owner.image().topic(&name).is_none() {
-        if !config.dead_letters.creates_topics {
+        let creates = owner.image().dynamic_value(CREATES_DEAD_LETTER_TOPICS);
+        if !creates.unwrap_or(config.dead_letters.creates_topics) {
             return Err(BrokerError::Configuration(format!(
                 "there is no topic {name}, and errors.deadletterqueue.auto.create.topics.enable is false"
             )));

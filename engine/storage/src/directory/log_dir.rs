@@ -42,6 +42,8 @@ pub(crate) const LARGE_READ_BYTES: usize = 256 * 1024;
 /// Whether a log directory is online. All shards share it.
 pub struct Health {
     offline: AtomicBool,
+    /// Whether the operator keeps new partitions out of the directory (KIP-1066).
+    cordoned: AtomicBool,
     failure: OnceLock<StorageError>,
     on_failure: Box<dyn Fn(&StorageError) + Send + Sync>,
 }
@@ -63,13 +65,29 @@ impl Health {
     #[must_use]
     pub fn new(on_failure: impl Fn(&StorageError) + Send + Sync + 'static) -> Self {
         let offline = AtomicBool::default();
-        Self { offline, failure: OnceLock::new(), on_failure: Box::new(on_failure) }
+        Self {
+            offline,
+            cordoned: AtomicBool::default(),
+            failure: OnceLock::new(),
+            on_failure: Box::new(on_failure),
+        }
     }
 
     /// Whether a write or fsync has failed in the directory.
     #[must_use]
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Relaxed)
+    }
+
+    /// Whether new partitions avoid the directory.
+    #[must_use]
+    pub fn is_cordoned(&self) -> bool {
+        self.cordoned.load(Ordering::Relaxed)
+    }
+
+    /// Cordons the directory, or lifts the cordon.
+    pub fn set_cordoned(&self, is_cordoned: bool) {
+        self.cordoned.store(is_cordoned, Ordering::Relaxed);
     }
 
     /// The first failure, if there was one.

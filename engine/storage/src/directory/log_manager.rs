@@ -750,7 +750,11 @@ impl LogManager {
         // spread.
         let count = self.homes.len();
         let turn = |number: usize| (number + count - self.shard % count) % count;
-        online.min_by_key(|n| (homed[*n], turn(*n))).ok_or(StorageError::Offline)
+        // A replica that is already assigned to this broker must go somewhere, so a cordoned
+        // directory is the last choice.
+        online
+            .min_by_key(|n| (self.homes[*n].health().is_cordoned(), homed[*n], turn(*n)))
+            .ok_or(StorageError::Offline)
     }
 
     /// Performs one phase of starting the journals, and returns the outcome in each directory.

@@ -31,6 +31,9 @@ fn values(kind: &Kind) -> String {
         Kind::Start => "latest, earliest, `by_duration:DURATION`".into(),
         Kind::TopicName => "a topic".into(),
         Kind::AddressLimits => "`IP:COUNT,…`".into(),
+        Kind::Decimal => "a number".into(),
+        Kind::Text => "text".into(),
+        Kind::List => "a list".into(),
         Kind::LogLevel => "error, warn, info, debug".into(),
     }
 }

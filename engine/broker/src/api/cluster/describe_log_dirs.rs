@@ -1,4 +1,5 @@
-//! DescribeLogDirs 1-4: v2 flexible, v3 top-level error, v4 size of the file system (KIP-827).
+//! DescribeLogDirs 1-5: v2 flexible, v3 top-level error, v4 size of the file system (KIP-827), v5
+//! cordoned directories (KIP-1066).
 
 use crate::api::context::Partitions;
 use crate::network::request::Request;
@@ -65,6 +66,7 @@ pub(crate) async fn handle(
             topics: topics.into_iter().map(topic).collect(),
             total_bytes: total,
             usable_bytes: free,
+            is_cordoned: dir.health.is_cordoned(),
             is_full: body.with_health && dir.reserve.is_disk_full(),
         });
     }

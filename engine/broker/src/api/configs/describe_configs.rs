@@ -11,6 +11,8 @@ use metadata::alterations::{
     RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
     RESOURCE_TOPIC,
 };
+use metadata::client_metrics::SUBSCRIPTION_SETTINGS;
+use metadata::effective_config::SettingValues;
 use metadata::effective_config::{EffectiveConfig, Source, Value};
 use metadata::group_settings::GROUP_SETTINGS;
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
@@ -51,7 +53,7 @@ pub(crate) async fn handle(
             RESOURCE_BROKER => broker(topics, &resource.resource_name, shown),
             RESOURCE_BROKER_LOGGER => broker_loggers::describe(topics, &resource.resource_name),
             RESOURCE_GROUP => group(topics, &resource.resource_name, shown),
-            RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
+            RESOURCE_CLIENT_METRICS => subscription(topics, &resource.resource_name, shown),
             _ => Err((ErrorCode::InvalidRequest, "The resource type is not supported.")),
         };
         let mut described = DescribeConfigsResult {
@@ -198,4 +200,23 @@ fn broker(topics: Topics<'_>, name: &str, shown: Included) -> Described {
         return Ok(broker_settings::of_all_brokers(&topics.image(), shown.synonyms));
     }
     Ok(broker_settings::all(topics.node(), &topics.image(), shown.documentation, shown.synonyms))
+}
+
+fn subscription(topics: Topics<'_>, name: &str, shown: Included) -> Described {
+    const SOURCE_SUBSCRIPTION: i8 = 7;
+    if name.is_empty() {
+        return Err((ErrorCode::InvalidRequest, "The subscription name must not be empty."));
+    }
+    let (image, none) = (topics.image(), SettingValues::new());
+    let on_topic = image.subscriptions.get(name).unwrap_or(&none);
+    let source = |value: &Value| match value.source {
+        Source::Topic => SOURCE_SUBSCRIPTION,
+        other => other.code(),
+    };
+    Ok(entries(
+        EffectiveConfig { on_topic, on_broker: &none },
+        SUBSCRIPTION_SETTINGS,
+        source,
+        shown,
+    ))
 }

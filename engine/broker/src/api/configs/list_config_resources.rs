@@ -1,5 +1,5 @@
-//! ListConfigResources 0-1 (KIP-1142): topics, groups with settings of their own, and this broker
-//! with its logger.
+//! ListConfigResources 0-1 (KIP-1142): topics, groups with settings of their own, client metrics
+//! subscriptions, and the brokers with their loggers.
 
 use crate::api::context::Topics;
 use crate::network::request::Request;
@@ -31,32 +31,27 @@ pub(crate) async fn handle(
         let response = ListConfigResourcesResponse { error_code, ..Default::default() };
         return Ok(response);
     }
-    // Version 0 lists only client metrics resources, and Weir has none.
-    let wanted = |resource_type: i8| {
-        request.version > 0
-            && (body.resource_types.is_empty() || body.resource_types.contains(&resource_type))
+    // Version 0 lists only client metrics subscriptions.
+    let wanted = |resource_type: i8| match request.version {
+        0 => resource_type == RESOURCE_CLIENT_METRICS,
+        _ => body.resource_types.is_empty() || body.resource_types.contains(&resource_type),
     };
-    let mut config_resources = Vec::new();
-    if wanted(RESOURCE_TOPIC) {
-        let image = topics.image();
-        config_resources.extend(image.by_name.keys().map(|name| ConfigResource {
-            resource_name: name.to_string(),
-            resource_type: RESOURCE_TOPIC,
-        }));
+    let (image, mut config_resources) = (topics.image(), Vec::new());
+    let mut brokers: Vec<i32> =
+        image.brokers.iter().filter(|(_, one)| !one.is_fenced).map(|(id, _)| id.0).collect();
+    if brokers.is_empty() {
+        brokers.push(topics.node().id().0);
     }
-    if wanted(RESOURCE_GROUP) {
-        let image = topics.image();
+    for resource_type in RESOURCES.into_iter().filter(|one| wanted(*one)) {
+        let names: Vec<String> = match resource_type {
+            RESOURCE_TOPIC => image.by_name.keys().map(|name| name.to_string()).collect(),
+            RESOURCE_GROUP => image.groups.keys().cloned().collect(),
+            RESOURCE_CLIENT_METRICS => image.subscriptions.keys().cloned().collect(),
+            _ => brokers.iter().map(i32::to_string).collect(),
+        };
         config_resources.extend(
-            image.groups.keys().map(|id| ConfigResource {
-                resource_name: id.clone(),
-                resource_type: RESOURCE_GROUP,
-            }),
+            names.into_iter().map(|resource_name| ConfigResource { resource_name, resource_type }),
         );
-    }
-    for resource_type in [RESOURCE_BROKER_LOGGER, RESOURCE_BROKER] {
-        let resource_name = topics.node().config.node_id.to_string();
-        let resource = ConfigResource { resource_name, resource_type };
-        config_resources.extend(wanted(resource_type).then_some(resource));
     }
     let response = ListConfigResourcesResponse { config_resources, ..Default::default() };
     Ok(response)

@@ -9,11 +9,13 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use config::logging::warning_of;
+use metadata::broker_settings::REMOTE_LOOKUP_TIMEOUT;
 use model::{ErrorCode, Offset};
 use remote_storage::failure::Failure;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use wire::WireError;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -37,7 +39,10 @@ pub(crate) async fn handle(
 ) -> Result<ListOffsetsResponse, WireError> {
     let body = read::<ListOffsetsRequest>(request)?;
     let image = held.image();
-    let deadline = clock::now() + held.node().config.remote.list_offsets_timeout;
+    let dynamic = image
+        .dynamic_value::<u64>(REMOTE_LOOKUP_TIMEOUT)
+        .map(|ms| Duration::from_millis(ms.min(1 << 40)));
+    let deadline = clock::now() + dynamic.unwrap_or(held.node().config.remote.list_offsets_timeout);
     let authorizer = held.authorizer(request);
     let may_replicate =
         || held.is_inter_broker(request) && authorizer.may_on_cluster(Operation::ClusterAction);
