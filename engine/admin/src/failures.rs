@@ -1,10 +1,12 @@
 //! Formats, joins and prints the errors of admin commands.
 
+use client::Cluster;
 use model::ErrorCode;
 use model::text::{Secrets, printable};
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::LazyLock;
+use wire::messages::Message;
 
 /// Separates the failures within one error. It is random so that no name can contain it.
 static SEPARATOR: LazyLock<String> = LazyLock::new(|| format!("\n{:x}\n", runtime::random::seed()));
@@ -53,4 +55,23 @@ pub fn failed(why: &str) -> ExitCode {
         let _ = writeln!(std::io::stderr(), "weir: {}", printable(&secrets.redact(failure)));
     }
     ExitCode::FAILURE
+}
+
+/// Sends a request to every broker. Returns the responses with their brokers' IDs, and a failure
+/// that names each broker without one.
+pub(super) async fn ask_every_broker<Q: Message, A: Message>(
+    cluster: &mut Cluster,
+    request: &Q,
+) -> (Vec<(i32, A)>, Vec<String>) {
+    let (mut responses, mut failures) = (Vec::new(), Vec::new());
+    for (node, result) in cluster.request_all(request).await {
+        match result {
+            Ok(response) => responses.push((node.id, response)),
+            Err(why) => failures.push(format!(
+                "broker {} at {} is missing from the result: {why}",
+                node.id, node.address
+            )),
+        }
+    }
+    (responses, failures)
 }

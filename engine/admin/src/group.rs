@@ -1,17 +1,21 @@
 //! `weir group`: its subcommands, and those that only display groups.
 
+use super::failures::ask_every_broker;
 use super::failures::{format_error, join_failures};
 use super::group_changes::{To, delete, delete_offsets, reset};
 use super::group_state::{Assigned, GroupView, described, position};
 use super::lag::{self, PartitionLag};
 use super::offsets::{EARLIEST, LATEST, Lookups, Partition, offline_coordinators};
+use super::offsets_file;
 use super::share_group;
 use super::units;
 use super::view::{Format, View, print_line};
+use clap::Args;
 use clap::{ArgGroup, Subcommand};
 use client::Cluster;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use wire::messages::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -63,33 +67,66 @@ pub(crate) enum Verb {
         topic: Vec<String>,
     },
     /// Reset the offsets of an empty group; a dry run without --execute
-    #[command(group(ArgGroup::new("to").required(true)))]
-    ResetOffsets {
-        /// Group id
-        group: String,
-        /// Topic or partitions, as TOPIC or TOPIC:0,1 (default: all topics with committed offsets)
-        #[arg(long, short)]
-        topic: Vec<String>,
-        /// Reset to the earliest offset
-        #[arg(long, group = "to")]
-        to_earliest: bool,
-        /// Reset to the latest offset
-        #[arg(long, group = "to")]
-        to_latest: bool,
-        /// Reset to this offset
-        #[arg(long, group = "to", value_name = "OFFSET")]
-        to_offset: Option<i64>,
-        /// Reset to the first record at or after this time: 2026-01-31T12:00:00Z, milliseconds
-        /// since 1970, or a duration before now such as 15m
-        #[arg(long, group = "to", value_name = "TIME", value_parser = units::time)]
-        to_datetime: Option<i64>,
-        /// Shift the offsets by this number; a negative number rewinds
-        #[arg(long, group = "to", value_name = "N", allow_negative_numbers = true)]
-        shift_by: Option<i64>,
-        /// Commit the new offsets
-        #[arg(long)]
-        execute: bool,
-    },
+    ResetOffsets(Reset),
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("to").required(true)))]
+pub(crate) struct Reset {
+    /// Group id
+    group: String,
+    /// Topic or partitions, as TOPIC or TOPIC:0,1 (default: all topics with committed offsets)
+    #[arg(long, short)]
+    topic: Vec<String>,
+    /// Reset to the earliest offset
+    #[arg(long, group = "to")]
+    to_earliest: bool,
+    /// Reset to the latest offset
+    #[arg(long, group = "to")]
+    to_latest: bool,
+    /// Reset to this offset
+    #[arg(long, group = "to", value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// Reset to the first record at or after this time: 2026-01-31T12:00:00Z, milliseconds
+    /// since 1970, or a duration before now such as 15m
+    #[arg(long, group = "to", value_name = "TIME", value_parser = units::time)]
+    to_datetime: Option<i64>,
+    /// Shift the offsets by this number; a negative number rewinds
+    #[arg(long, group = "to", value_name = "N", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+    /// Keep the committed offsets; with --export, this saves them
+    #[arg(long, group = "to")]
+    to_current: bool,
+    /// Reset to the offsets in a CSV file with rows of [GROUP,]TOPIC,PARTITION,OFFSET
+    #[arg(long, group = "to", value_name = "FILE", conflicts_with = "topic")]
+    from_file: Option<PathBuf>,
+    /// Commit the new offsets
+    #[arg(long)]
+    execute: bool,
+    /// Print the new offsets as CSV for --from-file, as Kafka's tool does
+    #[arg(long)]
+    export: bool,
+}
+
+impl Reset {
+    async fn run(self, cluster: &mut Cluster, format: Format) -> Result<(), String> {
+        let to = match self {
+            Self { to_earliest: true, .. } => To::Time(EARLIEST),
+            Self { to_current: true, .. } => To::Shifted(0),
+            Self { to_offset: Some(offset), .. } => To::Offset(offset),
+            Self { shift_by: Some(by), .. } => To::Shifted(by),
+            Self { to_datetime: Some(ms), .. } => {
+                units::report_time("--to-datetime", ms);
+                To::Time(ms)
+            }
+            Self { from_file: Some(ref path), .. } => {
+                To::Listed(offsets_file::read(path, &self.group)?)
+            }
+            _ => To::Time(LATEST),
+        };
+        let format = (!self.export).then_some(format);
+        reset(cluster, self.group, self.topic, &to, self.execute, format).await
+    }
 }
 
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
@@ -105,44 +142,28 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Lag { groups } => lag_by_topic(cluster, groups, format).await,
         Verb::Delete { groups } => delete(cluster, groups).await,
         Verb::DeleteOffsets { group, topic } => delete_offsets(cluster, group, topic).await,
-        Verb::ResetOffsets {
-            group,
-            topic,
-            to_earliest,
-            to_latest: _,
-            to_offset,
-            to_datetime,
-            shift_by,
-            execute,
-        } => {
-            let to = match (to_earliest, to_offset, to_datetime, shift_by) {
-                (true, ..) => To::Time(EARLIEST),
-                (_, Some(offset), ..) => To::Offset(offset),
-                (_, _, Some(ms), _) => To::Time(ms),
-                (_, _, _, Some(by)) => To::Shifted(by),
-                _ => To::Time(LATEST),
-            };
-            reset(cluster, group, topic, to, execute, format).await
-        }
+        Verb::ResetOffsets(reset) => reset.run(cluster, format).await,
     }
 }
 
 /// The groups in these states, or all groups, each with the id of its coordinator.
 async fn all_groups(
     cluster: &mut Cluster,
-    states: Vec<String>,
-) -> Result<Vec<(ListedGroup, i32)>, String> {
+    states_filter: Vec<String>,
+    failures: &mut Vec<String>,
+) -> Vec<(ListedGroup, i32)> {
+    let request = ListGroupsRequest { states_filter, types_filter: Vec::new() };
+    let (responses, missing) = ask_every_broker::<_, ListGroupsResponse>(cluster, &request).await;
+    failures.extend(missing);
     let mut found = Vec::new();
-    for node in cluster.nodes().to_vec() {
-        let request = ListGroupsRequest { states_filter: states.clone(), types_filter: Vec::new() };
-        let response: ListGroupsResponse = cluster.request_at(&node.address, &request).await?;
+    for (id, response) in responses {
         if response.error_code != 0 {
-            return Err(format_error(&node.address, response.error_code, None));
+            failures.push(format_error(&format!("broker {id}"), response.error_code, None));
         }
-        found.extend(response.groups.into_iter().map(|group| (group, node.id)));
+        found.extend(response.groups.into_iter().map(|group| (group, id)));
     }
     found.sort_by(|(a, _), (b, _)| a.group_id.cmp(&b.group_id));
-    Ok(found)
+    found
 }
 
 async fn list_groups(
@@ -151,7 +172,8 @@ async fn list_groups(
     format: Format,
 ) -> Result<(), String> {
     let mut view = View::new(&["GROUP", "TYPE", "PROTOCOL", "STATE", "COORDINATOR"]);
-    for (group, node) in all_groups(cluster, states).await? {
+    let mut failures = Vec::new();
+    for (group, node) in all_groups(cluster, states, &mut failures).await {
         view.row(vec![
             json!(group.group_id),
             // Brokers that predate KIP-848 have only classic groups and report no type.
@@ -162,7 +184,8 @@ async fn list_groups(
         ]);
     }
     view.show(format);
-    offline_coordinators(cluster, OFFSETS_TOPIC).await?.map_or(Ok(()), Err)
+    failures.extend(offline_coordinators(cluster, OFFSETS_TOPIC).await?);
+    join_failures(failures)
 }
 
 const OFFSET_COLUMNS: [&str; 10] = [
@@ -224,7 +247,7 @@ async fn lag_by_topic(
     let (mut lookups, mut failures) = (Lookups::default(), Vec::new());
     if groups.is_empty() {
         failures.extend(offline_coordinators(cluster, OFFSETS_TOPIC).await?);
-        let all = all_groups(cluster, Vec::new()).await?;
+        let all = all_groups(cluster, Vec::new(), &mut failures).await;
         groups = all.into_iter().map(|(group, _)| group.group_id).collect();
         groups.dedup();
     }

@@ -6,7 +6,9 @@
 use super::failures::{format_error, join_failures, unchanged_if_any};
 use super::group_state::{committed, described, position};
 use super::offsets::{self, EARLIEST, LATEST, Offsets, Partition};
+use super::offsets_file;
 use super::share_group;
+use super::view::warn;
 use super::view::{Format, View, print_line};
 use client::Cluster;
 use model::ErrorCode;
@@ -150,11 +152,11 @@ async fn delete_commits(
 }
 
 /// The target of a reset.
-#[derive(Clone, Copy)]
 pub(super) enum To {
     Offset(i64),
     Shifted(i64),
     Time(i64),
+    Listed(offsets_file::Rows),
 }
 
 /// The new offset of each partition, within its log.
@@ -162,13 +164,13 @@ async fn targets(
     cluster: &mut Cluster,
     partitions: &[Partition],
     before: &Offsets,
-    to: To,
+    to: &To,
 ) -> Result<Offsets, String> {
     let starts = offsets::list(cluster, partitions, EARLIEST).await?;
     // The end comes before the time: a record that is appended between the two must not be skipped.
     let ends = offsets::list(cluster, partitions, LATEST).await?;
     let by_time = match to {
-        To::Time(time) => offsets::list(cluster, partitions, time).await?,
+        To::Time(time) => offsets::list(cluster, partitions, *time).await?,
         _ => Offsets::new(),
     };
     let target = |partition: &Partition| {
@@ -177,34 +179,50 @@ async fn targets(
             return Err(format!("{}: the log changed during the lookup", name_of(partition)));
         }
         let offset = match (to, before.get(partition)) {
-            (To::Offset(offset), _) => offset,
-            (To::Shifted(by), Some(current)) => current.saturating_add(by),
+            (To::Offset(offset), _) => *offset,
+            (To::Listed(rows), _) => rows[partition].0,
+            (To::Shifted(by), Some(current)) => current.saturating_add(*by),
             (To::Shifted(_), None) => {
                 return Err(format!("{}: the group has no offset to shift", name_of(partition)));
             }
             // The leader has answered that no record is that late.
-            (To::Time(_), _) if by_time[partition] < 0 => end,
+            (To::Time(_), _) if by_time[partition] < 0 => {
+                warn(&format!(
+                    "{}: no record is that late, so the new offset is the log end",
+                    name_of(partition)
+                ));
+                end
+            }
             (To::Time(_), _) => by_time[partition],
         };
-        Ok((partition.clone(), offset.clamp(start, end)))
+        let nearest = offset.clamp(start, end);
+        if nearest != offset {
+            warn(&format!(
+                "{}: offset {offset} is outside the log, so the new offset is {nearest}",
+                name_of(partition)
+            ));
+        }
+        Ok((partition.clone(), nearest))
     };
     partitions.iter().map(target).collect()
 }
 
+/// Resets a group's offsets. Without a `format`, it prints the new offsets as CSV.
 pub(super) async fn reset(
     cluster: &mut Cluster,
     group: String,
     topics: Vec<String>,
-    to: To,
+    to: &To,
     execute: bool,
-    format: Format,
+    format: Option<Format>,
 ) -> Result<(), String> {
     let is_share = is_share_group(cluster, &group).await?;
     let before = position(cluster, &group, is_share).await?.into_iter();
     let before: Offsets = before.map(|(partition, offset)| (partition, offset.start)).collect();
-    let partitions = match topics.is_empty() {
-        true => before.keys().cloned().collect(),
-        false => partitions_named(cluster, &topics).await?,
+    let partitions = match to {
+        To::Listed(rows) => partitions_listed(cluster, rows).await?,
+        _ if topics.is_empty() => before.keys().cloned().collect(),
+        _ => partitions_named(cluster, &topics).await?,
     };
     if partitions.is_empty() {
         return Err(format!("group {group} has no offsets; name topics with --topic"));
@@ -216,6 +234,10 @@ pub(super) async fn reset(
         true => reset_commits(cluster, &group, &after).await?,
         false => {}
     }
+    let Some(format) = format else {
+        crate::output::write(offsets_file::text_of(&after).as_bytes());
+        return Ok(());
+    };
     let mut view = View::new(&["GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "NEW-OFFSET"]);
     for (partition @ (topic, index), new) in &after {
         let current = before.get(partition);
@@ -325,4 +347,26 @@ async fn commit(cluster: &mut Cluster, group: &str, commits: Commits) -> Result<
             .extend(topic.partitions.iter().map(|one| (key(one.partition_index), one.error_code)));
     }
     Ok(results)
+}
+
+/// The partitions of an offsets file, all of which must exist.
+async fn partitions_listed(
+    cluster: &mut Cluster,
+    rows: &offsets_file::Rows,
+) -> Result<Vec<Partition>, String> {
+    let mut topics: Vec<String> = rows.keys().map(|(topic, _)| topic.clone()).collect();
+    topics.dedup();
+    let metadata = cluster.metadata(Some(topics)).await?;
+    let found: BTreeMap<_, _> =
+        metadata.topics.iter().map(|one| (one.name.as_ref(), one)).collect();
+    let failure =
+        |((topic, index), (_, line)): (&Partition, &(i64, u64))| match found.get(&Some(topic)) {
+            Some(known) if known.error_code != 0 => {
+                Some(format_error(&format!("line {line}: {topic}"), known.error_code, None))
+            }
+            Some(known) if (*index as usize) < known.partitions.len() => None,
+            _ => Some(format!("line {line}: topic {topic} has no partition {index}")),
+        };
+    unchanged_if_any(rows.iter().filter_map(failure).collect())?;
+    Ok(rows.keys().cloned().collect())
 }

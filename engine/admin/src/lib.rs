@@ -11,12 +11,14 @@ mod cluster;
 mod config;
 mod connection;
 mod failures;
+mod feature;
 mod flags;
 mod group;
 mod group_changes;
 mod group_state;
 mod lag;
 mod offsets;
+mod offsets_file;
 pub mod output;
 mod profiles;
 mod quota;
@@ -61,6 +63,9 @@ enum Admin {
     /// Show cluster health, reassign partitions, elect leaders and manage the controller quorum
     #[command(subcommand)]
     Cluster(cluster::Verb),
+    /// Show and raise feature levels
+    #[command(subcommand)]
+    Feature(feature::Verb),
     /// Manage SCRAM users and their passwords
     #[command(subcommand)]
     User(user::Verb),
@@ -105,7 +110,8 @@ pub fn augment(command: clap::Command) -> clap::Command {
     let command = ["produce", "consume"].into_iter().fold(command, |command, name| {
         command.mut_subcommand(name, |verb| keeping_about(verb, Where::augment_args))
     });
-    let names = ["topic", "group", "config", "transaction", "cluster", "user", "acl", "quota"];
+    let names =
+        ["topic", "group", "config", "transaction", "cluster", "feature", "user", "acl", "quota"];
     names.into_iter().fold(command, |command, name| {
         command.mut_subcommand(name, |verb| {
             keeping_about(keeping_about(verb, Where::augment_args), OutputFlags::augment_args)
@@ -170,6 +176,7 @@ async fn dispatch(cluster: &mut Cluster, admin: Admin, format: Format) -> Result
         Admin::Config(verb) => config::run(cluster, verb, format).await,
         Admin::Transaction(verb) => transaction::run(cluster, verb, format).await,
         Admin::Cluster(verb) => cluster::run(cluster, verb, format).await,
+        Admin::Feature(verb) => feature::run(cluster, verb, format).await,
         Admin::User(verb) => user::run(cluster, verb, format).await,
         Admin::Acl(verb) => acl::run(cluster, verb, format).await,
         Admin::Quota(verb) => quota::run(cluster, verb, format).await,

@@ -66,9 +66,12 @@ impl Profiles {
             .ok_or("profiles need a configuration directory; set HOME or XDG_CONFIG_HOME")?
             .join("weir/profiles.json");
         let entries = match std::fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
-                format!("{} is malformed: {error}; correct or remove it", path.display())
-            })?,
+            Ok(bytes) => {
+                serde_json::from_slice(&properties::text_file::unmarked(&bytes).unwrap_or_default())
+                    .map_err(|error| {
+                        format!("{} is malformed: {error}; correct or remove it", path.display())
+                    })?
+            }
             Err(error) if error.kind() == ErrorKind::NotFound => Map::new(),
             Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
         };

@@ -14,16 +14,15 @@ pub(crate) type Sizes = BTreeMap<i32, BTreeMap<Partition, i64>>;
 /// request is left out without a failure, because sizes need a permission on the whole cluster.
 pub(crate) async fn by_broker(cluster: &mut Cluster) -> (Sizes, Vec<String>) {
     let (mut found, mut failures) = (Sizes::new(), Vec::new());
-    for node in cluster.nodes().to_vec() {
+    for (node, result) in cluster.request_all(&DescribeLogDirsRequest::default()).await {
         let what = format!("cannot read the sizes of broker {}", node.id);
-        let response: DescribeLogDirsResponse =
-            match cluster.request_at(&node.address, &DescribeLogDirsRequest::default()).await {
-                Ok(response) => response,
-                Err(why) => {
-                    failures.push(format!("{what}: {why}"));
-                    continue;
-                }
-            };
+        let response: DescribeLogDirsResponse = match result {
+            Ok(response) => response,
+            Err(why) => {
+                failures.push(format!("{what}: {why}"));
+                continue;
+            }
+        };
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None if !response.results.is_empty() => {}
             // Before version 3, a denied request gets no directories and no error.

@@ -4,6 +4,7 @@
 use super::failures::{format_error, join_failures};
 use super::offsets::{leaders_of, offline_coordinators};
 use super::view::{Format, View, print_line};
+use crate::failures::ask_every_broker;
 use clap::Subcommand;
 use client::Cluster;
 use model::ErrorCode;
@@ -102,11 +103,11 @@ async fn list(
         duration_filter: running_ms,
         ..Default::default()
     };
-    for node in cluster.nodes().to_vec() {
-        let response: ListTransactionsResponse =
-            cluster.request_at(&node.address, &request).await?;
+    let (responses, mut failures) =
+        ask_every_broker::<_, ListTransactionsResponse>(cluster, &request).await;
+    for (id, response) in responses {
         if response.error_code != 0 {
-            return Err(format_error(&node.address, response.error_code, None));
+            failures.push(format_error(&format!("broker {id}"), response.error_code, None));
         }
         if let Some(unknown) = response.unknown_state_filters.first() {
             return Err(format!("{unknown:?} is not a transaction state"));
@@ -116,12 +117,13 @@ async fn list(
                 json!(found.transactional_id),
                 json!(found.producer_id),
                 json!(found.transaction_state),
-                json!(node.id),
+                json!(id),
             ]);
         }
     }
     view.show(format);
-    offline_coordinators(cluster, "__transaction_state").await?.map_or(Ok(()), Err)
+    failures.extend(offline_coordinators(cluster, "__transaction_state").await?);
+    join_failures(failures)
 }
 
 async fn describe(cluster: &mut Cluster, ids: Vec<String>, format: Format) -> Result<(), String> {

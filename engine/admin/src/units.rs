@@ -1,18 +1,10 @@
 //! Parses durations, sizes and points in time as an operator types them.
 
-use model::calendar::parse_iso8601;
+use model::calendar::format_rfc3339;
+use model::time_text::{duration_ms, point_in_time, sum_of_terms};
 use runtime::clock;
 use std::time::Duration;
 
-const DURATION_UNITS: [(&str, u64); 7] = [
-    ("ms", 1),
-    ("s", 1_000),
-    ("m", 60_000),
-    ("min", 60_000),
-    ("h", 3_600_000),
-    ("d", 86_400_000),
-    ("w", 604_800_000),
-];
 /// `K`, `M` and `G` are missing on purpose: tools disagree on whether they are powers of two.
 const SIZE_UNITS: [(&str, u64); 9] = [
     ("b", 1),
@@ -28,36 +20,16 @@ const SIZE_UNITS: [(&str, u64); 9] = [
 const DURATION_EXPECTED: &str = "expected a duration such as 500ms, 30s, 5m, 1h30m or 7d";
 const SIZE_EXPECTED: &str = "expected a size such as 4096, 512KiB, 100MB or 1GiB";
 
-/// The sum of terms such as `1h` and `1.5m`, if it is a whole number that fits Kafka's `long`.
-fn sum_of_terms(text: &str, units: &[(&str, u64)]) -> Option<i64> {
-    let (mut rest, mut sum) = (text.trim(), None::<i64>);
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|c: char| c.is_ascii_alphabetic())?);
-        let unit_end = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
-        let (_, factor) = units.iter().find(|(unit, _)| *unit == &after[..unit_end])?;
-        let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
-        let digits = format!("{whole}{fraction}");
-        digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
-        let scaled = digits.parse::<u128>().ok()?.checked_mul(u128::from(*factor))?;
-        let divisor = 10u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-        scaled.is_multiple_of(divisor).then_some(())?;
-        sum = Some(sum.unwrap_or(0).checked_add(i64::try_from(scaled / divisor).ok()?)?);
-        rest = &after[unit_end..];
-    }
-    sum
-}
-
 /// Milliseconds, as a plain number or with units.
 pub(super) fn milliseconds(text: &str) -> Result<i64, String> {
-    let ms = text.parse().ok().or_else(|| sum_of_terms(text, &DURATION_UNITS));
+    let ms = text.parse().ok().or_else(|| duration_ms(text));
     ms.ok_or_else(|| DURATION_EXPECTED.to_owned())
 }
 
 /// A timeout. A plain number means seconds.
 pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
-    let ms = sum_of_terms(text, &DURATION_UNITS)
-        .or_else(|| sum_of_terms(&format!("{text}s"), &DURATION_UNITS))
-        .ok_or(DURATION_EXPECTED)?;
+    let ms =
+        duration_ms(text).or_else(|| duration_ms(&format!("{text}s"))).ok_or(DURATION_EXPECTED)?;
     if !(1..=365 * 86_400_000).contains(&ms) {
         return Err("expected a duration from 1ms to 365d".to_owned());
     }
@@ -66,7 +38,7 @@ pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
 
 /// A positive number of bytes, plain or with a unit.
 pub(super) fn bytes(text: &str) -> Result<u64, String> {
-    let with_unit = || sum_of_terms(&text.to_ascii_lowercase(), &SIZE_UNITS).map(i64::unsigned_abs);
+    let with_unit = || size(&text.to_ascii_lowercase()).map(i64::unsigned_abs);
     let bytes = text.parse().ok().or_else(with_unit);
     bytes.filter(|bytes| *bytes > 0).ok_or_else(|| SIZE_EXPECTED.to_owned())
 }
@@ -92,28 +64,17 @@ pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
             || name.ends_with(".throttled.rate")
             || name.contains(".bytes") =>
         {
-            let size = value.strip_suffix("/s").unwrap_or(value).to_ascii_lowercase();
-            let bytes = sum_of_terms(&size, &SIZE_UNITS).ok_or_else(|| invalid(SIZE_EXPECTED))?;
+            let text = value.strip_suffix("/s").unwrap_or(value).to_ascii_lowercase();
+            let bytes = size(&text).ok_or_else(|| invalid(SIZE_EXPECTED))?;
             return Ok(bytes.to_string());
         }
         _ => return Ok(value.to_owned()),
     };
-    let ms = sum_of_terms(value, &DURATION_UNITS).ok_or_else(|| invalid(DURATION_EXPECTED))?;
+    let ms = duration_ms(value).ok_or_else(|| invalid(DURATION_EXPECTED))?;
     if ms % unit_ms != 0 {
         return Err(invalid("the duration is not a whole number of the setting's unit"));
     }
     Ok((ms / unit_ms).to_string())
-}
-
-/// Milliseconds since the Unix epoch. The text is such a number, an RFC 3339 time (UTC without a
-/// zone), a date, or a duration that counts back from now.
-pub(super) fn time(text: &str) -> Result<i64, String> {
-    let ago = || sum_of_terms(text, &DURATION_UNITS).map(|ms| (clock::unix_ms() - ms).max(0));
-    text.parse().ok().or_else(|| parse_iso8601(text)).or_else(ago).ok_or_else(|| {
-        "expected 2026-01-31T12:00:00Z, 2026-01-31, milliseconds since 1970, or a duration before \
-         now such as 15m"
-            .to_owned()
-    })
 }
 
 /// A size for people, in decimal units.
@@ -133,6 +94,20 @@ pub fn display_seconds(seconds: u64) -> String {
         3600..86_400 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
     }
+}
+
+fn size(text: &str) -> Option<i64> {
+    i64::try_from(sum_of_terms(text, &SIZE_UNITS)?).ok()
+}
+
+/// A point in time, as milliseconds since the Unix epoch.
+pub(super) fn time(text: &str) -> Result<i64, String> {
+    point_in_time(text, clock::unix_ms())
+}
+
+/// Prints the time that a flag was understood as, on standard error.
+pub(super) fn report_time(flag: &str, unix_ms: i64) {
+    crate::failures::report(&format!("{flag} is {}", format_rfc3339(unix_ms)));
 }
 
 #[cfg(test)]

@@ -127,13 +127,15 @@ async fn list_credentials(cluster: &mut Cluster) -> Result<Vec<(String, Hash, i3
 }
 
 fn password_of(file: &str) -> Result<String, String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let read = match file {
-        "-" => std::io::stdin().read_to_string(&mut text).map(|_| ()),
-        _ => std::fs::read_to_string(file).map(|read| text = read),
+        "-" => std::io::stdin().read_to_end(&mut bytes).map(|_| ()),
+        _ => std::fs::read(file).map(|read| bytes = read),
     };
     // The error omits the path, in case the operator passed the password itself.
     read.map_err(|error| format!("--password-file: cannot read the file: {error}"))?;
+    let text =
+        properties::text_file::decode(&bytes).map_err(|why| format!("--password-file: {why}"))?;
     match text.lines().next().filter(|line| !line.is_empty()) {
         Some(line) => Ok(line.to_owned()),
         None => Err(format!("--password-file {file}: its first line is empty")),

@@ -47,8 +47,9 @@ pub fn is_security_setting(name: &str) -> bool {
 /// # Errors
 /// The file is malformed.
 pub fn parse_client_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
-    let text = String::from_utf8_lossy(bytes);
-    let lines = text.trim_start_matches('\u{feff}').lines().map(trim).zip(1..);
+    let unmarked = properties::text_file::unmarked(bytes)?;
+    let text = String::from_utf8_lossy(&unmarked);
+    let lines = text.lines().map(trim).zip(1..);
     let literal: Option<Vec<Entry>> = lines
         .filter(|(text, _)| !text.is_empty() && !text.starts_with('#'))
         .map(|(text, line)| {

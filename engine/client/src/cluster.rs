@@ -47,10 +47,16 @@ pub struct Cluster {
     controller: i32,
     /// The broker that receives the requests that any broker can serve, until one of them fails.
     preferred: Option<String>,
+    /// The brokers that did not respond to `request_all`, each with the time until which other
+    /// requests to it fail at once.
+    unresponsive: BTreeMap<String, clock::Nanos>,
 }
 
 /// `open_first` tries the next bootstrap broker in parallel after this time.
 const NEXT_BOOTSTRAP_AFTER: Duration = Duration::from_millis(500);
+/// Without a timeout in the settings, `request_all` waits this long after the latest response.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(3);
+const UNRESPONSIVE_FOR: Duration = Duration::from_secs(15);
 
 /// Adds a hint to the error of a request that needs the controller. The protocol has no error code
 /// for a broker that cannot reach one.
@@ -85,6 +91,7 @@ impl Cluster {
             nodes: Vec::new(),
             controller: -1,
             preferred: None,
+            unresponsive: BTreeMap::new(),
         }
     }
 
@@ -145,6 +152,9 @@ impl Cluster {
     }
 
     async fn connection(&mut self, address: &str) -> Result<&mut Connection, ClientError> {
+        if self.unresponsive.get(address).is_some_and(|until| clock::now() < *until) {
+            return Err(ErrorKind::TimedOut.with(format!("broker {address} does not respond")));
+        }
         let known = self.connections.get(address);
         if known.is_none_or(Connection::is_due_for_renewal) {
             let connection = Connection::open(address, &self.settings).await?;
@@ -225,6 +235,58 @@ impl Cluster {
         request: &Q,
     ) -> Result<A, ClientError> {
         self.request_within(address, request, self.settings.timeout()).await
+    }
+
+    /// Sends a request to all brokers at once, and returns each one's result in the order of their
+    /// IDs. A broker that lags far behind the others counts as failed, so that it does not hold up
+    /// their responses.
+    pub async fn request_all<Q: Message, A: Message>(
+        &mut self,
+        request: &Q,
+    ) -> Vec<(Node, Result<A, ClientError>)> {
+        let (results, changed) = (RefCell::new(BTreeMap::new()), Notify::default());
+        let connections = RefCell::new(std::mem::take(&mut self.connections));
+        let send = async |node: &Node| {
+            let known = connections.borrow_mut().remove(&node.address);
+            let exchange = async {
+                let mut connection = match known.filter(|one| !one.is_due_for_renewal()) {
+                    Some(connection) => connection,
+                    None => Connection::open(&node.address, &self.settings).await?,
+                };
+                let response: A = connection.request(request).await?;
+                connections.borrow_mut().insert(node.address.clone(), connection);
+                Ok(response)
+            };
+            let result: Result<A, ClientError> = exchange.await;
+            results.borrow_mut().insert(node.id, result);
+            changed.notify();
+        };
+        // The rest of a configured timeout is left for the caller's other requests.
+        let patience = self.settings.request_timeout.map_or(STRAGGLER_WAIT, |limit| limit / 2);
+        let responded = || results.borrow().values().filter(|result| result.is_ok()).count();
+        let lost_patience = async {
+            loop {
+                let seen = responded();
+                let more = changed.until(|| (responded() > seen).then_some(()));
+                if timer::before((seen > 0).then(|| clock::now() + patience), more).await.is_none()
+                {
+                    return;
+                }
+            }
+        };
+        runtime::race(runtime::all(self.nodes.iter().map(&send).collect()), lost_patience).await;
+        self.connections = connections.take();
+        self.unresponsive.clear();
+        let (mut results, mut nodes) = (results.take(), self.nodes.clone());
+        nodes.sort_by_key(|node| node.id);
+        let result_of = |node: Node| {
+            let result = results.remove(&node.id).unwrap_or_else(|| {
+                self.unresponsive.insert(node.address.clone(), clock::now() + UNRESPONSIVE_FOR);
+                Err(ErrorKind::TimedOut.with(format!("no response {patience:?} after the other brokers; a longer --timeout waits longer")))
+            });
+            (node, result)
+        };
+        nodes.into_iter().map(result_of).collect()
     }
 
     /// The address to which the last request went.

@@ -82,7 +82,7 @@ fn read_small_file(path: &Path) -> Result<String, String> {
     if !metadata.is_file() || metadata.len() > KEY_SET_BYTES_MAX as u64 {
         return Err("the path is not a regular file of at most 1 MiB".to_owned());
     }
-    std::fs::read_to_string(path).map_err(|error| error.to_string())
+    properties::text_file::read(path)
 }
 
 /// Reads a token or a key set without blocking the calling thread.

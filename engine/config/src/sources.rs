@@ -55,8 +55,9 @@ impl Sources {
     /// The file is malformed.
     pub fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), String> {
         self.file = Some(path.to_owned());
-        let utf8 = String::from_utf8_lossy(bytes);
-        let text = utf8.trim_start_matches('\u{feff}');
+        let unmarked =
+            properties::text_file::unmarked(bytes).map_err(|why| format!("{path}: {why}"))?;
+        let text = &*String::from_utf8_lossy(&unmarked);
         let table = text.parse::<toml::Table>();
         let is_toml = match Path::new(path).extension().and_then(|extension| extension.to_str()) {
             Some("toml") => true,
@@ -75,7 +76,7 @@ impl Sources {
             }
             return Ok(());
         }
-        if utf8.as_bytes() != bytes {
+        if text.as_bytes() != &*unmarked {
             return Err(format!("{path}: a TOML file must be UTF-8; convert it"));
         }
         let table = table.map_err(|error| {

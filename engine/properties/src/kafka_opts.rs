@@ -91,7 +91,9 @@ impl JvmOptions {
             let expanded = match word.strip_prefix('@').or(word.strip_prefix("-XX:VMOptionsFile="))
             {
                 Some(path) => {
-                    let text = String::from_utf8_lossy(&self.read(path)?).replace('\u{feff}', "");
+                    let text =
+                        String::from_utf8_lossy(&crate::text_file::unmarked(&self.read(path)?)?)
+                            .into_owned();
                     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
                     lines.flat_map(words).collect()
                 }

@@ -8,6 +8,7 @@ mod kafka_opts;
 mod parser;
 mod providers;
 mod secrets;
+pub mod text_file;
 
 pub use kafka_opts::{JAAS_FILE, JvmOptions, system_property};
 pub use parser::{Entry, decode, parse, trim};

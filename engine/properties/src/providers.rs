@@ -117,7 +117,7 @@ impl Provider {
             _ if path.is_empty() => Err("write it as ${provider:PATH:KEY}".to_owned()),
             Self::File { allowed_paths } => {
                 let text = read(Path::new(path), allowed_paths)?;
-                let entries = parse(text.trim_start_matches('\u{feff}'))?;
+                let entries = parse(&text)?;
                 let entry = entries.into_iter().rfind(|entry| entry.name == key);
                 entry.map(|entry| entry.value).ok_or_else(|| format!("add {key} to {path}"))
             }
@@ -138,7 +138,8 @@ fn read(path: &Path, allowed_paths: &str) -> Result<String, String> {
     if !allowed_paths.is_empty() && !allowed_paths.split(',').any(allows) {
         return Err("add the path to the provider's allowed.paths".to_owned());
     }
-    std::fs::read_to_string(path).map_err(failed)
+    let text = crate::text_file::decode_verbatim(&std::fs::read(path).map_err(failed)?);
+    text.map_err(|why| format!("{}: {why}", path.display()))
 }
 
 #[cfg(test)]

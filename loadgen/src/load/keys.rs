@@ -78,7 +78,8 @@ kept_as_text!(Keys);
 
 impl Keys {
     fn sample(path: &str) -> Result<Self, String> {
-        let text = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+        let text =
+            properties::text_file::read_bytes(path).map_err(|error| format!("{path}: {error}"))?;
         let keys: Vec<Vec<u8>> = lines_of(&text).map(<[u8]>::to_vec).collect();
         if keys.is_empty() {
             return Err(format!("{path} has no non-empty lines"));

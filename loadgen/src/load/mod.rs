@@ -89,13 +89,18 @@ pub(crate) fn number(text: &str) -> Option<f64> {
 /// Parses a duration such as 30s, 5m, 500ms or 2h into seconds. A number without a unit means
 /// seconds.
 pub(crate) fn seconds(text: &str) -> Result<f64, String> {
+    let with_unit = model::time_text::duration_us(text).map(|us| us as f64 / 1e6);
+    let seconds =
+        with_unit.or_else(|| scaled(text)).filter(|seconds| (0.0..=1e7).contains(seconds));
+    seconds.ok_or_else(|| "expected a duration, such as 30s, 5m or 500ms".into())
+}
+
+/// The seconds of one number in any floating-point form, with an optional unit.
+fn scaled(text: &str) -> Option<f64> {
     let units = [("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
     let found = units.iter().find_map(|(unit, by)| Some((text.strip_suffix(unit)?, *by)));
     let (digits, by) = found.unwrap_or((text, 1.0));
-    match digits.parse::<f64>() {
-        Ok(value) if (0.0..=1e7).contains(&(value * by)) => Ok(value * by),
-        _ => Err("expected a duration, such as 30s, 5m or 500ms".into()),
-    }
+    Some(digits.parse::<f64>().ok()? * by)
 }
 
 /// Refuses a number other than 0 without a unit, for a time that is rarely meant in seconds.

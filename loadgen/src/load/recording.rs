@@ -2,6 +2,7 @@
 //! recording does not contain the keys or values themselves.
 
 use super::kept_as_text;
+use properties::text_file;
 use std::fmt::Write as _;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -140,7 +141,7 @@ impl FromStr for Recording {
     type Err = String;
 
     fn from_str(path: &str) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
+        let text = text_file::read(path).map_err(|error| format!("{path}: {error}"))?;
         Self::of(path, &text)
     }
 }

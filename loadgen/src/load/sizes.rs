@@ -106,7 +106,8 @@ kept_as_text!(Sizes);
 
 impl Sizes {
     fn sample(path: &str) -> Result<Self, String> {
-        let text = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+        let text =
+            properties::text_file::read_bytes(path).map_err(|error| format!("{path}: {error}"))?;
         let sizes: Vec<u32> = lines_of(&text)
             .map(|line| {
                 (line.len() as u64).clamp(u64::from(MIN_BYTES), u64::from(MAX_BYTES)) as u32

@@ -8,7 +8,7 @@ use properties::Entry;
 /// The settings that a value of `--command-config` names, with their placeholders resolved.
 pub(crate) fn pairs(source: &str) -> Result<Pairs, String> {
     let pairs = match source.strip_prefix(DRIVER) {
-        Some(path) => omb::read_text(path).and_then(|text| omb::security(&text)),
+        Some(path) => properties::text_file::read(path).and_then(|text| omb::security(&text)),
         None => {
             let bytes = std::fs::read(source).map_err(|error| error.to_string());
             bytes.and_then(|bytes| parse_client_file(&bytes)).and_then(pairs_of)

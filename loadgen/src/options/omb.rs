@@ -117,14 +117,6 @@ impl Fields {
     }
 }
 
-/// The text of a file, without a byte order mark and with line feeds as line ends.
-pub(super) fn read_text(path: &str) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("the file is not UTF-8 text; save it with that encoding")?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
-}
-
 fn environment(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }

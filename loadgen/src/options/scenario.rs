@@ -12,6 +12,7 @@ use crate::terminal::status;
 use clap::ArgAction;
 use clap::error::ErrorKind;
 use model::text::{REDACTED, redacted, was_redacted};
+use properties::text_file;
 use serde_json::Value;
 use std::ffi::OsString;
 use std::path::Path;
@@ -61,7 +62,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     for flag in FILES.into_iter().filter(|flag| given::find(command, &flag[2..]).is_some()) {
         for path in files_of(&args, flag) {
             let file = format!("{flag} {path}");
-            let translation = omb::read_text(&path).and_then(|text| match flag {
+            let translation = properties::text_file::read(&path).and_then(|text| match flag {
                 "--scenario" => of_toml(&text, command),
                 "--driver" => omb::driver(&text, &path),
                 _ => omb::workload(&text, Path::new(&path), command.get_name() == "search"),
@@ -92,7 +93,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
 /// current command line overrides them.
 fn flags_of_plan(path: &str) -> Result<Vec<String>, String> {
     let named = |why: String| format!("--from {path}: {why}");
-    let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
+    let text = text_file::read(path).map_err(named)?;
     let plan: Value = serde_json::from_str(&text).map_err(|error| named(error.to_string()))?;
     let requested = plan["asked"].as_array().into_iter().flatten();
     Ok(requested.filter_map(|flag| Some(flag.as_str()?.to_owned())).collect())

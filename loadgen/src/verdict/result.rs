@@ -3,6 +3,7 @@
 use crate::histogram::{Latency, PERCENTILES};
 use crate::redaction;
 use model::text::{REDACTED, is_secret_name, redacted};
+use properties::text_file;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -755,7 +756,7 @@ impl RunResult {
     /// Reads a run's `result.json`.
     pub(crate) fn read(path: &std::path::Path) -> Result<Self, String> {
         let named = |why: String| format!("{}: {why}", path.display());
-        let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
+        let text = text_file::read(path).map_err(named)?;
         let value: serde_json::Value =
             serde_json::from_str(&text).map_err(|error| named(format!("invalid JSON: {error}")))?;
         let version = value["format_version"].as_u64().unwrap_or(0);

@@ -116,7 +116,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "transport",
         ],
     ),
-    ("engine/admin", &["auth", "client", "http", "model", "runtime", "wire"]),
+    ("engine/admin", &["auth", "client", "http", "model", "properties", "runtime", "wire"]),
     ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties"]),
     (
         "benches",

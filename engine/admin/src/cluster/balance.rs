@@ -87,7 +87,7 @@ pub(super) async fn run(cluster: &mut Cluster, args: Balance) -> Result<(), Stri
     moves.extend(plan);
     let mut elected = Ok(());
     if !moves.is_empty() {
-        reassign::execute(cluster, &moves, None, args.throttle).await?;
+        reassign::execute(cluster, &moves.clone().into(), None, args.throttle).await?;
         reassign::finish_plan(cluster, &moves).await?;
         elected = elections::elect(cluster, Vec::new(), false).await;
     }

@@ -3,6 +3,7 @@
 
 use super::known::{print_note, registered};
 use super::progress::Progress;
+use crate::failures::ask_every_broker;
 use crate::failures::{format_error, join_failures};
 use crate::view::{Format, View, print_line, warn};
 use clap::Args;
@@ -39,7 +40,7 @@ pub(crate) struct Move {
     wait: bool,
 }
 
-async fn describe_log_dirs(
+pub(super) async fn describe_log_dirs(
     cluster: &mut Cluster,
     address: &str,
 ) -> Result<Vec<DescribeLogDirsResult>, String> {
@@ -53,7 +54,7 @@ async fn describe_log_dirs(
 }
 
 /// Returns the current replicas in a log directory, or its future replicas if `future` is set.
-fn replicas_in(
+pub(super) fn replicas_in(
     dir: &DescribeLogDirsResult,
     future: bool,
 ) -> impl Iterator<Item = (&str, &DescribeLogDirsPartition)> {
@@ -73,14 +74,17 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
         "FREE-BYTES",
         "CORDONED",
     ];
-    let (mut view, mut failures) =
-        (View::new(&columns).legacy_key("FUTURE-REPLICAS", "coming"), Vec::new());
-    for node in cluster.nodes().to_vec() {
-        let dirs =
-            describe_log_dirs(cluster, &node.address).await.map_err(|why| failures.push(why));
-        for dir in dirs.unwrap_or_default() {
+    let mut view = View::new(&columns).legacy_key("FUTURE-REPLICAS", "coming");
+    let (responses, mut failures) =
+        ask_every_broker::<_, DescribeLogDirsResponse>(cluster, &DescribeLogDirsRequest::default())
+            .await;
+    for (id, response) in responses {
+        if response.error_code != 0 {
+            failures.push(format_error(&format!("broker {id}"), response.error_code, None));
+        }
+        for dir in response.results {
             view.row(vec![
-                json!(node.id),
+                json!(id),
                 json!(dir.log_dir),
                 json!(if dir.error_code == 0 { "online" } else { "offline" }),
                 json!(replicas_in(&dir, false).count()),

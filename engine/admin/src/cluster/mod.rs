@@ -8,6 +8,8 @@ mod disk_checks;
 mod elections;
 mod health;
 mod known;
+mod plan_dirs;
+mod plan_file;
 mod probe;
 mod progress;
 mod reassign;

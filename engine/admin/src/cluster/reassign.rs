@@ -4,6 +4,8 @@
 //! Plans use the JSON format of `kafka-reassign-partitions`.
 
 use super::known::{TIMEOUT_MS, all_partitions, print_note, registered};
+use super::plan_dirs;
+use super::plan_file::{LogDirs, Plan};
 use super::progress::Progress;
 use super::spread::{Brokers, PartitionAssignment, spread};
 use super::throttle;
@@ -83,17 +85,18 @@ pub(crate) struct Which {
 pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
         Verb::Plan { brokers, topic, replication_factor, out } => {
-            let plan = generate_plan(cluster, &brokers, topic, replication_factor).await?;
+            let plan =
+                Plan::from(generate_plan(cluster, &brokers, topic, replication_factor).await?);
             match out {
-                Some(path) => write(&path, &plan),
+                Some(path) => plan.write(&path),
                 None => {
-                    print_json_text(&text_of(&plan));
+                    print_json_text(&plan.text());
                     Ok(())
                 }
             }
         }
         Verb::Execute { plan, undo, throttle } => {
-            let done = execute(cluster, &read(&plan)?, undo.as_deref(), throttle).await?;
+            let done = execute(cluster, &Plan::read(&plan)?, undo.as_deref(), throttle).await?;
             print_line(&format!(
                 "{done} partitions are being reassigned; see `weir cluster reassign verify {}`",
                 plan.display()
@@ -101,64 +104,14 @@ pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             Ok(())
         }
         Verb::Verify { plan, wait } => {
-            let plan = plan.map(|plan| read(&plan)).transpose()?;
-            verify(cluster, plan.as_deref(), wait, format).await
+            let plan = plan.map(|plan| Plan::read(&plan)).transpose()?;
+            verify(cluster, plan.as_ref(), wait, format).await
         }
         Verb::Cancel(Which { plan }) => {
-            let plan = plan.map(|plan| read(&plan)).transpose()?;
-            cancel(cluster, plan.as_deref()).await
+            let plan = plan.map(|plan| Plan::read(&plan)).transpose()?;
+            cancel(cluster, plan.as_ref().map(|plan| &*plan.partitions)).await
         }
     }
-}
-
-fn text_of(plan: &[PartitionAssignment]) -> String {
-    let one = |one: &PartitionAssignment| json!({"topic": one.topic, "partition": one.partition, "replicas": one.replicas});
-    let partitions: Vec<Value> = plan.iter().map(one).collect();
-    let text = serde_json::to_string_pretty(&json!({"version": 1, "partitions": partitions}));
-    text.expect("a JSON value serializes") + "\n"
-}
-
-fn write(path: &Path, plan: &[PartitionAssignment]) -> Result<(), String> {
-    let written = std::fs::write(path, text_of(plan));
-    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
-}
-
-fn read(path: &Path) -> Result<Vec<PartitionAssignment>, String> {
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    parse(&text)
-        .map_err(|why| format!("{} is not a valid reassignment plan: {why}", path.display()))
-}
-
-fn parse(text: &str) -> Result<Vec<PartitionAssignment>, String> {
-    let value: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let partitions = value["partitions"].as_array().ok_or("the key \"partitions\" is missing")?;
-    let mut seen = BTreeSet::new();
-    let one = |one: &Value| {
-        let id = |id: &Value| id.as_i64().and_then(|id| i32::try_from(id).ok());
-        let replicas = one["replicas"].as_array().map(|ids| ids.iter().map(id).collect());
-        let (Some(topic), Some(partition), Some(Some(replicas))) =
-            (one["topic"].as_str(), id(&one["partition"]), replicas)
-        else {
-            return Err(format!("topic, partition and replicas are expected, not {one}"));
-        };
-        let replicas: Vec<i32> = replicas;
-        let different: BTreeSet<_> = replicas.iter().collect();
-        if replicas.is_empty() || different.len() < replicas.len() {
-            return Err(format!("{topic}-{partition} needs a non-empty list of distinct replicas"));
-        }
-        if one["log_dirs"].as_array().into_iter().flatten().any(|dir| dir != "any") {
-            return Err(format!(
-                "{topic}-{partition} specifies log directories; omit them, and use weir cluster \
-                 move afterwards"
-            ));
-        }
-        if !seen.insert((topic.to_owned(), partition)) {
-            return Err(format!("{topic}-{partition} is listed twice"));
-        }
-        Ok(PartitionAssignment { topic: topic.to_owned(), partition, replicas })
-    };
-    partitions.iter().map(one).collect()
 }
 
 /// Computes the reassignments that balance replicas over the brokers in `ids`, and prints an
@@ -300,23 +253,9 @@ async fn alter_some(
     Ok(done)
 }
 
-/// Writes the rollback plan. A file with different content is not overwritten, because after an
-/// interrupted run it may be the only record of the original assignment.
-fn write_undo(path: &Path, before: &[PartitionAssignment]) -> Result<(), String> {
-    let is_file = path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
-    if is_file && std::fs::read_to_string(path).ok() != Some(text_of(before)) {
-        return Err(format!(
-            "{} already exists and may be the rollback plan of an earlier run; remove it, or give \
-             --undo another name; no reassignment was started",
-            path.display()
-        ));
-    }
-    write(path, before)
-}
-
 pub(super) async fn execute(
     cluster: &mut Cluster,
-    plan: &[PartitionAssignment],
+    Plan { partitions: plan, log_dirs }: &Plan,
     undo: Option<&Path>,
     rate: Option<u64>,
 ) -> Result<usize, String> {
@@ -352,20 +291,34 @@ pub(super) async fn execute(
         };
         before.push(PartitionAssignment { replicas, ..one.clone() });
     }
+    let dirs_before = plan_dirs::check(cluster, log_dirs).await;
+    let dirs_before = dirs_before.map_err(|why| format!("{why}; no reassignment was started"))?;
     if let Some(path) = undo {
-        write_undo(path, &before)?;
+        Plan { partitions: before.clone(), log_dirs: dirs_before }.write_undo(path)?;
     }
+    let begun = submit(cluster, &before, plan, rate, &moving).await?;
+    plan_dirs::apply(cluster, log_dirs).await.map(|()| begun)
+}
+
+/// Sets the throttle and starts the reassignments. After a failure, it undoes both.
+async fn submit<T>(
+    cluster: &mut Cluster,
+    before: &[PartitionAssignment],
+    plan: &[PartitionAssignment],
+    rate: Option<u64>,
+    moving: &BTreeMap<Partition, T>,
+) -> Result<usize, String> {
     let moves =
         plan.iter().map(|one| ((one.topic.clone(), one.partition), Some(one.replicas.clone())));
     let begin = async {
         if let Some(rate) = rate {
-            throttle::begin(cluster, &before, plan, rate).await?;
+            throttle::begin(cluster, before, plan, rate).await?;
         }
         alter(cluster, moves).await
     };
     let begun = begin.await;
     if begun.is_err() {
-        cancel_started(cluster, plan, &moving).await;
+        cancel_started(cluster, plan, moving).await;
     }
     if begun.is_err()
         && rate.is_some()
@@ -536,12 +489,17 @@ pub(super) async fn finish_plan(
 
 async fn verify(
     cluster: &mut Cluster,
-    plan: Option<&[PartitionAssignment]>,
+    whole: Option<&Plan>,
     wait: bool,
     format: Format,
 ) -> Result<(), String> {
+    let (plan, none) = (whole.map(|plan| &*plan.partitions), LogDirs::new());
+    let log_dirs = whole.map_or(&none, |plan| &plan.log_dirs);
     if wait {
         wait_for_reassignments(cluster, plan).await?;
+        while plan_dirs::is_any_moving(cluster, log_dirs).await? {
+            timer::sleep(POLL_INTERVAL).await;
+        }
     }
     let moving = ongoing(cluster).await?;
     let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "ADDING", "REMOVING"])
@@ -587,6 +545,7 @@ async fn verify(
     if let Some(plan) = plan {
         end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
     }
+    rest.extend(plan_dirs::misplaced(cluster, log_dirs).await?);
     join_failures(rest)
 }
 
@@ -638,39 +597,5 @@ mod tests {
         });
         assert_eq!(of_plan(&moving, Some(&plan)), [("a".to_owned(), 1)]);
         assert_eq!(of_plan(&moving, None).len(), 2);
-    }
-
-    #[test]
-    fn rollback_plan_of_earlier_run_is_not_overwritten() {
-        let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
-        let path = dir.path().join("back.json");
-        let on =
-            |id| [PartitionAssignment { topic: "a".to_owned(), partition: 0, replicas: vec![id] }];
-        assert_eq!([write_undo(&path, &on(1)), write_undo(&path, &on(1))], [Ok(()), Ok(())]);
-        assert!(write_undo(&path, &on(2)).unwrap_err().contains("already exists"));
-        assert_eq!(read(&path).unwrap(), on(1));
-    }
-
-    #[test]
-    fn plans_round_trip_and_invalid_plans_are_rejected() {
-        let plan = vec![
-            PartitionAssignment { topic: "a".to_owned(), partition: 0, replicas: vec![3, 1] },
-            PartitionAssignment { topic: "b".to_owned(), partition: 7, replicas: vec![2] },
-        ];
-        assert_eq!(parse(&text_of(&plan)), Ok(plan));
-        let one = |one: &str| parse(&format!(r#"{{"version":1,"partitions":[{one}]}}"#));
-        let whole = r#"{"topic":"t","partition":0,"replicas":[1],"log_dirs":["any"]}"#;
-        assert_eq!(one(whole).unwrap().len(), 1, "as Kafka's tool writes it");
-        assert!(one(&format!("{whole},{whole}")).unwrap_err().contains("twice"));
-        for wrong in [
-            r#"{"topic":"t","partition":0}"#,
-            r#"{"topic":"t","partition":0,"replicas":[1],"log_dirs":["/b"]}"#,
-            r#"{"topic":"t","partition":0,"replicas":[1,"2"]}"#,
-            r#"{"topic":"t","partition":0,"replicas":[1,1]}"#,
-            r#"{"topic":"t","partition":0,"replicas":[]}"#,
-        ] {
-            assert!(one(wrong).is_err(), "{wrong}");
-        }
-        assert!(parse("{}").is_err() && parse("plan").is_err());
     }
 }

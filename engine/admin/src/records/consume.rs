@@ -48,6 +48,7 @@ pub(super) async fn run(
     bootstrap: &str,
     settings: &Settings,
 ) -> Result<(), String> {
+    flags.from_time.into_iter().for_each(|time| crate::units::report_time("--from-time", time));
     let has_layout = !flags.print.is_empty() || flags.key_separator.is_some() || flags.no_newline;
     if flags.format == Format::Json && has_layout {
         return Err("--print, --key-separator and --no-newline apply only to --format text".into());

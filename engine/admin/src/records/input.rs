@@ -7,6 +7,7 @@ use super::flags::ProduceFlags;
 use super::json;
 use crate::view::Format;
 use client::NewRecord;
+use properties::text_file;
 use runtime::{clock, thread};
 use std::io::{BufRead, BufReader, Read};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -46,11 +47,12 @@ pub(super) fn start(flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
 }
 
 fn read_all(
-    source: impl Read,
+    source: impl Read + 'static,
     flags: &ProduceFlags,
     lines: &mut Vec<Line>,
     sender: &SyncSender<Chunk>,
 ) -> Result<(), String> {
+    let source = if flags.whole { Box::new(source) } else { as_utf8(source)? };
     let mut source = BufReader::with_capacity(READ_BYTES, source);
     let mut line = Vec::new();
     for number in 1.. {
@@ -68,6 +70,10 @@ fn read_all(
             break;
         }
         let is_last = line.pop_if(|last| *last == b'\n').is_none();
+        line.pop_if(|last| !is_last && *last == b'\r');
+        if number == 1 {
+            line = text_file::unmarked(&line)?.into_owned();
+        }
         let is_blank_json = flags.format == Format::Json && line.trim_ascii().is_empty();
         if !(is_blank_json || is_last && line.is_empty()) {
             lines.push((number, parse(&line, flags)));
@@ -102,4 +108,21 @@ fn parse(line: &[u8], flags: &ProduceFlags) -> Result<NewRecord, String> {
     }
     record.partition = flags.partition.or(record.partition.filter(|_| !flags.repartition));
     Ok(record)
+}
+
+/// Converts input that starts with the byte order mark of UTF-16, which it must read whole.
+fn as_utf8(source: impl Read + 'static) -> Result<Box<dyn Read>, String> {
+    let mut source = BufReader::new(source);
+    if !text_file::is_utf16(source.fill_buf().map_err(|error| error.to_string())?) {
+        return Ok(Box::new(source));
+    }
+    let mut bytes = Vec::new();
+    let read = source.take(LINE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+    if read.map_err(|error| error.to_string())? > LINE_BYTES_MAX {
+        return Err(format!(
+            "UTF-16 input is limited to {} MiB; convert it to UTF-8",
+            LINE_BYTES_MAX >> 20
+        ));
+    }
+    Ok(Box::new(std::io::Cursor::new(text_file::unmarked(&bytes)?.into_owned())))
 }

@@ -26,13 +26,14 @@ pub(super) fn is_own(variable: &str) -> bool {
 /// The content of a file without its final line ends. The error does not repeat the path, because
 /// users sometimes put the password itself into the variable.
 pub(super) fn read(variable: &str, path: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = std::fs::read(path).map_err(|error| error.to_string());
+    let text = text.and_then(|bytes| properties::text_file::decode_verbatim(&bytes)).map_err(|error| {
         format!(
             "{variable} must name a file, which cannot be read: {error}; mount the file so that \
              this user can read it"
         )
     })?;
-    Ok(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 pub(super) fn add(

@@ -355,6 +355,7 @@ fn duration_s(text: &str) -> Result<f64, String> {
     let in_unit = |unit, factor: f64| Some(number(text.strip_suffix(unit)?)? * factor);
     let found = in_unit('d', 86_400.0).or_else(|| in_unit('h', 3600.0));
     let found = found.or_else(|| in_unit('s', 1.0)).or_else(|| seconds(text).ok());
+    let found = found.or_else(|| Some(model::time_text::duration_us(text)? as f64 / 1e6));
     found
         .filter(|seconds| *seconds > 0.0 && *seconds <= 1e10)
         .ok_or_else(|| "expected a duration, such as 7d or 24h".to_owned())

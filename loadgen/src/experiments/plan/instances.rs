@@ -1,6 +1,7 @@
 //! A catalog of instance types and prices, such as `benches/instances.toml`.
 
 use crate::redaction;
+use properties::text_file;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -40,7 +41,7 @@ impl FromStr for Catalogue {
     type Err = String;
 
     fn from_str(path: &str) -> Result<Self, String> {
-        let text = std::fs::read_to_string(Path::new(path));
+        let text = text_file::read(Path::new(path));
         let text = text.map_err(|error| format!("{path}: {error}"))?;
         let read: Self = toml::from_str(&text)
             .map_err(|error| format!("{path}: {}", redaction::toml_error(&text, &error)))?;

@@ -4,6 +4,7 @@
 
 use super::scaling::Usl;
 use crate::verdict::result::RunResult;
+use properties::text_file;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::path::Path;
@@ -237,7 +238,7 @@ pub(super) struct Measured {
 impl Measured {
     /// Reads the measurements and the stored flags of a plan.json.
     pub(super) fn read(path: &Path) -> Result<(Self, Vec<String>), String> {
-        let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+        let text = text_file::read(path);
         text.and_then(|text| Self::parse(&text))
             .map_err(|why| format!("--from {}: {why}", path.display()))
     }

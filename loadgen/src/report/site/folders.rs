@@ -3,6 +3,7 @@
 use super::comparison::Comparison;
 use crate::report::charts::escape;
 use crate::verdict::result::RunResult;
+use properties::text_file;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -121,7 +122,7 @@ impl Inventory {
 
 fn read_json<T: DeserializeOwned>(path: &Path, format: &str) -> Result<T, String> {
     let named = |why: String| format!("{}: {why}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
+    let text = text_file::read(path).map_err(named)?;
     let value: Value =
         serde_json::from_str(&text).map_err(|error| named(format!("invalid JSON: {error}")))?;
     if value["format"] != format {
