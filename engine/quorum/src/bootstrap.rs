@@ -97,6 +97,9 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumE
                      controllers need the same controller.quorum.bootstrap.servers",
                     node.initial_voters.borrow()
                 ),
+                None if !found.iter().any(is_self) => {
+                    "the listed controllers, among which this one is missing".to_owned()
+                }
                 None => "the controller with the lowest node.id".to_owned(),
             };
             node.warn(&format!(
@@ -161,6 +164,10 @@ fn decide(
         )));
     }
     if !ids.contains(&me.id) {
+        // Unless they wait for this controller, the listed ones bootstrap without it, and it joins.
+        if found.iter().all(|reported| !reported.initial_voters.contains(&me.id)) {
+            return Ok(None);
+        }
         return Err(QuorumError::Configuration(format!(
             "the configured controllers {ids:?} do not include this one, node.id={}; add it to \
              the list",

@@ -70,6 +70,7 @@ class Weir:
             [WEIR, "serve", "--process.roles", "broker", "--node.id", str(self.node), *more]
             + ["--controller.quorum.bootstrap.servers", CONTROLLER, "--weir.tail.cache.bytes", "16777216"]
             + ["--broker.heartbeat.interval.ms", "500", "--broker.rack", RACKS[self.node], "--replica.selector.class", "RackAwareReplicaSelector"]
+            + ["--broker.session.timeout.ms", "3000"]
             # As Kafka has them: whoever is asked first makes these topics, and all count with them.
             + ["--offsets.topic.num.partitions", "4", "--transaction.state.log.num.partitions", "4"]
             + ["--listeners", f"127.0.0.1:{WEIRS[self.node]}", "--log.dirs", ",".join(self.dirs())],

@@ -19,6 +19,7 @@ use wire::messages::{
 const PRODUCER_FENCED_SINCE: i16 = 2;
 /// The first version that partition leaders send on behalf of producers.
 const BETWEEN_BROKERS_SINCE: i16 = 4;
+const ABORTABLE_SINCE: i16 = 5;
 /// The number of a request's transactions that wait for their commits concurrently. Kafka's leaders
 /// batch all their producers into one request.
 const CONCURRENT_TRANSACTIONS: usize = 64;
@@ -89,7 +90,10 @@ pub(crate) async fn handle(
             let error_code = error.code();
             return Ok(AddPartitionsToTxnResponse { error_code, ..Default::default() });
         }
-        return Ok(for_leaders(transactions, body.transactions).await);
+        return Ok(with_abortable(
+            for_leaders(transactions, body.transactions).await,
+            request.version,
+        ));
     }
     let image = transactions.image();
     let is_there = |topic: &str, index: i32| {
@@ -145,4 +149,19 @@ pub(crate) async fn handle(
         slice.yield_if_over().await;
     }
     Ok(AddPartitionsToTxnResponse { results, ..Default::default() })
+}
+
+/// Reports a partition outside its transaction as Kafka's coordinator does, so that a Kafka leader
+/// lets the client abort.
+fn with_abortable(
+    mut response: AddPartitionsToTxnResponse,
+    version: i16,
+) -> AddPartitionsToTxnResponse {
+    let topics = response.transactions.iter_mut().flat_map(|one| &mut one.topics);
+    for partition in topics.flat_map(|topic| &mut topic.partitions) {
+        if version >= ABORTABLE_SINCE && partition.error_code == ErrorCode::InvalidTxnState.code() {
+            partition.error_code = ErrorCode::TransactionAbortable.code();
+        }
+    }
+    response
 }
