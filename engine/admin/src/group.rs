@@ -1,7 +1,6 @@
 //! `weir group`: its subcommands, and those that only display groups.
 
-use super::failures::ask_every_broker;
-use super::failures::{format_error, join_failures};
+use super::failures::{ask_every_broker, format_error, join_failures};
 use super::group_changes::{To, delete, delete_offsets, reset};
 use super::group_state::{Assigned, GroupView, described, position};
 use super::lag::{self, PartitionLag};
@@ -10,8 +9,7 @@ use super::offsets_file;
 use super::share_group;
 use super::units;
 use super::view::{Format, View, print_line};
-use clap::Args;
-use clap::{ArgGroup, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use client::Cluster;
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -98,7 +98,8 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     }
 }
 
-/// A request changes one credential of a user, and the previous one cannot be read or restored.
+/// Adds to an error which mechanism's credential has already changed. That change cannot be undone,
+/// because no API returns the old credential.
 fn after_partial(why: String, changed: &[Hash]) -> String {
     match changed.first() {
         Some(hash) => {

@@ -293,7 +293,7 @@ impl Config {
             scrub_interval: Some(Duration::from_millis(number("weir.scrub.interval.ms") as u64))
                 .filter(|interval| !interval.is_zero()),
             scrub_bytes_per_s: number("weir.scrub.max.bytes.per.second") as u64,
-            move_bytes_per_s: number(metadata::alterations::MOVE_RATE) as u64,
+            move_bytes_per_s: number(metadata::broker_settings::MOVE_RATE) as u64,
             listener_security: listeners
                 .iter()
                 .map(|one| values.listener_security(one))

@@ -64,7 +64,7 @@ mod tests {
     use runtime::fs::TemporaryDir;
 
     #[test]
-    fn directory_that_919a7f9_created_for_a_utf8_name_is_used_with_a_warning() {
+    fn log_dir_that_an_earlier_release_decoded_differently_is_still_used_with_a_warning() {
         let top = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
         let read = || {
             let file =

@@ -2,7 +2,7 @@
 
 use crate::settings::INT_MAX;
 use crate::values::Values;
-use metadata::alterations::PER_IP_OVERRIDES;
+use metadata::broker_settings::PER_IP_OVERRIDES;
 use metadata::topic_settings::address_limits;
 use runtime::names;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The settings of tiered storage.
 
 use crate::values::Values;
-use metadata::alterations::{REMOTE_COPY_RATE, REMOTE_FETCH_RATE};
+use metadata::broker_settings::{REMOTE_COPY_RATE, REMOTE_FETCH_RATE};
 use metadata::remote_storage_settings::{self, STORE_URL, SYSTEM_ENABLE};
 use object_store::StoreConfig;
 use std::time::Duration;

@@ -2,12 +2,11 @@
 
 use crate::controller::{Controller, IN_SYNC_MIN};
 use crate::topics::repeated;
-use metadata::alterations::RESOURCE_CLIENT_METRICS;
 use metadata::alterations::{
-    self, PER_IP, PER_IP_OVERRIDES, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, check_changes,
+    self, RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC, check_changes,
     check_whole,
 };
-use metadata::broker_settings::is_per_broker;
+use metadata::broker_settings::{PER_IP, PER_IP_OVERRIDES, is_per_broker};
 use metadata::changes::{Refusal, change_settings};
 use metadata::effective_config::{EffectiveConfig, SettingValues};
 use metadata::{group_settings, remote_storage_settings, topic_settings};

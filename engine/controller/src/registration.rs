@@ -5,16 +5,14 @@ use crate::partition_change::Change;
 use metadata::features::METADATA_VERSION;
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeSet;
-use wire::messages::UnregisterControllerResponse;
 use wire::messages::{
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     ControllerRegistrationResponse, RegisteredFeature, RegisteredListener, UnregisterBrokerRequest,
-    UnregisterBrokerResponse,
+    UnregisterBrokerResponse, UnregisterControllerResponse,
 };
-use wire::metadata_records::UnregisterControllerRecord;
 use wire::metadata_records::{
     Endpoint, MetadataRecord, RegisterBrokerRecord, RegisterControllerRecord, SupportedFeature,
-    UnregisterBrokerRecord,
+    UnregisterBrokerRecord, UnregisterControllerRecord,
 };
 
 /// The lowest valid directory id. Lower ids are reserved.

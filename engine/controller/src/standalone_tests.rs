@@ -4,7 +4,8 @@ use crate::controller::{Controller, Defaults};
 use crate::requests::ControllerRequest;
 use crate::state::State;
 use crate::tests::decide;
-use metadata::alterations::{PER_IP, PER_IP_OVERRIDES, RESOURCE_BROKER};
+use metadata::alterations::RESOURCE_BROKER;
+use metadata::broker_settings::{PER_IP, PER_IP_OVERRIDES};
 use model::ErrorCode;
 use wire::messages::*;
 

@@ -1,13 +1,11 @@
 //! Validates and applies configuration changes, for both standalone brokers and controllers.
 
-use crate::broker_settings::{self, BROKER_SETTINGS};
+use crate::broker_settings::{self, BROKER_SETTINGS, PER_IP_OVERRIDES};
 use crate::changes::Refusal;
 use crate::client_metrics;
 use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::group_settings;
-use crate::log_level::LOG_LEVEL;
-use crate::topic_settings::{self, Kind, TOPIC_SETTINGS, TopicSetting};
-use model::limits::SETTING_BYTES_MAX;
+use crate::topic_settings::{self, Kind, TopicSetting};
 use model::{ErrorCode, ids};
 use std::collections::BTreeSet;
 use wire::messages::{AlterableConfig, IncrementalConfig};
@@ -29,23 +27,6 @@ pub const SET: i8 = 0;
 pub const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
-
-/// The limit on replica moves between a broker's log directories.
-pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-
-/// The limit on a broker's uploads to the object store (KIP-956).
-pub const REMOTE_COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
-/// The limit on a broker's downloads from the object store (KIP-956).
-pub const REMOTE_FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
-
-/// The limit on connections to the broker.
-pub const CONNECTIONS_MAX: &str = "max.connections";
-/// The time for which the broker gathers batches for a caught-up consumer.
-pub const FETCH_LINGER: &str = "weir.fetch.linger.ms";
-/// The limit on connections from one address.
-pub const PER_IP: &str = "max.connections.per.ip";
-/// The addresses that have their own limit.
-pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// As `overridden_on_broker`, for a node that is only a controller. It applies only the topic
 /// defaults.

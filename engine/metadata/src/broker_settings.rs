@@ -2,16 +2,26 @@
 //!
 //! A setting has the class that it has in a file: it is obeyed, stored without effect, or refused.
 
-use crate::alterations::{
-    CONNECTIONS_MAX, FETCH_LINGER, MOVE_RATE, PER_IP, PER_IP_OVERRIDES, REMOTE_COPY_RATE,
-    REMOTE_FETCH_RATE,
-};
 use crate::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::log_level::LOG_LEVEL;
 use crate::topic_settings::{Kind, TOPIC_SETTINGS, TopicSetting};
 use model::limits::{SETTING_BYTES_MAX, STRING_BYTES_MAX};
 use std::sync::LazyLock;
 
+/// The limit on replica moves between a broker's log directories.
+pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+/// The limit on a broker's uploads to the object store (KIP-956).
+pub const REMOTE_COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+/// The limit on a broker's downloads from the object store (KIP-956).
+pub const REMOTE_FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
+/// The limit on connections to the broker.
+pub const CONNECTIONS_MAX: &str = "max.connections";
+/// The time for which the broker gathers batches for a caught-up consumer.
+pub const FETCH_LINGER: &str = "weir.fetch.linger.ms";
+/// The limit on connections from one address.
+pub const PER_IP: &str = "max.connections.per.ip";
+/// The addresses that have their own limit.
+pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 /// The interval at which the log cleaner looks for logs to compact.
 pub const CLEANER_BACKOFF: &str = "log.cleaner.backoff.ms";
 /// The log cleaner's memory per shard.

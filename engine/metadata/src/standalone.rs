@@ -1,8 +1,7 @@
 //! The metadata that a standalone broker stores as records in its catalog: ACLs, SCRAM users and
 //! dynamic broker configuration. Topics and groups have their own sections there.
 
-use crate::alterations::RESOURCE_BROKER;
-use crate::alterations::RESOURCE_CLIENT_METRICS;
+use crate::alterations::{RESOURCE_BROKER, RESOURCE_CLIENT_METRICS};
 use crate::effective_config::SettingValues;
 use crate::security::SecurityMetadata;
 use crate::shared_map::SharedMap;

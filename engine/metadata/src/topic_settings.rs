@@ -308,7 +308,7 @@ pub fn setting(name: &str) -> Result<&'static TopicSetting, String> {
 /// A one-line message if the setting is unknown or the value is invalid.
 pub fn read(name: &str, value: &str) -> Result<String, String> {
     let value_is = setting(name)?;
-    // A throttled reassignment lists every replica of the topic. Apache Kafka has the same limit.
+    // A throttled reassignment lists every replica of the topic, so that value may be longer.
     let is_of_replicas = matches!(value_is.kind, Kind::Replicas);
     let bytes_max = if is_of_replicas { STRING_BYTES_MAX } else { SETTING_BYTES_MAX };
     if value.len() > bytes_max {

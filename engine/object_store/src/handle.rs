@@ -90,8 +90,8 @@ impl Bucket {
         self.parts(key, from, lengths, None).await
     }
 
-    /// Like `get_parts`, but may reuse the store's buffers. A part then holds up to
-    /// `SpareChunks::held_for` its length, which a cache must count.
+    /// Like `get_parts`, but may reuse the store's buffers. A part's buffer may then be larger than
+    /// its length, and a cache must count the size that `SpareChunks::held_for` returns.
     ///
     /// # Errors
     /// As `get_parts`.

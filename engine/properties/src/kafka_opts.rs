@@ -28,7 +28,7 @@ const VARIABLES: [&str; 10] = [
 pub struct JvmOptions {
     system: BTreeMap<String, String>,
     security: BTreeMap<String, String>,
-    /// The named files that do not exist. Such a leftover restricts nothing in Java either.
+    /// The files that the options name but that do not exist, and so impose no restriction.
     pub missing_files: Vec<String>,
 }
 

@@ -4,8 +4,9 @@ use crate::node::Node;
 use auth::Identity;
 use auth::acl::{CLUSTER, Kind, Operation};
 use controller::state::State;
-use metadata::alterations::RESOURCE_CLIENT_METRICS;
-use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use metadata::alterations::{
+    RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC,
+};
 use model::ErrorCode;
 use std::collections::BTreeSet;
 use wire::ApiKey;

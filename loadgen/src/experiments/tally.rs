@@ -8,7 +8,7 @@ const SIGNIFICANT: f64 = 0.05;
 /// The number of runs with each outcome, for the configurations A and B of `loadgen compare`.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub(super) struct Tally {
-    /// Runs that say something about the cluster.
+    /// The number of runs whose result depends on the cluster and not on loadgen, for A and for B.
     measured: [u32; 2],
     /// Runs in which it did not keep up, was throttled or stopped responding.
     fell_behind: [u32; 2],

@@ -62,7 +62,7 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     for flag in FILES.into_iter().filter(|flag| given::find(command, &flag[2..]).is_some()) {
         for path in files_of(&args, flag) {
             let file = format!("{flag} {path}");
-            let translation = properties::text_file::read(&path).and_then(|text| match flag {
+            let translation = text_file::read(&path).and_then(|text| match flag {
                 "--scenario" => of_toml(&text, command),
                 "--driver" => omb::driver(&text, &path),
                 _ => omb::workload(&text, Path::new(&path), command.get_name() == "search"),

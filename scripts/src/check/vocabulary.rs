@@ -13,12 +13,12 @@ const REJECTED: &str = "rot|rotted|rotten|damaged|anew|whoever|somebody|nobody|c
 const PUBLISHED: [&str; 4] =
     ["damaged", "damaged batch", "damaged record", "RECORDS LOST, REPEATED, REORDERED OR DAMAGED"];
 
-/// Returns the words of `text` that the project's glossary rejects. Code spans and format
-/// placeholders are skipped, because they are names, not prose.
+/// Returns the words of `text` that the project's glossary rejects. Code spans, format
+/// placeholders and dotted setting names are skipped, because they are names, not prose.
 fn in_text(text: &str) -> Vec<String> {
     static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
         let words = REJECTED.replace(' ', r"\s+");
-        Regex::new(&format!(r"(?i)`[^`\n]*`|\{{[\w:?.]*\}}|\b({words})\b"))
+        Regex::new(&format!(r"(?i)`[^`\n]*`|\{{[\w:?.]*\}}|\w+(?:\.\w+){{3,}}|\b({words})\b"))
             .expect("the pattern is valid")
     });
     PATTERN

@@ -123,7 +123,6 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     }
     let node = response.nodes.iter().find(|node| node.node_id == id);
     let request = AddRaftVoterRequest {
-        cluster_id: None,
         timeout_ms: ADD_VOTER_TIMEOUT_MS,
         voter_id: id,
         voter_directory_id: itself.replica_directory_id,

@@ -3,8 +3,7 @@
 
 use super::known::{print_note, registered};
 use super::progress::Progress;
-use crate::failures::ask_every_broker;
-use crate::failures::{format_error, join_failures};
+use crate::failures::{ask_every_broker, format_error, join_failures};
 use crate::view::{Format, View, print_line, warn};
 use clap::Args;
 use client::Cluster;

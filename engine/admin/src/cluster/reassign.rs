@@ -18,7 +18,7 @@ use clap::{Args, Subcommand};
 use client::{Cluster, within};
 use model::ErrorCode;
 use runtime::{clock, timer};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -2,9 +2,8 @@
 //! includes some fixed settings that clients expect of every broker.
 
 use crate::shard::node::{Node, ServedListener};
-use config::Config;
 use config::listeners::Endpoint;
-use config::{Kind, SETTINGS, Setting, of_listener, visible_value};
+use config::{Config, Kind, SETTINGS, Setting, of_listener, visible_value};
 use metadata::alterations::{RESOURCE_BROKER, read_setting, setting_of};
 use metadata::broker_settings::{IGNORED_SETTINGS, LISTENER_SECURITY, is_listener_security};
 use metadata::effective_config::Source;

@@ -1,7 +1,8 @@
 //! Converts between a standalone broker's catalog and the metadata records of the controller.
 
-use metadata::alterations::RESOURCE_CLIENT_METRICS;
-use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use metadata::alterations::{
+    RESOURCE_BROKER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP, RESOURCE_TOPIC,
+};
 use metadata::image::MetadataImage;
 use metadata::image_updates::Edits;
 use metadata::standalone::{apply_config, config_records};

@@ -4,8 +4,7 @@
 #![allow(clippy::disallowed_types)]
 
 use config::Config;
-use metadata::alterations::{PER_IP, PER_IP_OVERRIDES};
-use metadata::broker_settings::{CONNECTION_RATE, LISTENER_PREFIX};
+use metadata::broker_settings::{CONNECTION_RATE, LISTENER_PREFIX, PER_IP, PER_IP_OVERRIDES};
 use metadata::image::MetadataImage;
 use metadata::topic_settings::address_limits;
 use runtime::clock::Nanos;

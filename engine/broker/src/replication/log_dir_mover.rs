@@ -4,7 +4,7 @@ use crate::observe::partition_log::partition_name;
 use crate::shard::moves::MoveRequest;
 use crate::shard::shard::Shard;
 use config::logging::{error, info};
-use metadata::alterations::MOVE_RATE;
+use metadata::broker_settings::MOVE_RATE;
 use metadata::image::NO_LEADER;
 use model::{ErrorCode, TopicPartition};
 use runtime::{clock, timer};

@@ -1,8 +1,7 @@
 //! Accepts connections on a shard's listeners and enforces the connection limits.
 
 use crate::api::dispatch::start as start_request;
-use crate::network::connection_limits::listener_limit;
-use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit};
+use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit, listener_limit};
 use crate::network::handoff::{ClientConnection, Moving, Permits};
 use crate::network::memory::HeldResponse;
 use crate::network::slots::Slot;
@@ -10,7 +9,7 @@ use crate::server::revocation::Access;
 use crate::server::{connection, logins};
 use crate::shard::shard::{Message, Shard};
 use config::logging::{warning, warning_of};
-use metadata::alterations::CONNECTIONS_MAX;
+use metadata::broker_settings::CONNECTIONS_MAX;
 use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer};
 use std::cell::{Cell, RefCell};

@@ -19,7 +19,8 @@ pub(crate) struct Owner {
     pub(crate) has_initial_users: bool,
 }
 
-/// Checks that directories of a cluster's broker or of a shadow are used in the same role again.
+/// Checks that log directories are used as before: by a broker of a cluster, or by a read-only copy
+/// of another cluster (`weir.shadow.of`).
 ///
 /// # Errors
 /// The roles differ, or a file cannot be read. The text has the remedy.

@@ -5,9 +5,9 @@ use crate::shard::shard::Shard;
 use config::listener_overrides;
 use config::logging::warning;
 use config::observability::{change_log_level, parse_log_level};
-use metadata::alterations::{CONNECTIONS_MAX, FETCH_LINGER, RESOURCE_BROKER, read_setting};
 use metadata::broker_settings::{
-    CLEANER_BACKOFF, CLEANER_BUFFER, CORDONED_DIRS, PRODUCER_EXPIRATION,
+    CLEANER_BACKOFF, CLEANER_BUFFER, CONNECTIONS_MAX, CORDONED_DIRS, FETCH_LINGER,
+    PRODUCER_EXPIRATION,
 };
 use metadata::image::MetadataImage;
 use metadata::log_level::LOG_LEVEL;

@@ -267,7 +267,7 @@ fn the_probe_finds_a_store_that_needs_unquoted_etags() {
 }
 
 #[test]
-fn a_policy_that_requires_encryption_is_met_or_named() {
+fn upload_meets_a_bucket_encryption_policy_or_fails_with_an_error_that_names_it() {
     use super::support::{FAKE, KEYS, bucket_of};
     simulate(async |store, plain| {
         store.require_encryption();

@@ -121,8 +121,8 @@ impl Epoll {
     ) -> io::Result<()> {
         self.to_wake.drain(..).for_each(|event| event.signal());
         self.start_queued(slots);
-        // A send usually completes at once, and the next iteration polls microseconds later. Then
-        // every second poll is skipped, which saves a syscall per response and starves no socket.
+        // If an operation has just completed, this iteration skips epoll_wait, which saves a syscall
+        // per response. Two iterations in a row never skip it, so no socket starves.
         let is_idle = wait && until.is_none_or(|until| until.left_ns > 0);
         self.has_polled = !(is_idle && self.has_polled && !self.finished.is_empty());
         if self.has_polled {

@@ -1,7 +1,9 @@
 //! The delegation token APIs (KIP-48). Weir issues no tokens, and serves these APIs with an error,
 //! because clients infer a broker's release from the APIs that it advertises.
 
-use super::*;
+use crate::message::{Message, TaggedFields};
+use crate::primitives::{Field, Reader, Version};
+use crate::{ApiKey, WireError};
 use model::ErrorCode;
 
 message! {

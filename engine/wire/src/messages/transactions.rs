@@ -3,8 +3,7 @@
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
 use crate::{ApiKey, WireError};
-use model::TopicId;
-use model::{ErrorCode, LeaderEpoch};
+use model::{ErrorCode, LeaderEpoch, TopicId};
 
 message! {
     /// Requests a producer id and epoch. From v3, a producer can send its current ones to get an

@@ -12,8 +12,7 @@ use metadata::alterations::{
     RESOURCE_TOPIC,
 };
 use metadata::client_metrics::SUBSCRIPTION_SETTINGS;
-use metadata::effective_config::SettingValues;
-use metadata::effective_config::{EffectiveConfig, Source, Value};
+use metadata::effective_config::{EffectiveConfig, SettingValues, Source, Value};
 use metadata::group_settings::GROUP_SETTINGS;
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
 use model::{ErrorCode, ids};

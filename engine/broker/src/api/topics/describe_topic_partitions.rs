@@ -8,8 +8,7 @@ use crate::shard::node::Node;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use metadata::image::{MetadataImage, NO_LEADER, PartitionImage};
-use model::TopicPartition;
-use model::{ErrorCode, ids};
+use model::{ErrorCode, TopicPartition, ids};
 use std::collections::BTreeSet;
 use wire::WireError;
 use wire::messages::{
