@@ -3,7 +3,11 @@
 //! the accepted differences.
 
 use crate::support::kafka;
+use crate::support::server_process::{empty_home, spawn};
 use crate::support::steps::{self, Done};
+use std::net::TcpStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 /// Kafka settings that make responses reproducible: nothing expires during a run, and no feature
 /// needs several brokers.
@@ -49,15 +53,51 @@ pub(crate) fn run(seed: u64, runs: u64, only: &str, acls: bool) -> Done {
         if acls {
             variables.push(format!("WEIR_KAFKA_SOME={some}"));
         }
-        // Select the same packages as `cargo xtask check`, so that cargo reuses that build.
-        let packages = ["--workspace", "--exclude", "comparators"];
-        let cargo = [
-            &["cargo", "test", "--quiet"],
-            &packages[..],
-            &["--test", "process", "--", "differential::"],
-        ]
-        .concat();
-        let variables: Vec<&str> = variables.iter().map(String::as_str).collect();
-        steps::run("env", &[&variables[..], &cargo, &["--ignored", "--nocapture"]].concat())
-    })
+        run_test("differential::responses_match", &variables)
+    })?;
+    if acls || !only.is_empty() { Ok(()) } else { on_three_nodes(&libs) }
+}
+
+/// Starts three combined Kafka nodes, with which the test compares three Weir nodes.
+fn on_three_nodes(libs: &Path) -> Done {
+    println!("==> differential on three nodes");
+    let home = empty_home()?;
+    let [brokers, controllers] = [(); 2].map(|()| [(); 3].map(|()| testkit::free_address()));
+    let voters: Vec<String> =
+        (1..).zip(&controllers).map(|(id, at)| format!("{id}@{at}")).collect();
+    let mut servers = Vec::new();
+    for (id, (broker, controller)) in (1..).zip(brokers.iter().zip(&controllers)) {
+        let dir = home.join(format!("node-{id}"));
+        let properties = format!(
+            "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={}\n\
+             listeners=PLAINTEXT://{broker},CONTROLLER://{controller}\n\
+             controller.listener.names=CONTROLLER\nlog.dirs={}/data\n",
+            voters.join(","),
+            dir.display()
+        );
+        std::fs::create_dir_all(&dir).map_err(|error| error.to_string())?;
+        steps::write(&dir.join("server.properties"), &properties)?;
+        servers.push(spawn(
+            &mut kafka::formatted_broker(libs, &dir.join("server.properties"), &[])?,
+            &dir,
+        )?);
+    }
+    let began = Instant::now();
+    while brokers.iter().any(|broker| TcpStream::connect(broker).is_err()) {
+        if began.elapsed() > Duration::from_secs(180) {
+            return Err(format!("Apache Kafka does not start; see {}", home.display()));
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    let cluster = format!("WEIR_KAFKA_CLUSTER={},{}", brokers.join(","), controllers[0]);
+    run_test("differential::cluster::", &[cluster])
+}
+
+fn run_test(filter: &str, variables: &[String]) -> Done {
+    // Select the same packages as `cargo xtask check`, so that cargo reuses that build.
+    let cargo = "cargo test --quiet --workspace --exclude comparators --test process --";
+    let variables = variables.iter().map(String::as_str);
+    let args: Vec<&str> =
+        variables.chain(cargo.split(' ')).chain([filter, "--ignored", "--nocapture"]).collect();
+    steps::run("env", &args)
 }

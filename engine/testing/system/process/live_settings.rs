@@ -9,29 +9,37 @@ use wire::messages::*;
 
 const BROKER: i8 = 4;
 const LOGGER: i8 = 8;
-const MODES: [&[&str]; 2] =
+pub(crate) const MODES: [&[&str]; 2] =
     [&["--weir.shards", "2"], &["--weir.shards", "2", "--process.roles", "broker,controller"]];
 
 /// Builds an IncrementalAlterConfigs resource that sets the config `name`, or deletes it if `value`
 /// is `None`.
-fn change(kind: i8, id: &str, name: &str, value: Option<&str>) -> IncrementalConfigsResource {
+pub(crate) fn change(
+    kind: i8,
+    id: &str,
+    name: &str,
+    value: Option<&str>,
+) -> IncrementalConfigsResource {
     let (config_operation, value) = (i8::from(value.is_none()), value.map(str::to_owned));
     let configs = vec![IncrementalConfig { name: name.to_owned(), config_operation, value }];
     IncrementalConfigsResource { resource_type: kind, resource_name: id.to_owned(), configs }
 }
 
-fn alter(client: &mut Client, resources: Vec<IncrementalConfigsResource>) -> Vec<ErrorCode> {
+pub(crate) fn alter(
+    client: &mut Client,
+    resources: Vec<IncrementalConfigsResource>,
+) -> Vec<ErrorCode> {
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
     let response: IncrementalAlterConfigsResponse = client.call(&request, 1);
     response.responses.iter().map(|one| ErrorCode::from_code(one.error_code)).collect()
 }
 
 #[track_caller]
-fn set(client: &mut Client, id: &str, name: &str, value: Option<&str>) {
+pub(crate) fn set(client: &mut Client, id: &str, name: &str, value: Option<&str>) {
     assert_eq!(alter(client, vec![change(BROKER, id, name, value)]), [ErrorCode::None]);
 }
 
-fn describe(client: &mut Client, resource_type: i8, name: &str) -> DescribeConfigsEntry {
+pub(crate) fn describe(client: &mut Client, resource_type: i8, name: &str) -> DescribeConfigsEntry {
     let configuration_keys = Some(vec![name.to_owned()]);
     let resource =
         DescribeConfigsResource { resource_type, resource_name: "1".into(), configuration_keys };
@@ -139,4 +147,66 @@ fn changing_the_root_logger_needs_alter_configs_on_the_cluster() {
     let broker = Broker::start(&["--authorizer.class.name", "StandardAuthorizer"]);
     let errors = alter(&mut broker.client(), vec![change(LOGGER, "1", "root", Some("ERROR"))]);
     assert_eq!(errors, [ErrorCode::ClusterAuthorizationFailed]);
+}
+
+#[test]
+fn settings_that_are_dynamic_in_kafka_are_stored_unless_a_file_would_be_refused() {
+    for mode in MODES {
+        let mut broker = Broker::start(mode);
+        let values = [
+            ("num.replica.fetchers", "4"),
+            ("log.cleaner.backoff.ms", "100"),
+            ("producer.id.expiration.ms", "60000"),
+            ("compression.zstd.level", "9"),
+        ];
+        values.iter().for_each(|(name, value)| set(&mut broker.client(), "", name, Some(value)));
+        for (name, value) in [
+            ("num.io.threads", "many"),
+            ("principal.builder.class", "a.Builder"),
+            ("cordoned.log.dirs", "*"),
+        ] {
+            let errors = alter(&mut broker.client(), vec![change(BROKER, "", name, Some(value))]);
+            assert_eq!(errors, [ErrorCode::InvalidConfig], "{name}");
+        }
+        broker.kill_and_restart();
+        for (name, value) in values {
+            let entry = describe(&mut broker.client().with_long_timeout(), BROKER, name);
+            assert_eq!((entry.value.as_deref(), entry.read_only), (Some(value), false), "{name}");
+        }
+    }
+}
+
+#[test]
+fn dynamic_limit_of_a_listener_holds_new_connections_back() {
+    let broker = Broker::start(&[]);
+    let (mut admin, name) = (broker.client(), "listener.name.plaintext.max.connections");
+    set(&mut admin, "1", name, Some("1"));
+    let mut second = knock(&broker);
+    assert!(waits(&second));
+    set(&mut admin, "1", name, None);
+    assert!(second.receive().is_some());
+}
+
+#[test]
+fn dynamic_plain_users_replace_those_of_the_file() {
+    let port = crate::common::free_port();
+    let broker = Broker::start(&[
+        &format!("--listeners=127.0.0.1:0,OUT://127.0.0.1:{port}"),
+        "--listener.security.protocol.map=OUT:SASL_PLAINTEXT",
+        "--sasl.enabled.mechanisms=PLAIN",
+        "--sasl.jaas.config=M required user_ann=\"a-secret\";",
+    ]);
+    let is_admitted = |user, password| {
+        Client::connect(&format!("127.0.0.1:{port}")).authenticate(user, password)
+            == ErrorCode::None
+    };
+    let (mut admin, name) = (broker.client(), "listener.name.out.plain.sasl.jaas.config");
+    let custom =
+        change(BROKER, "1", name, Some("com.example.Module required user_bob=\"b-secret\";"));
+    assert_eq!(alter(&mut admin, vec![custom]), [ErrorCode::InvalidConfig]);
+    assert!(is_admitted("ann", "a-secret"));
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+    set(&mut admin, "1", name, Some(&format!("{module} required user_bob=\"b-secret\";")));
+    assert!(is_admitted("bob", "b-secret") && !is_admitted("ann", "a-secret"));
+    assert_eq!(describe(&mut admin, BROKER, name).value, None);
 }

@@ -133,11 +133,17 @@ fn supported_apis_reference_page_is_up_to_date() {
             format!("{}–{}", api.version_min, api.version_max),
         ]
     };
+    let with_controllers = |api: &Api| {
+        let ([key, name, versions], is_served) =
+            (row(api), quorum::SERVED.iter().any(|(key, _)| *key == api.key));
+        [key, name, versions, if is_served { "yes" } else { "" }.to_owned()]
+    };
     let headings = ["Key", "API", "Versions"];
     let text = format!(
         "[Limitations](../limitations.md) lists what differs from Kafka.\n\n\
-         ## Brokers\n\n{}## Controllers only\n\n{}",
-        table(headings, APIS.iter().map(row)),
+         ## Brokers\n\nThe last column says whether a controller listener also serves the API.\n\n\
+         {}## Controllers only\n\n{}",
+        table(["Key", "API", "Versions", "Controllers"], APIS.iter().map(with_controllers)),
         table(headings, ASKED.iter().map(row))
     );
     check("apis", "Supported APIs", &text);

@@ -4,6 +4,7 @@
 use crate::audit_log::events;
 use crate::common::logged::{Logged, serve, temporary};
 use crate::common::{Client, free_port};
+use crate::live_settings;
 use crate::oauth_provider::until;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
@@ -203,4 +204,27 @@ fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
     let broker = Logged::start(command);
     let serves = |version| is_served(&mut connect(&broker.address, &pki.client(1, version)));
     assert_eq!(["TLSv1.2", "TLSv1.3"].map(serves), [false, true]);
+}
+
+#[test]
+fn dynamic_truststore_replaces_that_of_the_file_and_an_unreadable_one_is_rejected() {
+    let (pki, other, port) = (Pki::new(), Pki::new(), free_port());
+    let listeners =
+        format!("--override=listeners=ADMIN://127.0.0.1:0,PLAINTEXT://localhost:{port}");
+    let mut node = pki.node(&[&listeners]);
+    node.arg("--override=listener.security.protocol.map=PLAINTEXT:SSL,ADMIN:PLAINTEXT");
+    let broker = Logged::start(node);
+    let config = pki.client(1, "TLSv1.3");
+    let is_admitted = || is_served(&mut connect(&format!("localhost:{port}"), &config));
+    let name = "listener.name.plaintext.ssl.truststore.location";
+    let missing = live_settings::change(4, "1", name, Some(&other.path("missing.pem")));
+    assert_eq!(
+        live_settings::alter(&mut broker.client(), vec![missing]),
+        [model::ErrorCode::InvalidConfig]
+    );
+    assert!(is_admitted());
+    live_settings::set(&mut broker.client(), "1", name, Some(&other.path("ca.pem")));
+    assert!(!is_admitted());
+    live_settings::set(&mut broker.client(), "1", name, None);
+    assert!(is_admitted());
 }

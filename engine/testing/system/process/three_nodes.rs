@@ -11,7 +11,7 @@ pub(crate) struct ThreeNodes {
     processes: [Running; 3],
     pub(crate) brokers: [String; 3],
     pub(crate) metrics: [u16; 3],
-    controllers: [String; 3],
+    pub(crate) controllers: [String; 3],
     settings: Vec<String>,
     pub(crate) dir: TemporaryDir,
 }
@@ -42,6 +42,12 @@ impl ThreeNodes {
 
     pub(crate) fn kill(&mut self, index: usize) {
         self.processes[index] = Running(None);
+    }
+
+    /// Stops a node with SIGSTOP, so that its connections stay open without responses.
+    pub(crate) fn freeze(&self, index: usize) {
+        let pid = self.processes[index].0.as_ref().unwrap().id().to_string();
+        assert!(testkit::Command::new("kill").args(["-STOP", &pid]).status().unwrap().success());
     }
 
     pub(crate) fn restart(&mut self, index: usize) {

@@ -373,6 +373,9 @@ impl Generator {
             request,
             true,
             |r, side| {
+                for topic in &mut r.topics {
+                    topic.topic_id = resolve_topic_id(placeholder(&topic.name), side);
+                }
                 resolve_producer(
                     &r.transactional_id,
                     &mut r.producer_id,

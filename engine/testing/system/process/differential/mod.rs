@@ -4,6 +4,7 @@
 
 mod acls;
 mod answer;
+mod cluster;
 mod group_requests;
 mod newer_groups;
 mod requests;
