@@ -92,7 +92,7 @@ fn cordoned_directory_gets_no_new_partition() {
 
 #[test]
 fn cordoned_broker_gets_no_new_replica_and_keeps_its_own() {
-    let nodes = ThreeNodes::start(&[]);
+    let nodes = ThreeNodes::start_unfenced(&[]);
     let at = &nodes.brokers[2];
     let dirs = nodes.data(2).display().to_string();
     set(&mut Client::connect(at).with_long_timeout(), "3", "cordoned.log.dirs", Some(&dirs));
@@ -108,7 +108,7 @@ fn cordoned_broker_gets_no_new_replica_and_keeps_its_own() {
 
 #[test]
 fn first_writes_to_new_topics_get_no_storage_error() {
-    let nodes = ThreeNodes::start(&[]);
+    let nodes = ThreeNodes::start_unfenced(&[]);
     let [mut admin, mut leader] =
         [0, 1].map(|index| Client::connect(&nodes.brokers[index]).with_long_timeout());
     for number in 0..20 {
@@ -119,8 +119,10 @@ fn first_writes_to_new_topics_get_no_storage_error() {
         let request = CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false };
         let frame = admin.frame(wire::ApiKey::CreateTopics, 7, |out| request.encode(out, 7));
         admin.send(&frame);
+        let began = std::time::Instant::now();
         while let Some((error @ 1.., _)) = leader.produce(&name, 1, &batch(1, 10)) {
             assert!([3, 6].contains(&error), "{name}: error {error}");
+            assert!(began.elapsed().as_secs() < 120, "{name} never gets a leader");
         }
         admin.receive().unwrap();
     }
@@ -137,7 +139,8 @@ fn controller_listener_describes_its_settings_and_the_acls() {
     let controller = format!("127.0.0.1:{}", free_port());
     let broker = Broker::start(&[
         "--process.roles=broker,controller",
-        &format!("--listeners=127.0.0.1:0,CONTROLLER://{controller}"),
+        "--listeners",
+        &format!("127.0.0.1:0,CONTROLLER://{controller}"),
         "--authorizer.class.name=StandardAuthorizer",
         "--super.users=User:ANONYMOUS",
         "--num.partitions=7",
@@ -185,7 +188,7 @@ fn controller_listener_describes_its_settings_and_the_acls() {
 
 #[test]
 fn listing_prints_the_healthy_brokers_and_names_the_one_that_hangs() {
-    let nodes = ThreeNodes::start(&["--broker.session.timeout.ms=600000"]);
+    let nodes = ThreeNodes::start_unfenced(&["--broker.session.timeout.ms=600000"]);
     nodes.freeze(2);
     for command in ["cluster directories", "group list", "group lag", "transaction list"] {
         let output = Running::start(&nodes.brokers[0], command).finish(b"");

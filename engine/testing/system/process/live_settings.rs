@@ -191,7 +191,8 @@ fn dynamic_limit_of_a_listener_holds_new_connections_back() {
 fn dynamic_plain_users_replace_those_of_the_file() {
     let port = crate::common::free_port();
     let broker = Broker::start(&[
-        &format!("--listeners=127.0.0.1:0,OUT://127.0.0.1:{port}"),
+        "--listeners",
+        &format!("127.0.0.1:0,OUT://127.0.0.1:{port}"),
         "--listener.security.protocol.map=OUT:SASL_PLAINTEXT",
         "--sasl.enabled.mechanisms=PLAIN",
         "--sasl.jaas.config=M required user_ann=\"a-secret\";",

@@ -209,14 +209,18 @@ fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
 #[test]
 fn dynamic_truststore_replaces_that_of_the_file_and_an_unreadable_one_is_rejected() {
     let (pki, other, port) = (Pki::new(), Pki::new(), free_port());
-    let listeners =
-        format!("--override=listeners=ADMIN://127.0.0.1:0,PLAINTEXT://localhost:{port}");
-    let mut node = pki.node(&[&listeners]);
-    node.arg("--override=listener.security.protocol.map=PLAINTEXT:SSL,ADMIN:PLAINTEXT");
-    let broker = Logged::start(node);
+    let broker = crate::common::Broker::start(&[
+        "--listeners",
+        &format!("127.0.0.1:0,SSL://localhost:{port}"),
+        "--ssl.client.auth=required",
+        "--ssl.keystore.location",
+        &pki.path("node.pem"),
+        "--ssl.truststore.location",
+        &pki.path("ca.pem"),
+    ]);
     let config = pki.client(1, "TLSv1.3");
     let is_admitted = || is_served(&mut connect(&format!("localhost:{port}"), &config));
-    let name = "listener.name.plaintext.ssl.truststore.location";
+    let name = "listener.name.ssl.ssl.truststore.location";
     let missing = live_settings::change(4, "1", name, Some(&other.path("missing.pem")));
     assert_eq!(
         live_settings::alter(&mut broker.client(), vec![missing]),

@@ -1,11 +1,12 @@
 //! A cluster of three combined nodes that a test can kill and restart. Node N is at index N - 1.
 
 use crate::common::logged::temporary;
-use crate::common::{free_port, weir};
+use crate::common::{Client, free_port, weir};
 use crate::produce_consume::{Running, until};
 use runtime::fs::TemporaryDir;
 use std::path::PathBuf;
 use std::process::Stdio;
+use wire::messages::{MetadataRequest, MetadataResponse};
 
 pub(crate) struct ThreeNodes {
     processes: [Running; 3],
@@ -33,6 +34,19 @@ impl ThreeNodes {
             let create = "topic create t -p 1 -r 3 -c min.insync.replicas=2 --if-not-exists";
             Running::start(&nodes.brokers.join(","), create).finish(b"").status.success()
         });
+        nodes
+    }
+
+    /// As `start`, and waits until every broker knows that all three are unfenced.
+    pub(crate) fn start_unfenced(settings: &[&str]) -> Self {
+        let nodes = Self::start(settings);
+        for address in &nodes.brokers {
+            let mut client = Client::connect(address).with_long_timeout();
+            until("three brokers are unfenced", || {
+                client.call::<_, MetadataResponse>(&MetadataRequest::default(), 12).brokers.len()
+                    == 3
+            });
+        }
         nodes
     }
 
