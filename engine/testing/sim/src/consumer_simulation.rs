@@ -558,8 +558,10 @@ impl Simulator {
     /// consumes them.
     fn start_consuming(&mut self, number: usize, offsets: &BTreeMap<i32, i64>) {
         let shown = self.host.coordinator.describe_consumer_group(GROUP, &self.topics());
-        let mut in_group: BTreeSet<String> =
-            shown.members.into_iter().map(|member| member.member_id).collect();
+        // A crash can keep the first records of an expired member's removal and lose the rest. Such a
+        // member has no epoch, and is fenced by its next request.
+        let members = shown.members.into_iter().filter(|member| member.member_epoch > 0);
+        let mut in_group: BTreeSet<String> = members.map(|member| member.member_id).collect();
         let shown = self.host.coordinator.describe(6, GROUP);
         in_group.extend(shown.members.into_iter().map(|member| member.member_id));
         for (partition, offset) in offsets {

@@ -14,3 +14,8 @@ fn consumers_guarantees_hold() {
         assert!(total.grown > 0 && total.lost_responses > 0, "{total:?}");
     }
 }
+
+#[test]
+fn crash_during_the_removal_of_an_expired_member_gives_no_partition_two_owners() {
+    assert!(run(4_273_543_009).crashes > 0);
+}
