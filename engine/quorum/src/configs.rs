@@ -16,7 +16,7 @@ use wire::messages::{
 };
 
 /// Describes this node's configuration, and the dynamic values of any other resource. Only the
-/// active controller has dynamic values and ACLs, so another one describes only itself.
+/// active controller has the ACLs, so another one describes only itself, and only to super users.
 pub(crate) fn describe(
     node: &Node,
     who: &Identity,
@@ -43,7 +43,11 @@ pub(crate) fn describe(
         };
         let found = match found {
             Some((found, _)) => found,
-            None if is_own && is_super_user() => Ok(Vec::new()),
+            None if is_own && is_super_user() => {
+                let committed = node.log.borrow().state_at(node.high_watermark());
+                committed
+                    .map_or(Err(ErrorCode::UnknownServerError), |state| entries(&state, resource))
+            }
             None => Err(ErrorCode::NotController),
         };
         let found = found.map(|dynamic| match is_own {

@@ -169,6 +169,7 @@ impl ListenerSecurity {
             return Err("it has not loaded an OAuth key set yet".to_owned());
         }
         if !self.has_been_ready.load(Relaxed) {
+            self.tls.as_ref().map(|tls| tls.as_configured(self.on_reload_error)).transpose()?;
             self.expired_crl().map_or(Ok(()), Err)?;
             self.has_been_ready.store(true, Relaxed);
         }
@@ -196,8 +197,10 @@ impl ListenerSecurity {
         let stream = match &self.tls {
             None => Stream::plain(socket),
             Some(config) => {
-                let session =
-                    ServerConnection::new(Arc::clone(&config.now(self.on_reload_error).config));
+                let config = config
+                    .as_configured(self.on_reload_error)
+                    .map_err(AdmissionError::Handshake)?;
+                let session = ServerConnection::new(Arc::clone(&config.config));
                 let session =
                     session.map_err(|error| AdmissionError::Handshake(error.to_string()))?;
                 let shaking = Stream::with_tls(socket, session.into(), Rc::clone(pool));
@@ -221,7 +224,8 @@ impl ListenerSecurity {
             }
         };
         let identity = Identity { principal, host: host.unwrap_or_default() };
-        let sasl = self.sasl.as_ref().map(|sasl| sasl.now(self.on_reload_error));
+        let sasl = self.sasl.as_ref().map(|sasl| sasl.as_configured(self.on_reload_error));
+        let sasl = sasl.transpose().map_err(AdmissionError::Handshake)?;
         let mut login = Login::new(sasl, self.tokens.clone(), self.limits, identity);
         login.certificate = certificate.transpose()?.flatten().map(Arc::new);
         login.is_by_certificate = !chain.is_empty() && !self.protocol.has_sasl();

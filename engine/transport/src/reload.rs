@@ -38,6 +38,8 @@ struct State<T> {
     settings: Arc<BTreeMap<String, String>>,
     /// Whether `settings` has changed since the last attempt to build the value.
     is_reconfigured: bool,
+    /// Whether `value` was built from other settings than `settings`.
+    is_outdated: bool,
     value: Arc<T>,
     /// The inode, length and change time of each watched file at the last attempt to build the
     /// value.
@@ -69,6 +71,7 @@ impl<T> Reloadable<T> {
         let state = State {
             settings: Arc::new(properties.clone()),
             is_reconfigured: false,
+            is_outdated: false,
             value: make(properties)?,
             stamp,
             failure: None,
@@ -94,14 +97,43 @@ impl<T> Reloadable<T> {
         &self,
         overrides: &BTreeMap<String, String>,
     ) -> Result<Arc<T>, String> {
-        (self.make)(&self.with_overrides(overrides))
+        self.build(&self.with_overrides(overrides))
+    }
+
+    fn build(&self, settings: &BTreeMap<String, String>) -> Result<Arc<T>, String> {
+        // An unresolved placeholder in a JAAS entry would itself become the password.
+        let is_unresolved = |(name, value): &(&String, &String)| {
+            self.properties.get(*name) != Some(value)
+                && value
+                    .split("${")
+                    .skip(1)
+                    .any(|rest| rest.split_once('}').is_some_and(|(inner, _)| inner.contains(':')))
+        };
+        match settings.iter().find(is_unresolved) {
+            Some((name, _)) => Err(format!(
+                "{name}: config providers do not apply to dynamic values; use the broker's file"
+            )),
+            None => (self.make)(settings),
+        }
+    }
+
+    /// As `now`, but fails instead of returning a value that ignores the current overrides.
+    pub(crate) fn as_configured(&self, report: impl FnOnce(&str)) -> Result<Arc<T>, String> {
+        self.now(report);
+        let state = self.state();
+        match state.failure.as_ref().filter(|_| state.is_outdated) {
+            Some((why, _)) => Err(format!("the dynamic settings cannot be loaded: {why}")),
+            None if state.is_outdated => Err("the dynamic settings are changing".to_owned()),
+            None => Ok(Arc::clone(&state.value)),
+        }
     }
 
     /// Replaces the overrides of the static settings. The next use rebuilds the value.
     pub fn set_overrides(&self, overrides: &BTreeMap<String, String>) {
         let (settings, mut state) = (self.with_overrides(overrides), self.state());
         if settings != *state.settings {
-            (state.settings, state.is_reconfigured) = (Arc::new(settings), true);
+            state.settings = Arc::new(settings);
+            (state.is_reconfigured, state.is_outdated) = (true, true);
         }
     }
 
@@ -153,7 +185,7 @@ impl<T> Reloadable<T> {
         }
         let settings = self.settings();
         let stamp = stamp_of(&settings);
-        let (created, mut state) = ((self.make)(&settings), self.state());
+        let (created, mut state) = (self.build(&settings), self.state());
         if !Arc::ptr_eq(&settings, &state.settings) {
             // The overrides changed during the read, so the next call builds the value.
             return Ok(false);
@@ -162,6 +194,7 @@ impl<T> Reloadable<T> {
         state.stamp = stamp;
         state.failure = created.as_ref().err().map(|why| (why.clone(), clock::now() + LOOK_EVERY));
         let previous = std::mem::replace(&mut state.value, created?);
+        state.is_outdated = false;
         self.version.fetch_add(1, SeqCst);
         drop((state, previous));
         Ok(true)

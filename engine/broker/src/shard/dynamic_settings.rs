@@ -62,13 +62,11 @@ impl Shard {
     fn cordon_log_dirs(&self, image: &MetadataImage) {
         let config = &self.node.config;
         let dynamic = image.dynamic_value::<String>(CORDONED_DIRS);
-        let cordoned =
-            dynamic.map(|list| config.cordoned_dirs(&list)).transpose().unwrap_or_else(|why| {
-                if image.dynamic.get(CORDONED_DIRS) != self.image().dynamic.get(CORDONED_DIRS) {
-                    warning!("The dynamic value of {CORDONED_DIRS} is not applied.", error = why);
-                }
-                None
-            });
+        // A directory that has left `log.dirs` does not lift the cordon from the others.
+        let known = |list: String| -> Vec<_> {
+            list.split(',').flat_map(|name| config.cordoned_dirs(name)).flatten().collect()
+        };
+        let cordoned = dynamic.map(known);
         let cordoned = cordoned.as_ref().unwrap_or(&config.cordoned);
         for dir in &self.node.dirs {
             dir.health.set_cordoned(cordoned.contains(&dir.path));

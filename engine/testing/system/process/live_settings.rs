@@ -207,6 +207,11 @@ fn dynamic_plain_users_replace_those_of_the_file() {
     assert_eq!(alter(&mut admin, vec![custom]), [ErrorCode::InvalidConfig]);
     assert!(is_admitted("ann", "a-secret"));
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+    let placeholder = format!("{module} required user_bob=\"${{file:/secrets:bob}}\";");
+    assert_eq!(
+        alter(&mut admin, vec![change(BROKER, "1", name, Some(&placeholder))]),
+        [ErrorCode::InvalidConfig]
+    );
     set(&mut admin, "1", name, Some(&format!("{module} required user_bob=\"b-secret\";")));
     assert!(is_admitted("bob", "b-secret") && !is_admitted("ann", "a-secret"));
     assert_eq!(describe(&mut admin, BROKER, name).value, None);

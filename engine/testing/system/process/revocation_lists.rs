@@ -209,7 +209,7 @@ fn security_restriction_in_jvm_options_is_either_enforced_or_fails_startup() {
 #[test]
 fn dynamic_truststore_replaces_that_of_the_file_and_an_unreadable_one_is_rejected() {
     let (pki, other, port) = (Pki::new(), Pki::new(), free_port());
-    let broker = crate::common::Broker::start(&[
+    let mut broker = crate::common::Broker::start(&[
         "--listeners",
         &format!("127.0.0.1:0,SSL://localhost:{port}"),
         "--ssl.client.auth=required",
@@ -229,6 +229,9 @@ fn dynamic_truststore_replaces_that_of_the_file_and_an_unreadable_one_is_rejecte
     assert!(is_admitted());
     live_settings::set(&mut broker.client(), "1", name, Some(&other.path("ca.pem")));
     assert!(!is_admitted());
+    std::fs::remove_file(other.path("ca.pem")).unwrap();
+    broker.kill_and_restart();
+    assert!(!is_admitted(), "the file's truststore does not take the place of a missing one");
     live_settings::set(&mut broker.client(), "1", name, None);
     assert!(is_admitted());
 }
