@@ -344,6 +344,7 @@ pub(crate) async fn alter_topics(
 fn all_altered(response: &IncrementalAlterConfigsResponse) -> Result<(), String> {
     let failed = |result: &AlterConfigsResourceResponse| {
         let (name, reported) = (&result.resource_name, result.error_message.as_deref());
+        let name = if name.is_empty() { "all brokers" } else { name };
         (result.error_code != 0).then(|| format_error(name, result.error_code, reported))
     };
     join_failures(response.responses.iter().filter_map(failed).collect())

@@ -110,7 +110,7 @@ impl Reset {
     async fn run(self, cluster: &mut Cluster, format: Format) -> Result<(), String> {
         let to = match self {
             Self { to_earliest: true, .. } => To::Time(EARLIEST),
-            Self { to_current: true, .. } => To::Shifted(0),
+            Self { to_current: true, .. } => To::Current,
             Self { to_offset: Some(offset), .. } => To::Offset(offset),
             Self { shift_by: Some(by), .. } => To::Shifted(by),
             Self { to_datetime: Some(ms), .. } => {
@@ -128,6 +128,11 @@ impl Reset {
 }
 
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
+    if matches!(&verb, Verb::Describe { .. } | Verb::Members { .. })
+        || matches!(&verb, Verb::Lag { groups } if !groups.is_empty())
+    {
+        cluster.skip_hung_brokers().await;
+    }
     match verb {
         Verb::List { state } => list_groups(cluster, state, format).await,
         Verb::Members { groups } | Verb::Describe { groups, members: true, .. } => {

@@ -154,6 +154,8 @@ async fn delete_commits(
 pub(super) enum To {
     Offset(i64),
     Shifted(i64),
+    /// The committed offsets, even those outside the log.
+    Current,
     Time(i64),
     Listed(offsets_file::Rows),
 }
@@ -165,6 +167,12 @@ async fn targets(
     before: &Offsets,
     to: &To,
 ) -> Result<Offsets, String> {
+    if matches!(to, To::Current) {
+        return Ok(partitions
+            .iter()
+            .filter_map(|one| Some((one.clone(), *before.get(one)?)))
+            .collect());
+    }
     let starts = offsets::list(cluster, partitions, EARLIEST).await?;
     // The end comes before the time: a record that is appended between the two must not be skipped.
     let ends = offsets::list(cluster, partitions, LATEST).await?;
@@ -178,6 +186,7 @@ async fn targets(
             return Err(format!("{}: the log changed during the lookup", name_of(partition)));
         }
         let offset = match (to, before.get(partition)) {
+            (To::Current, _) => unreachable!("the committed offsets need no lookup"),
             (To::Offset(offset), _) => *offset,
             (To::Listed(rows), _) => rows[partition].0,
             (To::Shifted(by), Some(current)) => current.saturating_add(*by),

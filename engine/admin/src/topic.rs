@@ -90,7 +90,10 @@ pub(crate) enum Verb {
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
         Verb::List { internal } => list_topics(cluster, internal, format).await,
-        Verb::Describe { topics } => describe(cluster, topics, format).await,
+        Verb::Describe { topics } => {
+            cluster.skip_hung_brokers().await;
+            describe(cluster, topics, format).await
+        }
         Verb::Create { topic, partitions, replication_factor, config, if_not_exists, dry_run } => {
             let setting = |(name, value): (String, String)| {
                 let value = Some(units::setting_value(&name, &value)?);

@@ -79,7 +79,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             list(cluster, state, running_longer_than_ms, format).await
         }
         Verb::Describe { ids } => describe(cluster, ids, format).await,
-        Verb::Producers { topic, open } => producers(cluster, &topic, open, format).await,
+        Verb::Producers { topic, open } => {
+            cluster.skip_hung_brokers().await;
+            producers(cluster, &topic, open, format).await
+        }
         Verb::Abort { id: Some(id), .. } => abort(cluster, &id).await,
         Verb::Abort { topic: Some(topic), partition, start_offset, .. } => {
             let place = (partition.unwrap_or_default(), start_offset.unwrap_or_default());

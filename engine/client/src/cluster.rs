@@ -151,10 +151,21 @@ impl Cluster {
         self.connections.clear();
     }
 
-    async fn connection(&mut self, address: &str) -> Result<&mut Connection, ClientError> {
-        if self.unresponsive.get(address).is_some_and(|until| clock::now() < *until) {
-            return Err(ErrorKind::TimedOut.with(format!("broker {address} does not respond")));
+    fn check_responsive(&self, address: &str) -> Result<(), ClientError> {
+        match self.unresponsive.get(address).is_some_and(|until| clock::now() < *until) {
+            true => Err(ErrorKind::TimedOut.with(format!("broker {address} does not respond"))),
+            false => Ok(()),
         }
+    }
+
+    /// Finds the brokers that hang, so that a command that only displays does not wait for them.
+    pub async fn skip_hung_brokers(&mut self) {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        self.request_all::<_, MetadataResponse>(&request).await;
+    }
+
+    async fn connection(&mut self, address: &str) -> Result<&mut Connection, ClientError> {
+        self.check_responsive(address)?;
         let known = self.connections.get(address);
         if known.is_none_or(Connection::is_due_for_renewal) {
             let connection = Connection::open(address, &self.settings).await?;
@@ -249,6 +260,7 @@ impl Cluster {
         let send = async |node: &Node| {
             let known = connections.borrow_mut().remove(&node.address);
             let exchange = async {
+                self.check_responsive(&node.address)?;
                 let mut connection = match known.filter(|one| !one.is_due_for_renewal()) {
                     Some(connection) => connection,
                     None => Connection::open(&node.address, &self.settings).await?,
@@ -276,7 +288,6 @@ impl Cluster {
         };
         runtime::race(runtime::all(self.nodes.iter().map(&send).collect()), lost_patience).await;
         self.connections = connections.take();
-        self.unresponsive.clear();
         let (mut results, mut nodes) = (results.take(), self.nodes.clone());
         nodes.sort_by_key(|node| node.id);
         let result_of = |node: Node| {

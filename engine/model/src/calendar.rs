@@ -23,6 +23,7 @@ pub fn format_rfc3339(unix_ms: i64) -> String {
 pub fn parse_iso8601(text: &str) -> Option<i64> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = pieces.to_numeric_offset();
+    offset.is_none_or(|offset| offset.seconds().abs() <= 18 * 3600).then_some(())?;
     // A zone name alone would need the time zone database.
     (offset.is_some() || pieces.time_zone_annotation().is_none()).then_some(())?;
     let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());

@@ -65,7 +65,7 @@ pub fn point_in_time(text: &str, now_ms: i64) -> Result<i64, String> {
         return milliseconds(text, number);
     }
     let found = match text.strip_prefix('@') {
-        Some(seconds) => duration_ms(&format!("{seconds}s")),
+        Some(seconds) => duration_ms(&format!("{seconds}s")).filter(|ms| *ms < 100_000_000_000_000),
         None if text == "now" => Some(now_ms),
         None => {
             let ago = duration_ms(text.strip_suffix("ago").unwrap_or(text));
@@ -91,6 +91,9 @@ fn milliseconds(text: &str, number: i64) -> Result<i64, String> {
     let as_date = is_date.then(|| parse_iso8601(&format!("{date}T{time:0<6}"))).flatten();
     let (reading, meant) = match (as_date, text.len()) {
         (Some(ms), _) => ("a date", ms),
+        (None, 4) if (2010..2100).contains(&number) => {
+            ("a year", parse_iso8601(&format!("{text}-01-01")).unwrap_or(0))
+        }
         (None, 10) if number > 0 => ("seconds", number * 1_000),
         (None, 16) if number > 0 => ("microseconds", number / 1_000),
         (None, 19) if (0..4_000_000_000_000_000_000).contains(&number) => {
@@ -157,10 +160,20 @@ mod tests {
                 "{text}"
             );
         }
-        for text in ["20241104", "04/11/2024", "4.11.2024 12:00"] {
+        for text in ["2026", "20241104", "04/11/2024", "4.11.2024 12:00"] {
             assert!(point_in_time(text, 0).unwrap_err().contains("ambiguous"), "{text}");
         }
-        for text in ["2024-11-04 12:00 CET", "1969-12-31", "P1M", "1M", "", "@", "é"] {
+        for text in [
+            "2024-11-04 12:00 CET",
+            "1969-12-31",
+            "P1M",
+            "1M",
+            "",
+            "@",
+            "é",
+            "@1730721600000",
+            "2024-11-04T12:00+2500",
+        ] {
             assert!(point_in_time(text, 0).is_err(), "{text}");
         }
     }

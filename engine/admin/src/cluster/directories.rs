@@ -129,7 +129,8 @@ impl Move {
         let address =
             address.ok_or(format!("broker {} does not exist or is fenced", self.broker))?;
         let dirs = describe_log_dirs(cluster, &address).await?;
-        let path = self.find(&dirs, &self.to)?.log_dir.clone();
+        let DescribeLogDirsResult { log_dir: path, is_cordoned, .. } =
+            self.find(&dirs, &self.to)?.clone();
         let from = match &self.from {
             Some(from) => std::slice::from_ref(self.find(&dirs, from)?),
             None => &dirs,
@@ -158,7 +159,7 @@ impl Move {
                 format_error(
                     &format!("{}-{}", topic.name, one.partition_index),
                     one.error_code,
-                    None,
+                    is_cordoned.then_some("the directory is cordoned"),
                 )
             })
         });

@@ -162,6 +162,20 @@ pub(super) async fn generate_plan(
         ));
     }
     let wanted = spread(&placed, &brokers, replication_factor);
+    changes_of(cluster, &placed, wanted).await
+}
+
+/// The assignments in `wanted` that differ from `placed`. It prints an estimate of the data to move.
+async fn changes_of(
+    cluster: &mut Cluster,
+    placed: &[PartitionAssignment],
+    wanted: Vec<PartitionAssignment>,
+) -> Result<Vec<PartitionAssignment>, String> {
+    let targets = placed
+        .iter()
+        .zip(&wanted)
+        .flat_map(|(before, after)| without(&after.replicas, &before.replicas));
+    plan_dirs::check_cordons(cluster, &targets.collect()).await?;
     let (sizes, failures) = sizes::by_broker(cluster).await;
     join_failures(failures)?;
     let (mut moved, mut new, mut bytes) = (Vec::new(), 0, Some(0));

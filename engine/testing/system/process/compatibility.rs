@@ -99,6 +99,7 @@ fn cordoned_broker_gets_no_new_replica_and_keeps_its_own() {
     let validate = "topic create u -p 1 -r 3 --dry-run";
     until("the controller knows", || !Running::start(at, validate).finish(b"").status.success());
     text(at, "topic create u -p 6 -r 2", "");
+    assert!(failure(at, "cluster reassign plan --brokers 1,2,3", "").contains("cordoned"));
     let metadata: MetadataResponse = Client::connect(at).call(&MetadataRequest::default(), 12);
     for topic in metadata.topics {
         let is_on_three = topic.partitions.iter().any(|one| one.replica_nodes.contains(&3));

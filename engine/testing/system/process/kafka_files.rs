@@ -27,6 +27,8 @@ fn exported_offsets_undo_a_reset_and_a_partly_wrong_file_changes_nothing() {
         text(at, &restore, "");
         assert_eq!(export(), saved);
     }
+    text(at, "topic create u -p 1", "");
+    assert_eq!(text(at, "group reset-offsets g -t t -t u --to-current --export", ""), saved);
     for wrong in ["t,2,0", "missing,0,0", "t,1,1E+3"] {
         std::fs::write(&file, format!("t,0,9\n{wrong}\n")).unwrap();
         assert!(failure(at, &restore, "").contains("line 2"), "{wrong}");
