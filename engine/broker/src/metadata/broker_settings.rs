@@ -24,6 +24,7 @@ const INT: i8 = 3;
 const SHORT: i8 = 4;
 const LONG: i8 = 5;
 const LIST: i8 = 7;
+const CLASS: i8 = 8;
 const PASSWORD: i8 = 9;
 
 /// The name, type and default of settings that clients expect of every Kafka broker, and that
@@ -35,7 +36,8 @@ const FIXED: [(&str, i8, Option<&str>); 3] = [
 ];
 
 /// The name suffixes of the settings whose type is a list.
-const LISTS: [&str; 12] = [
+const LISTS: [&str; 13] = [
+    "expected.audience",
     "cipher.suites",
     "config.providers",
     "rebalance.protocols",
@@ -272,7 +274,11 @@ fn ignored(setting: &TopicSetting, documentation: bool) -> DescribeConfigsEntry 
         name: setting.name.to_owned(),
         value: Some(setting.default.to_owned()).filter(|value| !value.is_empty()),
         config_source: Source::Default.code(),
-        config_type: setting.kind.code(),
+        config_type: match setting.name {
+            name if name.ends_with(".class") => CLASS,
+            name if name.starts_with("sasl.login.") && name.ends_with(".seconds") => SHORT,
+            _ => setting.kind.code(),
+        },
         documentation: documentation.then(|| format!("Has no effect. {}", setting.about)),
         ..Default::default()
     }

@@ -27,7 +27,11 @@ pub(crate) async fn handle(
         });
     }
     let mut response = DeleteShareGroupOffsetsResponse::default();
-    if let Err(error) = shares.check_empty(&body.group_id).await {
+    let checked = match body.group_id.is_empty() {
+        true => Err(ErrorCode::InvalidGroupId),
+        false => shares.check_empty(&body.group_id).await.map(drop),
+    };
+    if let Err(error) = checked {
         response.error_code = error.code();
         response.error_message = Some(error.meaning().to_owned());
         return Ok(response);

@@ -33,6 +33,8 @@ pub(crate) struct Side {
     admin: Option<Client>,
     /// The ID and partition count of each non-internal topic.
     pub(crate) topics: BTreeMap<String, (model::TopicId, usize)>,
+    /// The ID of each internal topic in its `Debug` form, with the name.
+    internal_topics: Vec<(String, String)>,
     /// The producer ID and epoch assigned to each transactional ID.
     pub(crate) producers: BTreeMap<String, (i64, i16)>,
     /// The member ID and generation last assigned in each classic group.
@@ -49,6 +51,7 @@ impl Side {
             address: address.to_owned(),
             admin: None,
             topics: BTreeMap::new(),
+            internal_topics: Vec::new(),
             producers: BTreeMap::new(),
             members: BTreeMap::new(),
             member_states: BTreeMap::new(),
@@ -130,6 +133,10 @@ impl Side {
         let topic = |topic: wire::messages::MetadataTopic| {
             (topic.name.unwrap_or_default(), (topic.topic_id, topic.partitions.len()))
         };
+        let internal = response.topics.iter().filter(|topic| topic.is_internal);
+        self.internal_topics = internal
+            .map(|one| (format!("{:?}", one.topic_id), one.name.clone().unwrap_or_default()))
+            .collect();
         let public = response.topics.into_iter().filter(|topic| !topic.is_internal);
         self.topics = public.map(topic).collect();
     }
@@ -139,7 +146,7 @@ impl Side {
             (format!("{id:?}"), name.clone())
         };
         ClusterSpecifics {
-            ids: self.topics.iter().map(shown).collect(),
+            ids: self.topics.iter().map(shown).chain(self.internal_topics.clone()).collect(),
             first_epoch: self.first_epoch,
         }
     }
