@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::*;
 
 const ROUNDS: usize = 20;
-/// The codes that either cluster may return while a change propagates: none, an unknown topic, and
-/// another leader. Which of them appear in one run depends on timing.
-const WHILE_CHANGING: [i16; 3] = [0, 3, 6];
+/// The codes that either cluster may return while a change propagates: none, an unknown topic,
+/// another leader, and a new leader's OFFSET_NOT_AVAILABLE. Which of them appear depends on timing.
+const WHILE_CHANGING: [i16; 4] = [0, 3, 6, 78];
 
 /// The responses of one cluster, by API and situation.
 type Observed = BTreeMap<(&'static str, String), String>;

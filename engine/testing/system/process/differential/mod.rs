@@ -178,6 +178,15 @@ struct KnownDifference {
     differs: String,
 }
 
+impl KnownDifference {
+    fn covers(&self, api: &str, request: &str, line: &str) -> bool {
+        self.api == api
+            && !(request.starts_with(sequences::IN_SEQUENCE) && self.request.is_empty())
+            && request.contains(&self.request)
+            && without_names(line).contains(&self.differs)
+    }
+}
+
 fn known() -> Vec<KnownDifference> {
     let text = include_str!("../../compat/differences.toml");
     let table: toml::Table = text.parse().unwrap();
@@ -301,12 +310,13 @@ fn responses_match_apache_kafka() {
             let [theirs, ours] = responses.each_ref().map(|a| a.replace(['\n', ' '], ""));
             println!("run {run}: {api} {shown}\n  Kafka {theirs}\n  Weir  {ours}");
         }
+        let is_known = |line: &String| known.iter().any(|one| one.covers(&api, &shown, line));
         let mut differ = compare(&responses, &theirs, &ours);
         // Kafka's broker applies metadata shortly after the controller responds, so retry read-only
         // requests that differ.
         for _ in 0..6 {
             // A request that Kafka never responds to would cost the whole timeout again.
-            if differ.is_empty() || changes || responses[0] == "closed" {
+            if differ.iter().all(is_known) || changes || responses[0] == "closed" {
                 break;
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -332,13 +342,7 @@ fn responses_match_apache_kafka() {
         }
         for line in differ {
             let line_without = without_names(&line);
-            let is_known = known.iter().any(|known| {
-                known.api == api
-                    && !(shown.starts_with(sequences::IN_SEQUENCE) && known.request.is_empty())
-                    && shown.contains(&known.request)
-                    && line_without.contains(&known.differs)
-            });
-            if !is_known && (only.is_empty() || api == only) {
+            if !is_known(&line) && (only.is_empty() || api == only) {
                 let entry = found.entry((api.clone(), line_without));
                 entry.or_insert_with(|| (0, format!("run {run}: {shown}\n      {line}"))).0 += 1;
             }

@@ -54,7 +54,8 @@ const SETTINGS: [(&str, &[&str]); 24] = [
     ("segment.bytes", &["1048576", "14", "2097152"]),
     ("segment.ms", &["1", "0", "604800000"]),
     ("segment.jitter.ms", &["0", "-1", "5"]),
-    ("segment.index.bytes", &["10485760", "4", "3"]),
+    // Kafka accepts an index of 4 bytes, but then cannot open the log.
+    ("segment.index.bytes", &["10485760", "1024", "3"]),
     ("min.insync.replicas", &["1", "0", "2"]),
     (
         "compression.type",
