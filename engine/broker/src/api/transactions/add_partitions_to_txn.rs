@@ -90,10 +90,8 @@ pub(crate) async fn handle(
             let error_code = error.code();
             return Ok(AddPartitionsToTxnResponse { error_code, ..Default::default() });
         }
-        return Ok(with_abortable(
-            for_leaders(transactions, body.transactions).await,
-            request.version,
-        ));
+        let response = for_leaders(transactions, body.transactions).await;
+        return Ok(with_abortable(response, request.version));
     }
     let image = transactions.image();
     let is_there = |topic: &str, index: i32| {
