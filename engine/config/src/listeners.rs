@@ -78,7 +78,8 @@ pub(crate) fn read(
         reported.insert(name, endpoint);
     }
     let mut found: Vec<ListenerSetting> = Vec::new();
-    for (name, endpoint) in named("listeners", listeners)? {
+    let all = named("listeners", listeners)?;
+    for (name, endpoint) in all.clone() {
         let of = format!("listeners={listeners:?}");
         let protocol = *protocols.get(&name).ok_or_else(|| {
             format!(
@@ -86,7 +87,14 @@ pub(crate) fn read(
                  another protocol, to listener.security.protocol.map"
             )
         })?;
-        let address = resolve(&of, &endpoint)?;
+        let mut address = resolve(&of, &endpoint)?;
+        // A listener without a host leaves IPv6 to another listener on its port.
+        let is_ipv6_there = |(_, other): &(String, Endpoint)| {
+            other.port == endpoint.port && other.host.contains(':')
+        };
+        if endpoint.host.is_empty() && endpoint.port != 0 && all.iter().any(is_ipv6_there) {
+            address.set_ip(std::net::Ipv4Addr::UNSPECIFIED.into());
+        }
         let overlaps = |other: &&ListenerSetting| {
             let (one, other) = (address.ip(), other.address.ip());
             // The IPv6 wildcard also takes IPv4 connections.
