@@ -1,6 +1,8 @@
 //! Finds `throttle_time_ms` in an encoded response, so that a connection can set it for any API.
 
 use crate::header::read_response_header;
+use crate::messages::DescribedDelegationToken;
+use crate::primitives::{Field, Version};
 use crate::{ApiKey, WireError, produce};
 
 /// The first version whose response has a throttle time, or `None` if no version has one.
@@ -55,15 +57,24 @@ pub fn time_ms(payload: &[u8], key: ApiKey, version: i16) -> i32 {
 
 fn bytes_from_throttle_time(payload: &[u8], key: ApiKey, version: i16) -> Result<usize, WireError> {
     let (_, mut body) = read_response_header(payload, key, version)?;
+    let encoding = Version { number: version, flexible: key.is_flexible(version) };
     match key {
         ApiKey::Produce => produce::read_topics(&mut body, version, |_, _, _, _| {})?,
-        ApiKey::CreateDelegationToken
-        | ApiKey::RenewDelegationToken
-        | ApiKey::ExpireDelegationToken
-        | ApiKey::DescribeDelegationToken => {
-            // The throttle time is the last field, before the empty list of tagged fields.
-            let left = size_of::<i32>() + usize::from(key.is_flexible(version));
-            return Ok(left.min(body.rest().len()));
+        ApiKey::CreateDelegationToken => {
+            body.i16()?;
+            for _ in 0..if version >= 3 { 4 } else { 2 } {
+                let _part_of_a_principal = String::read(&mut body, encoding)?;
+            }
+            let _timestamps = body.take(3 * size_of::<i64>())?;
+            let _id_and_hmac =
+                (String::read(&mut body, encoding)?, Vec::<u8>::read(&mut body, encoding)?);
+        }
+        ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken => {
+            let _error_and_expiry = body.take(size_of::<i16>() + size_of::<i64>())?;
+        }
+        ApiKey::DescribeDelegationToken => {
+            body.i16()?;
+            Vec::<DescribedDelegationToken>::read(&mut body, encoding)?;
         }
         ApiKey::OffsetDelete => drop(body.i16()?),
         ApiKey::ApiVersions => {
