@@ -62,8 +62,19 @@ def committed(servers, partition=0):
 
 def settings_of(servers, topic):
     admin = AdminClient(client(servers))
-    (future,) = admin.describe_configs([ConfigResource("topic", topic)]).values()
-    return {name: entry.value for name, entry in future.result(60).items()}
+    found = {}
+
+    def is_known():
+        (future,) = admin.describe_configs([ConfigResource("topic", topic)]).values()
+        error = future.exception(60)
+        # Another broker may have created the topic a moment ago.
+        if error and error.args[0].code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
+            return False
+        found.update({name: entry.value for name, entry in future.result().items()})
+        return True
+
+    until(f"the broker knows {topic}", is_known)
+    return found
 
 
 def retry(call):

@@ -97,7 +97,7 @@ fn unsupported_api_versions_request_returns_supported_ranges() {
     let response =
         ApiVersionsResponse::decode(&mut body(&payload, ApiKey::ApiVersions, 0), 0).unwrap();
     assert_eq!(response.error_code, 35);
-    assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 4));
+    assert!(response.api_keys.iter().any(|api| api.api_key == 18 && api.max_version == 5));
 }
 
 #[test]

@@ -48,11 +48,11 @@ fn connections_beyond_the_limit_wait_until_one_is_closed() {
 #[test]
 fn low_file_limit_serves_all_partitions_and_queues_excess_clients() {
     const PARTITIONS: i32 = 500;
-    // Logs may use 200 of the 400 file descriptors, and 72 are left for connections.
+    // Logs may use 180 of the 400 file descriptors, and 92 are left for connections.
     let mut broker = Broker::start_with_open_files(400, &["--weir.shards", "2"]);
     let mut client = broker.client().with_long_timeout();
     client.create("t", PARTITIONS);
-    let mut others: Vec<Client> = (0..71).map(|_| broker.client()).collect();
+    let mut others: Vec<Client> = (0..91).map(|_| broker.client()).collect();
     assert!(others.iter_mut().all(is_served_eventually));
     let mut waits: Vec<Client> = (0..30).map(|_| broker.client()).collect();
     assert!(!waits.iter_mut().take(3).any(is_served));

@@ -135,7 +135,10 @@ mod tests {
             ("min.insync.replicas=1", "acknowledge acks=all"),
             ("min.insync.replicas=3", "one broker is down"),
             ("log.dirs=/tmp/kafka-logs", "may clear"),
-            ("listeners=127.0.0.1:2,CONTROLLER://:1", "CONTROLLER serves 0.0.0.0:1 without TLS or"),
+            (
+                "listeners=127.0.0.1:2,CONTROLLER://0.0.0.0:1",
+                "CONTROLLER serves 0.0.0.0:1 without TLS or",
+            ),
             ("ssl.endpoint.identification.algorithm=", "host name verification"),
         ] {
             let found = risks(&format!("{cluster} {choice}"));

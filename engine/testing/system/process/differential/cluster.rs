@@ -12,7 +12,8 @@ use wire::messages::*;
 const ROUNDS: usize = 20;
 /// The codes that either cluster may return while a change propagates: none, an unknown topic,
 /// another leader, and a new leader's OFFSET_NOT_AVAILABLE. Which of them appear depends on timing.
-const WHILE_CHANGING: [i16; 4] = [0, 3, 6, 78];
+const WHILE_CHANGING: [i16; 4] = [0, 3, 6, OFFSET_NOT_AVAILABLE];
+const OFFSET_NOT_AVAILABLE: i16 = 78;
 
 /// The responses of one cluster, by API and situation.
 type Observed = BTreeMap<(&'static str, String), String>;
@@ -79,6 +80,7 @@ impl Nodes {
                     .first()
                     .map(|one| one.isr_nodes.iter().collect::<BTreeSet<_>>());
                 is_settled &= isr.unwrap_or_default() == replicas.iter().collect()
+                    && latest(broker, topic) != OFFSET_NOT_AVAILABLE
                     && (produced == 0) == (replicas.first() == Some(&id));
             }
             if is_settled {
