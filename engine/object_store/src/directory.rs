@@ -14,7 +14,7 @@ use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
 use runtime::file::{File, OpenOptions};
 use runtime::{Slice, fs, random, timer};
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::io::{
     self,
     ErrorKind::{AlreadyExists, IsADirectory, NotADirectory, NotFound},
@@ -46,6 +46,8 @@ pub(crate) struct Directory {
     store: Arc<Store>,
     root: PathBuf,
     next_cleanup: Cell<Nanos>,
+    /// The file without which the root is only a mount point. See `Bucket::set_anchor`.
+    anchor: OnceCell<PathBuf>,
 }
 
 /// A file that is being written. Dropping it removes the file unless it was renamed.
@@ -99,7 +101,25 @@ fn open(path: &Path) -> io::Result<Option<File>> {
 
 impl Directory {
     pub(crate) fn new(store: Arc<Store>, root: PathBuf) -> Self {
-        Self { store, root, next_cleanup: Cell::default() }
+        Self { store, root, next_cleanup: Cell::default(), anchor: OnceCell::new() }
+    }
+
+    pub(crate) fn set_anchor(&self, key: &str) {
+        self.anchor.get_or_init(|| self.root.join(key));
+    }
+
+    /// Creates a directory unless it exists. The volume can be unmounted at any step of an
+    /// operation, so nothing is created directly in the root without the anchor. Every deeper path
+    /// then fails in an empty mount point, because its parent is missing.
+    fn create_below_root(&self, path: &Path) -> io::Result<()> {
+        if let Some(anchor) = self.anchor.get().filter(|_| path.parent() == Some(&self.root)) {
+            if !is_missing(path) {
+                return Ok(());
+            }
+            open(anchor)?.ok_or(NotFound)?;
+        }
+        fs::create_dir(path)
+            .or_else(|error| if error.kind() == AlreadyExists { Ok(()) } else { Err(error) })
     }
 
     /// Creates the root. No other operation does, so a root that disappears is an outage.
@@ -198,7 +218,7 @@ impl Directory {
     async fn create_parents(&self, key: &str) -> io::Result<()> {
         let mut path = self.root.clone();
         for name in Path::new(key).parent().into_iter().flatten() {
-            create_dir(&path.join(name))?;
+            self.create_below_root(&path.join(name))?;
             // Another writer may have created the directory without having synced it yet.
             fs::sync_dir(&path).await?;
             path.push(name);
@@ -209,7 +229,7 @@ impl Directory {
     async fn write_temporary(&self, body: &[SharedBytes]) -> Result<Temporary, Failure> {
         self.check_root()?;
         let directory = self.root.join(TEMPORARY);
-        create_dir(&directory)?;
+        self.create_below_root(&directory)?;
         self.remove_abandoned(&directory).await;
         let path = directory.join(format!("{}-{:016x}", clock::unix_ms(), random::seed()));
         let file = File::open(&path, OpenOptions { create: true, write: true, direct: false })?;
@@ -251,7 +271,7 @@ impl Directory {
         let number = crc32c::checksum(key.as_bytes()) % u64::BITS;
         let (held, bit) = (&self.store.held_locks, 1_u64 << number);
         let path = self.root.join(LOCKS).join(number.to_string());
-        create_dir(&self.root.join(LOCKS))?;
+        self.create_below_root(&self.root.join(LOCKS))?;
         let file = File::open(&path, OpenOptions { create: true, write: true, direct: false })?;
         let deadline = clock::now() + LOCK_TIMEOUT;
         while !file.try_lock()? || held.fetch_or(bit, Ordering::Acquire) & bit != 0 {
@@ -329,11 +349,6 @@ fn is_missing(directory: &Path) -> bool {
     // A simulated disk can list a directory but cannot open it.
     !matches!(open(&directory.join(".")), Ok(Some(_)))
         && matches!(existing(fs::list(directory)), Ok(None))
-}
-
-fn create_dir(path: &Path) -> io::Result<()> {
-    fs::create_dir(path)
-        .or_else(|error| if error.kind() == AlreadyExists { Ok(()) } else { Err(error) })
 }
 
 async fn read_whole(path: &Path) -> io::Result<Option<SharedBytes>> {

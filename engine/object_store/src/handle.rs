@@ -1,6 +1,6 @@
 //! The operations on an object store that a thread can call.
 
-use crate::backend::Backend;
+use crate::backend::{Backend, Kind};
 use crate::config::Location;
 use crate::error::{ErrorKind, Failure, StoreError};
 use crate::object::{Listed, Version, is_valid_key};
@@ -40,6 +40,9 @@ impl Bucket {
     /// is missing, `get` fails instead of returning `None`, and a directory is neither changed nor
     /// listed.
     pub fn set_anchor(&self, key: String) {
+        if let Kind::Directory(directory) = &self.backend.kind {
+            directory.set_anchor(&key);
+        }
         self.anchor.get_or_init(|| key);
     }
 
@@ -59,6 +62,14 @@ impl Bucket {
             Location::Directory(_) => self.check_anchor().await,
             Location::S3(_) => Ok(()),
         }
+    }
+
+    /// Runs an operation between two checks of the mount. After an unmount during the operation, its
+    /// result describes the empty mount point: a listing is incomplete, and a conflict is false.
+    async fn while_mounted<T>(&self, operation: impl Future<Output = T>) -> Result<T, StoreError> {
+        self.check_mounted().await?;
+        let output = operation.await;
+        self.check_mounted().await.map(|()| output)
     }
 
     /// Reads a whole object of at most 256 MiB. Returns `None` if only the object is missing.
@@ -134,8 +145,8 @@ impl Bucket {
     /// After an error the object may or may not exist, and it may still appear later.
     pub async fn put(&self, key: &str, body: &[SharedBytes]) -> Result<(), StoreError> {
         check_key("upload", key)?;
-        self.check_mounted().await?;
-        Box::pin(self.backend.put(key, body)).await.map_err(|failure| failure.during("upload", key))
+        let uploaded = self.while_mounted(Box::pin(self.backend.put(key, body))).await?;
+        uploaded.map_err(|failure| failure.during("upload", key))
     }
 
     /// Replaces an object if it has the `expected` version, or with `None` creates it if it is
@@ -150,8 +161,7 @@ impl Bucket {
         expected: Option<&Version>,
     ) -> Result<Version, StoreError> {
         check_key("write", key)?;
-        self.check_mounted().await?;
-        let swapped = Box::pin(self.backend.swap(key, body, expected)).await;
+        let swapped = self.while_mounted(Box::pin(self.backend.swap(key, body, expected))).await?;
         swapped.map_err(|failure| failure.during("write", key))
     }
 
@@ -160,8 +170,8 @@ impl Bucket {
     /// # Errors
     /// The listing is not known to be complete.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Listed>, StoreError> {
-        self.check_mounted().await?;
-        let listed = Box::pin(self.backend.list(&directory_of("list", prefix)?)).await;
+        let directory = directory_of("list", prefix)?;
+        let listed = self.while_mounted(Box::pin(self.backend.list(&directory))).await?;
         let mut objects = listed.map_err(|failure| failure.during("list", prefix))?;
         objects.sort_by(|left, right| left.key.cmp(&right.key));
         objects.dedup_by(|left, right| left.key == right.key);
@@ -173,8 +183,9 @@ impl Bucket {
     /// # Errors
     /// The listing is not known to be complete.
     pub async fn list_directories(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
-        self.check_mounted().await?;
-        let listed = Box::pin(self.backend.list_directories(&directory_of("list", prefix)?)).await;
+        let directory = directory_of("list", prefix)?;
+        let listed =
+            self.while_mounted(Box::pin(self.backend.list_directories(&directory))).await?;
         let mut names = listed.map_err(|failure| failure.during("list", prefix))?;
         names.sort();
         names.dedup();
@@ -188,8 +199,8 @@ impl Bucket {
     pub async fn delete(&self, keys: &[String]) -> Result<(), StoreError> {
         keys.iter().try_for_each(|key| check_key("delete", key))?;
         let Some(first) = keys.first() else { return Ok(()) };
-        self.check_mounted().await?;
-        Box::pin(self.backend.delete(keys)).await.map_err(|failure| match keys.len() {
+        let deleted = self.while_mounted(Box::pin(self.backend.delete(keys))).await?;
+        deleted.map_err(|failure| match keys.len() {
             1 => failure.during("delete", first),
             count => failure.during(&format!("delete {count} objects starting with"), first),
         })

@@ -1,11 +1,13 @@
 //! What only a directory has to get right: paths, temporary files, locks and power cuts.
 
 use super::support::{assert_fails, body, bucket_of, on_host};
-use crate::error::ErrorKind;
+use crate::error::{ErrorKind, StoreError};
+use crate::handle::Bucket;
 use runtime::file::{File, OpenOptions};
 use runtime::fs::{self, TemporaryDir};
 use runtime::simulated::{Disk, Simulation};
 use runtime::{Io, Runtime, thread};
+use std::path::Path;
 
 fn temporary() -> (TemporaryDir, String) {
     let directory = TemporaryDir::new(&std::env::temp_dir(), "bucket").unwrap();
@@ -37,6 +39,81 @@ fn keys_cannot_leave_the_root_and_a_missing_root_is_an_error() {
         fs::replace(&directory.path().join("root"), b"").await.unwrap();
         assert_fails(bucket.get("a").await, ErrorKind::Denied, "does not exist");
     });
+}
+
+/// Runs `operation`, and replaces `root` with an empty directory when the operation has been
+/// suspended `suspensions` times. Returns `None` if the operation completed before that.
+async fn unmounted_during<T>(
+    root: &Path,
+    suspensions: usize,
+    operation: impl Future<Output = T>,
+) -> Option<T> {
+    let (mut operation, mut polls) = (std::pin::pin!(operation), 0);
+    let output = std::future::poll_fn(|context| {
+        if polls == suspensions {
+            fs::rename(root, &root.with_file_name("unmounted")).unwrap();
+            fs::create_dir(root).unwrap();
+        }
+        polls += 1;
+        operation.as_mut().poll(context)
+    })
+    .await;
+    (polls > suspensions).then_some(output)
+}
+
+async fn run_operation(bucket: &Bucket, name: &str) -> Result<(), StoreError> {
+    match name {
+        "put" => bucket.put("c/new/object", &body(b"new")).await,
+        "put at the top" => bucket.put("other/object", &body(b"new")).await,
+        "swap" => {
+            let (_, version) = bucket.get("c/a/1").await?.unwrap();
+            bucket.swap("c/a/1", b"new", Some(&version)).await.map(drop)
+        }
+        "list" => bucket.list("c").await.map(|all| assert_eq!(all.len(), 3)),
+        "list directories" => bucket.list_directories("c").await.map(|all| assert_eq!(all, ["a"])),
+        "delete" => bucket.delete(&["c/a/1".to_owned(), "c/a/2".to_owned()]).await,
+        _ => unreachable!("{name}"),
+    }
+}
+
+#[test]
+fn unmount_at_any_step_of_an_operation_is_reported_and_leaves_the_mount_point_empty() {
+    on_host(async {
+        for name in ["put", "put at the top", "swap", "list", "list directories", "delete"] {
+            for suspensions in 0.. {
+                let (directory, url) = temporary();
+                let (root, bucket) = (directory.path().join("root"), bucket_of(&url));
+                fs::create_dir(&root).unwrap();
+                for key in ["c/identity", "c/a/1", "c/a/2"] {
+                    bucket.put(key, &body(b"old")).await.unwrap();
+                }
+                bucket.set_anchor("c/identity".to_owned());
+                let operation = run_operation(&bucket, name);
+                let Some(result) = unmounted_during(&root, suspensions, operation).await else {
+                    assert!(suspensions > 1, "{name} was never interrupted");
+                    break;
+                };
+                let created = fs::list(&root).unwrap();
+                assert!(created.is_empty(), "{name} after {suspensions} steps: {created:?}");
+                match result {
+                    Err(error) => assert!(error.is_anchor_missing, "{name}: {error:?}"),
+                    Ok(()) => assert_applied(&root.with_file_name("unmounted"), name).await,
+                }
+            }
+        }
+    });
+}
+
+/// Asserts that an operation that succeeded has taken effect on the volume.
+async fn assert_applied(volume: &Path, name: &str) {
+    let (key, expected) = match name {
+        "put" => ("c/new/object", Some(&b"new"[..])),
+        "put at the top" => ("other/object", Some(&b"new"[..])),
+        "swap" => ("c/a/1", Some(&b"new"[..])),
+        "delete" => ("c/a/2", None),
+        _ => return,
+    };
+    assert_eq!(fs::read(&volume.join(key)).await.ok().as_deref(), expected, "{name}");
 }
 
 #[test]
