@@ -88,34 +88,37 @@ impl OrphanedMemory {
     /// Finds the files that dead processes of this user left under `dir`. An unreadable file is
     /// skipped, and removed once it is a day old. Several processes may search at once. The caller
     /// must be the current owner of the log directory `owner`.
-    #[must_use]
-    pub fn find(dir: &Path, owner: &Path) -> Vec<Self> {
-        if let Some(left) = with_simulation(|simulation| simulation.memories()) {
-            let simulated = |memory: Arc<TailMemory>| Self {
-                path: memory.path().to_owned(),
-                owner: memory.owner().to_owned(),
-                source: MemorySource::Simulated(memory),
-            };
-            let is_here =
-                |left: &Arc<TailMemory>| left.is_linked() && left.path().parent() == Some(dir);
-            return left.into_iter().filter(is_here).map(simulated).collect();
-        }
-        let names = crate::fs::list(dir).unwrap_or_default();
-        let is_ours = |name: &String| name.starts_with(NAME);
-        let opened = names.into_iter().filter(is_ours).filter_map(|name| {
-            let path = dir.join(name);
-            let file = lasting::open_own(&path).ok()?;
-            if !is_orphaned(&file, &absolute_path(owner)) {
-                return None;
-            }
-            let is_old = age(&file) > UNREADABLE_RETENTION;
-            let read = Self::read(path.clone(), file);
-            if read.is_err() && is_old {
-                let _ = std::fs::remove_file(path);
-            }
-            read.ok()
+    ///
+    /// Each item holds a file descriptor, and other brokers may have left more files than this
+    /// process can open. The files are therefore opened one by one, and the caller must drop those
+    /// that it does not need before it advances.
+    pub fn find(dir: &Path, owner: &Path) -> impl Iterator<Item = Self> + use<> {
+        let simulated = with_simulation(|simulation| simulation.memories());
+        let names = if simulated.is_some() { None } else { crate::fs::list(dir).ok() };
+        let names = names.into_iter().flatten().filter(|name| name.starts_with(NAME));
+        let paths = Vec::from_iter(names.map(|name| dir.join(name)));
+        let mut simulated = simulated.unwrap_or_default();
+        simulated.retain(|left| left.is_linked() && left.path().parent() == Some(dir));
+        let simulated = simulated.into_iter().map(|memory| Self {
+            path: memory.path().to_owned(),
+            owner: memory.owner().to_owned(),
+            source: MemorySource::Simulated(memory),
         });
-        opened.collect()
+        let owner = absolute_path(owner);
+        simulated.chain(paths.into_iter().filter_map(move |path| Self::open_orphan(path, &owner)))
+    }
+
+    fn open_orphan(path: PathBuf, owner: &Path) -> Option<Self> {
+        let file = lasting::open_own(&path).ok()?;
+        if !is_orphaned(&file, owner) {
+            return None;
+        }
+        let is_old = age(&file) > UNREADABLE_RETENTION;
+        let read = Self::read(path.clone(), file);
+        if read.is_err() && is_old {
+            let _ = std::fs::remove_file(path);
+        }
+        read.ok()
     }
 
     /// The tail cache files under `dir` that `find` skips because they cannot be opened or their
@@ -262,8 +265,7 @@ mod tests {
     }
 
     fn left(owner: &Path) -> Vec<OrphanedMemory> {
-        let left = OrphanedMemory::find(owner, owner);
-        left.into_iter().filter(|left| left.owner == owner).collect()
+        OrphanedMemory::find(owner, owner).filter(|left| left.owner == owner).collect()
     }
 
     #[test]

@@ -97,7 +97,7 @@ fn start_failure(why: impl std::fmt::Display) -> Failure {
 fn remove_left_memory(dir: &Path) {
     // The broker's `memory` file names the directory of its shared-memory tail cache.
     let Ok(memory_dir) = std::fs::read_to_string(dir.join("memory")) else { return };
-    let left = OrphanedMemory::find(Path::new(&memory_dir), dir).into_iter();
+    let left = OrphanedMemory::find(Path::new(&memory_dir), dir);
     left.filter(|memory| memory.is_of(dir)).for_each(|memory| drop(memory.remove()));
 }
 
@@ -431,7 +431,9 @@ fn until_ready(
                 message = line;
             }
         }
-        let _ = child.wait();
+        if let (Ok(status), true) = (child.wait(), message.is_empty()) {
+            message = format!("its process ended without a message ({status})");
+        }
         return Err(start_failure(message));
     };
     let address = address.to_owned();
@@ -497,6 +499,14 @@ impl Drop for EmbeddedCluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn broker_that_ends_without_a_message_is_reported_with_its_exit_status() {
+        let mut command = testkit::Command::new("sh");
+        command.args(["-c", "exit 7"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let failure = until_ready(command.spawn().unwrap(), &[], Arc::default()).unwrap_err();
+        assert!(format!("{failure:?}").contains("exit status: 7"), "{failure:?}");
+    }
 
     #[test]
     fn broker_log_errors_are_always_shown_and_warnings_only_between_startup_and_shutdown() {

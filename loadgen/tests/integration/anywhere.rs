@@ -80,7 +80,7 @@ fn an_embedded_run_leaves_nothing_in_shared_memory() {
             "{output:?}"
         );
         let left = OrphanedMemory::find(memory.path(), memory.path());
-        let owners: Vec<_> = left.iter().map(|left| &left.owner).collect();
+        let owners: Vec<_> = left.map(|left| left.owner).collect();
         assert_eq!(runtime::fs::list(memory.path()).unwrap(), [""; 0], "{more}: {owners:?}");
     }
 }

@@ -195,7 +195,7 @@ impl LeftTails {
         dirs.iter()
             .flat_map(|dir| OrphanedMemory::find(dir, owner))
             .for_each(|one| left.scan_file(one, owner));
-        left.unusable = dirs.iter().flat_map(|dir| OrphanedMemory::unusable(dir)).collect();
+        left.unusable.extend(dirs.iter().flat_map(|dir| OrphanedMemory::unusable(dir)));
         left.found_runs.extend(left.unusable.iter().filter_map(|(path, _)| Run::of(path)));
         left
     }
@@ -276,15 +276,18 @@ impl LeftTails {
     }
 
     fn scan_file(&mut self, memory: OrphanedMemory, owner: &Path) {
-        self.found_runs.extend(Run::of(&memory.path));
         let corrupt = Cell::new(0);
         let is_whole = |label: &_| {
             corrupt.set(corrupt.get() + usize::from(!is_label(label)));
             is_label(label)
         };
-        let Ok(chunks) = memory.chunks(is_whole) else { return };
+        let chunks = match memory.chunks(is_whole) {
+            Ok(chunks) => chunks,
+            Err(why) => return self.unusable.push((memory.path, why)),
+        };
         // In older releases, the file name does not have the id of the broker process run.
         let run = Run::of(&memory.path);
+        self.found_runs.extend(run);
         let mut is_ours = self.owns_file(&memory.path) || memory.is_of(owner);
         if is_ours {
             self.corrupt_slabs += corrupt.get();

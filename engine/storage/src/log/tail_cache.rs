@@ -335,7 +335,9 @@ mod tests {
             let dir = Path::new("/memory");
             let cache = TailCache::lasting(0, dir, Path::new("/d"), None).unwrap();
             let left = || {
-                left_memory::OrphanedMemory::find(dir, Path::new("/d"))[0]
+                left_memory::OrphanedMemory::find(dir, Path::new("/d"))
+                    .next()
+                    .unwrap()
                     .chunks(|_| true)
                     .unwrap()
                     .len()

@@ -2,6 +2,9 @@
 //! connections beyond it wait.
 
 use crate::common::{Broker, Client, batch, fetch_all};
+use runtime::fs::TemporaryDir;
+use runtime::left_memory::{self, Run};
+use std::path::Path;
 use std::time::Duration;
 use wire::ApiKey;
 use wire::messages::{ApiVersionsRequest, Message};
@@ -71,4 +74,23 @@ fn low_file_limit_serves_all_partitions_and_queues_excess_clients() {
         let (found, error) = fetch_all(&mut client, partition, 0);
         assert_eq!((found.len(), error), (3, model::ErrorCode::None), "partition {partition}");
     }
+}
+
+#[test]
+fn acks_1_records_survive_a_kill_beside_more_orphaned_tail_caches_than_the_file_limit() {
+    let memory = TemporaryDir::new(Path::new("/dev/shm"), "orphans").unwrap();
+    let args = ["--weir.shards", "1", "--weir.tail.shared", memory.path().to_str().unwrap()];
+    let mut broker = Broker::start_with_open_files(400, &args);
+    // The names with this run id are listed before the broker's own file.
+    for _ in 0..500 {
+        left_memory::make(memory.path(), Path::new("/other"), Run::parse("0"), 1 << 20).unwrap();
+    }
+    let mut client = broker.client();
+    client.create("t", 1);
+    for round in 0..3 {
+        assert_eq!(client.produce("t", 1, &batch(3, 100)), Some((0, 3 * round)));
+    }
+    broker.kill_and_restart();
+    let (found, error) = fetch_all(&mut broker.client(), 0, 0);
+    assert_eq!((found.len(), error), (3, model::ErrorCode::None));
 }
