@@ -291,22 +291,6 @@ pub async fn patch(path: &Path, bytes: &[u8], ranges: &[std::ops::Range<usize>])
     file.sync(false).await
 }
 
-/// Appends `bytes` to a file durably. Returns false, and changes nothing, unless the file's current
-/// size is `length`.
-///
-/// # Errors
-/// Opening, writing or syncing the file failed. The file may then have a part of the bytes.
-pub async fn append_at(path: &Path, length: u64, bytes: &[u8]) -> io::Result<bool> {
-    let file = File::open(path, OpenOptions { write: true, ..OpenOptions::default() })?;
-    if file.len()? != length {
-        return Ok(false);
-    }
-    let mut writer = ChunkWriter::with_capacity(bytes.len());
-    writer.append(bytes);
-    file.write_at(&mut vec![writer.disk_range(0..bytes.len())], length, false).await?;
-    file.sync(true).await.map(|()| true)
-}
-
 /// Creates or truncates a file and writes `bytes` to it, without an fsync.
 async fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let file = File::create_empty(path).await?;

@@ -5,9 +5,9 @@
 //! A crash can therefore tear one copy, while the others are whole.
 
 use crate::directory::catalog::Catalog;
+use runtime::buffer::ChunkWriter;
 use runtime::file::{File, OpenOptions};
-use runtime::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The result of a failed append of a change to the catalog files. The caller must store the whole
 /// catalog instead.
@@ -25,24 +25,35 @@ pub(super) async fn append(dirs: &[&Path], length: u64, change: &[u8]) -> Result
     let paths = Catalog::paths(dirs);
     assert!(paths.len() >= 2, "another copy outlasts a torn write");
     assert!(length > 0 && !change.is_empty(), "a change follows a whole catalog");
-    for (number, path) in paths.iter().enumerate() {
-        let written = match fs::append_at(path, length, change).await {
-            Ok(true) => continue,
-            Ok(false) => &paths[..number],
-            Err(_) => &paths[..=number],
-        };
+    // All files are opened first, so that a lack of descriptors cannot prevent the rollback.
+    let open = |path| {
+        let file = File::open(path, OpenOptions { write: true, ..OpenOptions::default() }).ok()?;
+        (file.len().ok()? == length).then_some(file)
+    };
+    let files: Option<Vec<File>> = paths.iter().map(PathBuf::as_path).map(open).collect();
+    let files = files.ok_or(NotAppended::Unchanged)?;
+    for (number, file) in files.iter().enumerate() {
+        if write(file, length, change).await.is_ok() {
+            continue;
+        }
         // Truncate the file whose write failed first, so that no two files are torn at once.
-        for path in written.iter().rev() {
-            truncate(path, length).await.map_err(|_| NotAppended::Partial)?;
+        for file in files[..=number].iter().rev() {
+            truncate(file, length).await.map_err(|_| NotAppended::Partial)?;
         }
         return Err(NotAppended::Unchanged);
     }
     Ok(())
 }
 
-async fn truncate(path: &Path, length: u64) -> std::io::Result<()> {
-    let file = File::open(path, OpenOptions { write: true, ..OpenOptions::default() })?;
-    file.set_len(length.min(file.len()?))?;
+async fn write(file: &File, position: u64, bytes: &[u8]) -> std::io::Result<()> {
+    let mut writer = ChunkWriter::with_capacity(bytes.len());
+    writer.append(bytes);
+    file.write_at(&mut vec![writer.disk_range(0..bytes.len())], position, false).await?;
+    file.sync(true).await
+}
+
+async fn truncate(file: &File, length: u64) -> std::io::Result<()> {
+    file.set_len(length)?;
     file.sync(false).await
 }
 
@@ -51,7 +62,7 @@ mod tests {
     use super::*;
     use model::{Topic, TopicId, TopicName};
     use runtime::simulated::{Disk, Fault, Simulation, Verb};
-    use runtime::{Io, Runtime};
+    use runtime::{Io, Runtime, fs};
 
     fn run<T>(simulation: Simulation, work: impl Future<Output = T>) -> Option<T> {
         Runtime::new(Io::Simulated(simulation)).unwrap().block_on(work).into_iter().next()
@@ -138,6 +149,18 @@ mod tests {
             assert_eq!(result, Some(Err(NotAppended::Unchanged)), "case {case}");
             disk.power_cut(case);
             assert!(load(&disk) == catalog(30), "case {case}");
+        }
+    }
+
+    #[test]
+    fn append_that_runs_out_of_file_descriptors_leaves_the_catalog_unchanged() {
+        for after in 0..2 {
+            let (disk, path) = (stored(), "catalog".to_owned());
+            disk.add_fault(Fault { verb: Verb::Open, path, after, times: 1000, errno: 24 });
+            let result = run(Simulation::new(disk.clone(), 1), append());
+            assert_eq!(result, Some(Err(NotAppended::Unchanged)), "after {after} files");
+            disk.clear_faults();
+            assert!(load(&disk) == catalog(30), "after {after} files");
         }
     }
 

@@ -374,7 +374,7 @@ impl Found {
                 grew |= was_to_be == Listed::Again;
                 let place = match self.places.remove(&id) {
                     None => Place::In(number),
-                    Some(known) => self.also_in(id, known, number),
+                    Some(known) => self.also_in(id, known, number).await,
                 };
                 self.places.insert(id, place);
             }
@@ -391,20 +391,39 @@ impl Found {
     }
 
     /// The location of a partition that was also found in directory `number`. An empty partition
-    /// directory is ignored.
-    fn also_in(&self, id: TopicPartition, known: Place, number: usize) -> Place {
+    /// directory gives way to the other.
+    async fn also_in(&self, id: TopicPartition, known: Place, number: usize) -> Place {
         let path = |number: usize| self.dirs[number].dir.path().to_owned();
         let is_empty = |number: usize| self.dirs[number].dir.is_empty(id);
         match known {
             Place::In(other) => match (is_empty(number).unwrap_or(false), is_empty(other)) {
-                (true, _) => Place::In(other),
-                (false, Ok(true)) => Place::In(number),
+                (true, _) => {
+                    self.remove_duplicate(id, number).await;
+                    Place::In(other)
+                }
+                (false, Ok(true)) => {
+                    self.remove_duplicate(id, other).await;
+                    Place::In(number)
+                }
                 (false, _) => Place::InSeveral(vec![path(other), path(number)]),
             },
             Place::InSeveral(mut places) => {
                 places.push(path(number));
                 Place::InSeveral(places)
             }
+        }
+    }
+
+    /// Durably removes the empty directory that an incomplete creation left in log directory
+    /// `number`. A start without the partition's real log directory would serve it as an empty log.
+    /// If the removal fails, the next start retries.
+    async fn remove_duplicate(&self, id: TopicPartition, number: usize) {
+        let FoundDir { dir, replay, .. } = &self.dirs[number];
+        let root = dir.path().join("partitions");
+        if !replay.partitions.contains_key(&id)
+            && runtime::fs::remove_dir(&root.join(id.to_string())).is_ok()
+        {
+            let _ = runtime::fs::sync_dir(&root).await;
         }
     }
 

@@ -591,7 +591,11 @@ impl LogManager {
             // An append on another shard may have been writing each copy while it was read.
             loaded = Catalog::load(&[path]).await;
         }
-        if !loaded?.topics.iter().any(|one| one.id == log.id().topic_id) {
+        let (catalog, topic_id) = (loaded?, log.id().topic_id);
+        if catalog.deleted.contains(&topic_id) {
+            return Ok(false);
+        }
+        if !catalog.topics.iter().any(|one| one.id == topic_id) {
             return Err(StorageError::Unusable(format!(
                 "{}: there was no space for the catalog; free disk space, and restart the broker",
                 path.display()
@@ -751,9 +755,11 @@ impl LogManager {
         let count = self.homes.len();
         let turn = |number: usize| (number + count - self.shard % count) % count;
         // A replica that is already assigned to this broker must go somewhere, so a cordoned
-        // directory is the last choice.
+        // directory is a late choice, and a full one, which takes no records, the last.
+        let is_full = |home: &LogDir| count > 1 && home.reserve().is_full_now();
+        let avoided = |home: &LogDir| (is_full(home), home.health().is_cordoned());
         online
-            .min_by_key(|n| (self.homes[*n].health().is_cordoned(), homed[*n], turn(*n)))
+            .min_by_key(|n| (avoided(&self.homes[*n]), homed[*n], turn(*n)))
             .ok_or(StorageError::Offline)
     }
 

@@ -247,9 +247,11 @@ impl CatalogStore {
             store(&is_stored).await
         };
         if let Err(error) = created.await {
-            // If any copy of the catalog may have the change, the next start may list the topics,
-            // so their directories must stay.
-            if !change.new.is_empty() && !is_stored.get() {
+            // If any copy of the catalog may have the change, the next start may list the topics.
+            // Their directories must stay, and the broker must not go on as if nothing had changed.
+            if is_stored.get() {
+                homes.iter().for_each(|home| home.health().set_offline(&error));
+            } else if !change.new.is_empty() {
                 for shard in 0..shards {
                     let _ = on_shard(shard, TopicStep::RollBack).await;
                 }

@@ -80,6 +80,27 @@ fn recovery_keeps_partitions_that_the_catalog_omits_only_if_they_have_records() 
 }
 
 #[test]
+fn empty_duplicate_of_a_partition_is_not_served_once_the_real_log_directory_is_missing() {
+    for (real, other) in [("/a", "/b"), ("/b", "/a")] {
+        let disk = Disk::default();
+        simulate(&disk, async {
+            let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
+            drop(find(&paths, BrokerId(1)).await.unwrap());
+            store_t(&mut Catalog::load(&[&paths[0]]).await.unwrap()).await;
+            create_partition(real, id_of_t(), true).await;
+            create_partition(other, id_of_t(), false).await;
+            assert!(find(&paths, BrokerId(1)).await.unwrap().places.contains_key(&id_of_t()));
+        });
+        disk.power_cut(1);
+        let found = simulate(&disk, async {
+            let found = find(&[PathBuf::from(other)], BrokerId(1)).await.unwrap();
+            (found.catalog.topics.len(), found.places.len())
+        });
+        assert_eq!(found, (1, 0), "the records are in {real}");
+    }
+}
+
+#[test]
 fn catalog_keeps_its_list_of_deleted_topics_while_a_log_directory_is_missing() {
     let disk = Disk::default();
     simulate(&disk, async {
