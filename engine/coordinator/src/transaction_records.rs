@@ -114,7 +114,10 @@ fn read_value(value: &[u8]) -> Result<Transaction, WireError> {
             let mut field = Reader::new(reader.take(bytes)?);
             let id = |id: i64| (id >= 0).then_some(ProducerId(id));
             match tag {
-                TAG_PREVIOUS_PRODUCER_ID => transaction.previous_id = id(field.i64()?),
+                // Kafka repeats the current id here, which must not count as a replaced one.
+                TAG_PREVIOUS_PRODUCER_ID => {
+                    transaction.previous_id = id(field.i64()?).filter(|id| *id != producer.id);
+                }
                 TAG_NEXT_PRODUCER_ID => transaction.next_id = id(field.i64()?),
                 TAG_CLIENT_VERSION => transaction.client_version = field.i16()?,
                 TAG_LAST_EPOCH => transaction.last_epoch = Some(field.i16()?),
@@ -157,6 +160,13 @@ mod tests {
         one.prepare(true, true, true, ProducerId(8), 77);
         one.complete(78);
         assert_eq!(one.check(zombie), Err(model::ErrorCode::ProducerFenced));
+    }
+
+    #[test]
+    fn producer_is_not_fenced_by_a_kafka_record_that_repeats_its_id_as_the_previous_one() {
+        let mut one = transaction();
+        one.previous_id = Some(one.producer.id);
+        assert_eq!(read_value(&value_of(&one)).unwrap().check(one.producer), Ok(()));
     }
 
     #[test]
