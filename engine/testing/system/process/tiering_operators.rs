@@ -6,7 +6,10 @@ use crate::restore::{
     admin, await_snapshot, await_upload, bucket, end_offset, file_named, flip_bit, kill, names,
     remote, report, settings, source, weir,
 };
-use crate::tiered_broker::{EARLIEST_LOCAL, LATEST, TIERED, TieredBroker, command, files, until};
+use crate::tiered_broker::{
+    EARLIEST_LOCAL, LATEST, TIERED, TieredBroker, command, fake_store, files, until,
+};
+use object_store::fake::{FakeThread, Fault, Operation};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -50,6 +53,7 @@ fn wrong_or_missing_object_store_location_pauses_tiering_with_one_warning() {
             broker.offset(EARLIEST_LOCAL) <= local_start + 30
                 && files(&home.join(location)).is_empty()
         );
+        until("the message", || broker.process.log().contains(PAUSED));
         let log = broker.process.log();
         let warnings = Vec::from_iter(
             log.lines().filter(|line| line.contains("WARN") && line.contains("remote")),
@@ -90,7 +94,7 @@ fn a_bucket_without_its_id_object_and_a_log_dir_without_tiering_state_lose_no_re
         broker.process = Logged::start(command(&home, &settings(&home, "")));
         broker.client = broker.process.client();
         continues(&mut broker);
-        assert!(broker.process.log().contains("`remote` is missing"));
+        until("the message", || broker.process.log().contains("`remote` is missing"));
     }
 }
 
@@ -133,7 +137,7 @@ fn a_clone_with_shorter_retention_deletes_no_remote_object_of_the_idle_original_
     broker.assert_reads_from(0);
     let clone = Logged::start(command(copy.path(), &settings(&home, "log.retention.ms=1")));
     until("the fencing", || clone.log().contains("cloned log directory"));
-    assert!(broker.process.log().contains("Another process uses the object store"));
+    until("the warning", || broker.process.log().contains("Another process uses the object store"));
     continues(&mut broker);
 }
 
@@ -147,7 +151,9 @@ fn unmounted_store_volume_gets_no_objects_and_metadata_backup_resumes_on_remount
     broker.write(10);
     until("the message", || broker.process.log().contains(PAUSED));
     until("the stall", || broker.metric(MISMATCH) == 1.0);
-    assert!(files(&volume).is_empty() && !broker.process.log().contains("discard"));
+    let log = broker.process.log();
+    assert_eq!(files(&volume), [] as [PathBuf; 0], "{log}");
+    assert!(!log.contains("discard"), "{log}");
     std::fs::remove_dir_all(&volume).unwrap();
     std::fs::rename(&away, &volume).unwrap();
     await_snapshot(&home, "meanwhile");
@@ -206,6 +212,35 @@ fn remote_repair_rebuilds_a_lost_manifest_and_skips_lost_offsets_only_on_request
     broker.written.retain(|(at, _)| !lost.contains(at) && !(corrupt..corrupt + 10).contains(at));
     let read = admin(&broker, "consume t --from-beginning");
     assert!(read.lines().map(str::as_bytes).eq(broker.written.iter().map(|(_, value)| &value[..])));
+}
+
+#[test]
+fn remote_repair_plans_again_after_a_conflict_and_gives_up_on_endless_conflicts() {
+    let fake = FakeThread::start();
+    let mut broker = TieredBroker::start(|_| fake_store(&fake));
+    assert_eq!(broker.create("t", TIERED), Ok(()));
+    broker.write(20);
+    broker.await_eviction();
+    kill(&mut broker);
+    let flags = fake.settings("tests").into_iter().map(|(key, value)| format!("--{key}={value}"));
+    let line = format!("remote repair --execute {}", Vec::from_iter(flags).join(" "));
+    for (mut conflicts, expected) in [(2, 0), (u32::MAX, 1)] {
+        fake.with(move |store| {
+            let head = store.keys().into_iter().find(|key| key.ends_with("/0/head")).unwrap();
+            store.remove(&head);
+            store.set_faults(move |request| {
+                (request.operation == Operation::Swap && request.key == head && conflicts > 0).then(
+                    || {
+                        conflicts -= 1;
+                        Fault::Error(412, "PreconditionFailed")
+                    },
+                )
+            });
+        });
+        let (code, out, error) = weir(&line);
+        assert_eq!(code, expected, "{out}{error}");
+        assert_eq!(error.contains("run the repair again"), expected == 1, "{error}");
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use crate::remote_storage::restore::report::{RepairReport, RepairStep};
 use crate::remote_storage::restore::source::{Snapshot, Source, for_each, open_bucket};
 use config::Config;
 use model::{TopicId, TopicPartition};
-use object_store::{Bucket, Listed, Version};
+use object_store::{Bucket, ErrorKind, Listed, Version};
 use remote_storage::cut::StoredCut;
 use remote_storage::failure::Failure;
 use remote_storage::holdings::Holdings;
@@ -22,6 +22,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 const CONCURRENCY: usize = 4;
+/// How often a partition's repair is planned while its leader keeps replacing the head object.
+const ATTEMPTS: usize = 5;
 
 /// The choices of `weir remote repair`.
 #[derive(Clone, Debug, Default)]
@@ -154,7 +156,23 @@ struct Partition<'a> {
 }
 
 impl Partition<'_> {
+    /// A running leader can replace the head object at any time, so a conflict restarts the plan.
     async fn repair(&self) -> Result<Vec<RepairStep>, Failure> {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            match self.attempt().await {
+                Err(Failure::Store(error)) if error.kind == ErrorKind::Conflict => {
+                    if attempts == ATTEMPTS {
+                        return Err(Failure::Mismatch(format!("{error}; run the repair again")));
+                    }
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn attempt(&self) -> Result<Vec<RepairStep>, Failure> {
         let Self { archive, id, options, .. } = self;
         let key = archive.layout.head(*id);
         let (bytes, version) = archive.bucket.get(&key).await?.unzip();
@@ -276,8 +294,9 @@ impl Partition<'_> {
             )));
         }
         let swapped = self.archive.bucket.swap(key, &head.encode(), version.as_ref()).await;
-        swapped
-            .map(drop)
-            .map_err(|error| Failure::Mismatch(format!("{error}; run the repair again")))
+        swapped.map(drop).map_err(|error| match error.kind {
+            ErrorKind::Conflict => Failure::Store(error),
+            _ => Failure::Mismatch(format!("{error}; run the repair again")),
+        })
     }
 }
