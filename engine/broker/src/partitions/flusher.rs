@@ -7,6 +7,7 @@ use crate::partitions::hosted_partition::Host;
 use crate::partitions::hosted_partition::HostedPartition;
 use config::logging::{error, event, warning};
 use metadata::effective_config::Flushing;
+use model::ErrorCode;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::rc::Rc;
@@ -210,7 +211,7 @@ impl HostedPartition {
     /// stays open for the caller.
     pub(crate) async fn detach_log(&self, host: &impl Host) {
         self.stop_flushing().await;
-        self.refuse_waiters(host);
+        self.fail_produce_waiters(host, ErrorCode::NotLeaderOrFollower, None);
         self.wake_all(host);
     }
 
@@ -249,7 +250,11 @@ impl HostedPartition {
                 );
             }
         }
-        self.refuse_waiters(host);
+        match closed {
+            // The replica was reassigned or deleted, or the broker is shutting down.
+            Ok(()) => self.fail_produce_waiters(host, ErrorCode::NotLeaderOrFollower, None),
+            Err(_) => self.refuse_waiters(host),
+        }
         self.wake_all(host);
         closed
     }
