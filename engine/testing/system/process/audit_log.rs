@@ -119,8 +119,9 @@ fn a_stalled_or_full_destination_drops_and_counts_events_but_delays_no_request()
             assert!((0..500).all(|_| intern.produce(&name, -1, &batch(1, 10)).unwrap().0 == 29));
             metric(&broker, "weir_audit_events_dropped_total") > 0
         });
-        let warnings = broker.log().matches("The audit log cannot be written").count();
-        assert_eq!(warnings, usize::from(destination != pipe));
+        let warnings = || broker.log().matches("The audit log cannot be written").count();
+        until("the warning", || destination == pipe || warnings() > 0);
+        assert_eq!(warnings(), usize::from(destination != pipe));
     }
 }
 

@@ -332,9 +332,8 @@ fn the_controller_logs_and_counts_fencing_isr_changes_and_elections() {
     }
     third.restart();
     first.expect(&["Expanded the ISR. partition=t-0"]);
-    assert_eq!(first.log().matches("Unfenced a broker. broker=3").count(), 2);
+    assert_eq!(first.stop().matches("Unfenced a broker. broker=3").count(), 2);
 
-    first.stop();
     first.restart();
     let log = first.log();
     assert!(!log.contains("Created a topic") && !log.contains("uncleanly;"), "a replay: {log}");

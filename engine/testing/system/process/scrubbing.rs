@@ -72,11 +72,13 @@ fn standalone_broker_reports_corrupt_offsets_until_those_records_are_deleted() {
     until("the finding is gone", || health(at).0 == Some(0));
 }
 
-/// The exit code and the output of `weir repair` with these flags.
+/// The exit code and the output of `weir repair` with these flags. The output omits `dir`, whose
+/// random name can contain a partition's name, as in `weir-test-0a1b`.
 fn repair(dir: &Path, flags: &[&str]) -> (Option<i32>, String) {
     let mut command = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
     let output = command.arg("repair").arg(dir.join("data")).args(flags).output().unwrap();
-    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+    let text = String::from_utf8(output.stdout).unwrap();
+    (output.status.code(), text.replace(dir.to_str().unwrap(), ""))
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use crate::common::free_port;
 use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
+use crate::produce_consume::until;
 use serde_json::Value;
 use std::path::Path;
-use std::time::Duration;
 use testkit::Command;
 
 fn output(args: &[&str]) -> (Option<i32>, String) {
@@ -96,22 +96,27 @@ fn sighup_reloads_the_keystore_and_the_broker_keeps_running() {
     let args = ["--override", &listeners, "--ssl.keystore.location", &at("node.pem")];
     let broker = Logged::start(serve(&[], &dir.path().join("data"), &args));
     let connects = || output(&["topic", "list", "-b", &address, "--command-config", &at("client")]);
-    let hang_up = || {
-        let pid = broker.child.id().to_string();
-        assert!(Command::new("kill").args(["-HUP", &pid]).status().unwrap().success());
+    // The periodic check can find a change before the signal arrives, so the change is repeated.
+    let hang_up_after = |change: &dyn Fn(), outcome: &str| {
+        let signals = || broker.log().matches("Received SIGHUP").count();
+        until(outcome, || {
+            let (before, pid) = (signals(), broker.child.id().to_string());
+            change();
+            assert!(Command::new("kill").args(["-HUP", &pid]).status().unwrap().success());
+            until("the signal is handled", || signals() > before);
+            broker
+                .log()
+                .lines()
+                .rfind(|line| line.contains("Received SIGHUP"))
+                .unwrap()
+                .contains(outcome)
+        });
     };
-    renew();
-    hang_up();
-    let pause = |_: &i32| {
-        std::thread::sleep(Duration::from_millis(50));
-        true
-    };
-    assert!((0..200).filter(pause).any(|_| connects().0 == Some(0)), "{:?}", connects());
-    std::fs::write(at("node.pem"), "not a keystore").unwrap();
-    hang_up();
+    hang_up_after(&renew, "reloaded=SSL");
+    until("the new certificate is served", || connects().0 == Some(0));
+    hang_up_after(&|| std::fs::write(at("node.pem"), "not a keystore").unwrap(), "failed=SSL");
     assert_eq!(connects().0, Some(0), "the previous keystore stays in use");
-    let log = broker.stop();
-    assert!(log.contains("reloaded=SSL") && log.contains("failed=SSL"), "{log}");
+    broker.stop();
 }
 
 #[test]

@@ -430,11 +430,10 @@ fn corruption_found_while_rebuilding_producer_state_keeps_log_online() {
     assert_eq!(client.produce("t", -1, &batch(3, 1)).unwrap(), (0, 15), "appends still work");
     let (_, error) = fetch_all(&mut client, 0, 0);
     assert_ne!(error, ErrorCode::None, "fetching the corrupt batch fails");
-    assert!(
-        place.log_text().contains("producer state before this offset is lost"),
-        "{}",
-        place.log_text()
-    );
+    // A thread of its own writes the log, which is complete only after the stop.
+    broker.stop();
+    let log = place.log_text();
+    assert!(log.contains("producer state before this offset is lost"), "{log}");
 }
 
 #[test]

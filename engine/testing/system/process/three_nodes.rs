@@ -18,7 +18,8 @@ pub(crate) struct ThreeNodes {
 }
 
 impl ThreeNodes {
-    /// Starts the nodes with these flags, and creates the topic `t` with a replica on each.
+    /// Starts the nodes with these flags, and creates the topic `t` with a replica on each. In a
+    /// flag, `{id}` stands for the node's id.
     pub(crate) fn start(settings: &[&str]) -> Self {
         let addresses = || [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
         let mut nodes = Self {
@@ -33,6 +34,15 @@ impl ThreeNodes {
         until("three brokers have registered", || {
             let create = "topic create t -p 1 -r 3 -c min.insync.replicas=2 --if-not-exists";
             Running::start(&nodes.brokers.join(","), create).finish(b"").status.success()
+        });
+        // A broker that was still fenced is not in the first ISR, so a kill could leave no leader.
+        until("every replica of t is in sync", || {
+            let listing = Running::start(
+                &nodes.brokers.join(","),
+                "cluster partitions t --under-replicated --format json",
+            )
+            .finish(b"");
+            listing.status.success() && listing.stdout.trim_ascii() == b"[]"
         });
         nodes
     }
@@ -76,7 +86,8 @@ impl ThreeNodes {
             &format!("--weir.metrics.listen=127.0.0.1:{}", self.metrics[index]),
             "--weir.shards=1",
         ]);
-        command.args(&self.settings).stdout(Stdio::null()).stderr(Stdio::null());
+        let flags = self.settings.iter().map(|flag| flag.replace("{id}", &(index + 1).to_string()));
+        command.args(flags).stdout(Stdio::null()).stderr(Stdio::null());
         self.processes[index] = Running(Some(command.spawn().unwrap()));
     }
 }

@@ -273,7 +273,8 @@ impl Generator {
             transactional_id: self
                 .pick(&[None, Some("t1"), Some("t2"), Some("t1"), Some("")])
                 .map(str::to_owned),
-            transaction_timeout_ms: self.pick(&[60_000, 60_000, 60_000, 0, -1, 900_001]),
+            // No transaction may expire, because Kafka notices that up to 10 s later than Weir.
+            transaction_timeout_ms: self.pick(&[900_000, 900_000, 900_000, 0, -1, 900_001]),
             producer_id: None,
             producer_epoch: self.pick(&[None, None, None, Some(0)]),
         };
