@@ -37,6 +37,10 @@ pub struct RemoteConfig {
     pub snapshot_interval: Duration,
     /// Whether the metadata snapshots in the object store include SCRAM credentials.
     pub snapshots_credentials: bool,
+    /// The interval between two uploads of fetch responses for followers.
+    pub replication_interval: Duration,
+    /// The bytes in one such interval from which the leader uploads them.
+    pub replication_bytes_min: usize,
 }
 
 impl RemoteConfig {
@@ -79,6 +83,8 @@ impl Values {
             list_offsets_timeout: time("remote.list.offsets.request.timeout.ms"),
             snapshot_interval: time("weir.remote.snapshot.interval.ms"),
             snapshots_credentials: self.flag("weir.remote.snapshot.scram.credentials"),
+            replication_interval: time("weir.remote.replication.interval.ms"),
+            replication_bytes_min: self.number("weir.remote.replication.min.bytes") as usize,
         })
     }
 

@@ -446,6 +446,12 @@ settings! {
     "weir.remote.deleted.topic.retention.ms" = "86400000", Long("MS", 0, 1 << 40),
     "Time for which the objects of a deleted topic stay in the store, so that the topic can be \
      restored.";
+    "weir.remote.replication.interval.ms" = "250", Long("MS", 1, 1000),
+    "Interval at which a leader uploads the records of topics with weir.remote.replication.enable \
+     for its followers. It is at most an eighth of replica.lag.time.max.ms.";
+    "weir.remote.replication.min.bytes" = "300000", Long("BYTES", 0, 1 << 30),
+    "Bytes for all followers in one such interval from which a leader uses the store. Less travels \
+     directly, because the requests would cost more than the traffic.";
     "weir.remote.snapshot.interval.ms" = "300000", Long("MS", 1, 1 << 40),
     "Interval at which topics, settings, ACLs and group offsets are saved to the store for `weir \
      remote restore`.";

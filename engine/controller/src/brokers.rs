@@ -67,6 +67,7 @@ impl Controller {
         received.until_ms = self.now_ms + self.defaults.session_ms;
         received.presumed_alive_until_ms = self.now_ms + self.defaults.session_ms / 2;
         received.has_all_disks = request.offline_log_dirs.is_empty();
+        received.is_full = request.is_full;
         received.metadata_offset = request.current_metadata_offset;
         self.on_directories_failed(id, &request.offline_log_dirs);
         let known = self.state.brokers[&id].clone();

@@ -214,6 +214,7 @@ impl Controller {
                 change_settings(&mut set, &on_brokers, is_internal, |set| {
                     change(set, &on_brokers)
                 })?;
+                self.check_racks(&before, &set)?;
             }
             RESOURCE_GROUP => {
                 change(&mut set, &on_brokers)?;

@@ -75,6 +75,8 @@ pub(crate) struct BrokerSession {
     pub(crate) has_all_disks: bool,
     /// Whether the broker last reported all its log directories as cordoned (KIP-1066).
     pub(crate) is_cordoned: bool,
+    /// Whether the broker last reported that no log directory has room for a new replica.
+    pub(crate) is_full: bool,
     /// The offset of the last metadata record that the broker has applied.
     pub(crate) metadata_offset: i64,
     /// During a controlled shutdown, the offset that all other active brokers must apply before

@@ -5,6 +5,8 @@ use crate::controller::Controller;
 use metadata::alterations::RESOURCE_BROKER;
 use metadata::broker_settings::CORDONED_DIRS;
 use metadata::changes::Refusal;
+use metadata::effective_config::SettingValues;
+use metadata::topic_settings::THROUGH_BUCKET;
 use model::ErrorCode;
 use std::collections::BTreeMap;
 
@@ -21,8 +23,30 @@ impl Controller {
             || dynamic.and_then(|set| set.get(CORDONED_DIRS)).is_some_and(|dirs| dirs == "*")
     }
 
-    /// Assigns replicas to this number of new partitions. Active brokers are used first, and the
-    /// preferred leader is always active.
+    /// Rejects a change that turns replication through the bucket on while it could have no effect.
+    pub(crate) fn check_racks(
+        &self,
+        before: &SettingValues,
+        after: &SettingValues,
+    ) -> Result<(), Refusal> {
+        let is_on =
+            |set: &SettingValues| set.get(THROUGH_BUCKET).is_some_and(|value| value == "true");
+        let racks = || self.state.brokers.values().filter_map(|broker| broker.rack.as_deref());
+        if is_on(after) && !is_on(before) && racks().min() == racks().max() {
+            let why = format!(
+                "{THROUGH_BUCKET}=true needs brokers in at least two racks; set broker.rack on each broker"
+            );
+            return Err((ErrorCode::InvalidConfig, why));
+        }
+        Ok(())
+    }
+
+    fn is_full(&self, id: i32) -> bool {
+        self.sessions.get(&id).is_some_and(|session| session.is_full)
+    }
+
+    /// Assigns replicas to this number of new partitions. Active brokers with free space are used
+    /// first, and the preferred leader is always active.
     pub(crate) fn place(
         &mut self,
         partitions: i32,
@@ -41,7 +65,11 @@ impl Controller {
                 "replication factor {copies} exceeds the number of brokers that are not cordoned, {usable}; see {CORDONED_DIRS}"
             ));
         }
-        let alive = self.interleaved_by_rack(true);
+        let (mut full, mut alive): (Vec<i32>, Vec<i32>) =
+            self.interleaved_by_rack(true).into_iter().partition(|id| self.is_full(*id));
+        if alive.is_empty() {
+            std::mem::swap(&mut alive, &mut full);
+        }
         if alive.is_empty() {
             return invalid("all brokers are fenced".to_owned());
         }
@@ -55,14 +83,14 @@ impl Controller {
             let next = (1..alive.len()).map(|step| {
                 alive[(turn + 1 + (step - 1 + round) % (alive.len() - 1)) % alive.len()]
             });
-            let others: Vec<i32> = next.chain(away.iter().copied()).collect();
+            let others: Vec<i32> = next.chain(full.iter().chain(&away).copied()).collect();
             self.spread(leader, &others, copies)
         };
         Ok((0..partitions as usize).map(place).collect())
     }
 
     /// Selects the replicas: `leader`, then each time the first of `others` in the least used rack.
-    /// Active brokers take precedence.
+    /// Active brokers take precedence, and then those with free space.
     fn spread(&self, leader: i32, others: &[i32], replication_factor: usize) -> Vec<i32> {
         let rack_of = |id: &i32| self.state.brokers[id].rack.as_deref();
         let mut chosen = vec![leader];
@@ -70,7 +98,7 @@ impl Controller {
             let in_rack = |id: &&i32| {
                 let rack = rack_of(id);
                 let there = chosen.iter().filter(|other| rack.is_some() && rack_of(other) == rack);
-                (!self.is_active(**id), there.count())
+                (!self.is_active(**id), self.is_full(**id), there.count())
             };
             let left = others.iter().filter(|id| !chosen.contains(id));
             chosen.push(*left.min_by_key(in_rack).expect("enough brokers are registered"));

@@ -459,6 +459,26 @@ fn replicas_are_spread_over_brokers_and_racks() {
     assert_eq!(all.create(too_many).error_code, ErrorCode::InvalidReplicationFactor.code());
 }
 
+#[test]
+fn full_broker_gets_a_new_replica_only_if_no_other_can() {
+    let mut all = Cluster::new(3);
+    all.heartbeat(3, |request| request.is_full = true);
+    for (name, factor) in [("two", 2), ("three", 3)] {
+        let (num_partitions, replication_factor) = (Some(6), Some(factor));
+        let topic = CreatableTopic {
+            name: name.to_owned(),
+            num_partitions,
+            replication_factor,
+            ..Default::default()
+        };
+        assert_eq!(all.create(topic).error_code, 0);
+        let state = all.0.state();
+        for one in state.topics[&state.names[name]].partitions.values() {
+            assert!(one.leader != 3 && one.replicas.contains(&3) == (factor == 3), "{one:?}");
+        }
+    }
+}
+
 /// KIP-903: the broker may have restarted with an empty disk while the proposal was in flight.
 #[test]
 fn replica_with_a_stale_broker_epoch_cannot_join_the_isr() {

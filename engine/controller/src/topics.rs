@@ -141,6 +141,7 @@ impl Controller {
             return Err((ErrorCode::InvalidTopicException, why));
         }
         let settings = new_topics::settings_of(&topic.name, &topic.configs, on_brokers)?;
+        self.check_racks(&Default::default(), &settings)?;
         let replicas = match &topic.assignments[..] {
             [] => {
                 let factor = topic.replication_factor.unwrap_or(self.defaults.replication_factor);

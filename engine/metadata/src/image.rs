@@ -9,6 +9,7 @@ use crate::partition_list::PartitionList;
 use crate::security::SecurityMetadata;
 use crate::shared_map::SharedMap;
 use crate::throttled::ThrottledReplicas;
+use crate::topic_settings::THROUGH_BUCKET;
 use crate::topic_settings::is_internal;
 use model::{
     BrokerId, ErrorCode, LeaderEpoch, LogSettings, PartitionIndex, Retention, Topic, TopicId,
@@ -69,6 +70,8 @@ pub struct TopicImage {
     pub only_compacts: bool,
     /// Whether and when its records move to the object store. An internal topic's never do.
     pub tiering: TieringRules,
+    /// `weir.remote.replication.enable`, which an internal topic never has.
+    pub replicates_through_bucket: bool,
     /// `min.insync.replicas`.
     pub in_sync_min: usize,
     /// The effective `weir.durability`, `flush.messages` and `flush.ms`.
@@ -117,6 +120,7 @@ impl TopicImage {
             compaction: in_force.compaction(),
             only_compacts: in_force.only_compacts(),
             tiering,
+            replicates_through_bucket: in_force.flag(THROUGH_BUCKET) && !is_internal(name),
             in_sync_min: usize::try_from(in_sync_min).unwrap_or(1),
             flushing: in_force.flushing(),
             throttled_leaders: throttled("leader.replication.throttled.replicas"),

@@ -1,7 +1,7 @@
 //! The rules for enabling, configuring and disabling tiered storage on a topic (KIP-405, KIP-950).
 
 use crate::effective_config::{EffectiveConfig, SettingValues};
-use crate::topic_settings::{COPY_DISABLE, DELETE_ON_DISABLE, TIERED};
+use crate::topic_settings::{COPY_DISABLE, DELETE_ON_DISABLE, THROUGH_BUCKET, TIERED};
 
 /// The broker setting that names the object store.
 pub const STORE_URL: &str = "weir.remote.storage.url";
@@ -19,6 +19,13 @@ fn has_tiered_storage(on_broker: &SettingValues) -> bool {
         || on_broker.get(SYSTEM_ENABLE).is_some_and(|value| value == "true")
 }
 
+fn needs_store(setting: &str) -> String {
+    format!(
+        "{setting}=true needs an object store; set {STORE_URL} on the brokers, and \
+         {SYSTEM_ENABLE}=true on nodes that are only controllers"
+    )
+}
+
 /// Checks a change of a topic's settings. For a new topic, `before` is empty.
 ///
 /// # Errors
@@ -30,6 +37,15 @@ pub fn check_change(
     is_internal: bool,
 ) -> Result<(), String> {
     let [before, after] = [before, after].map(|on_topic| EffectiveConfig { on_topic, on_broker });
+    if after.flag(THROUGH_BUCKET) && !before.flag(THROUGH_BUCKET) {
+        if is_internal {
+            return Err(format!(
+                "{THROUGH_BUCKET}=true: an internal topic always replicates directly"
+            ));
+        } else if !has_tiered_storage(on_broker) {
+            return Err(needs_store(THROUGH_BUCKET));
+        }
+    }
     match (before.flag(TIERED), after.flag(TIERED)) {
         (false, false) => Ok(()),
         (true, false) if after.flag(DELETE_ON_DISABLE) => Ok(()),
@@ -41,10 +57,7 @@ pub fn check_change(
         (false, true) if is_internal => {
             Err(format!("{TIERED}=true: an internal topic cannot be tiered"))
         }
-        (false, true) if !has_tiered_storage(on_broker) => Err(format!(
-            "{TIERED}=true needs an object store; set {STORE_URL} on the brokers, and \
-             {SYSTEM_ENABLE}=true on nodes that are only controllers"
-        )),
+        (false, true) if !has_tiered_storage(on_broker) => Err(needs_store(TIERED)),
         (false, true) => check_limits(after),
         // A contradiction that a broker default caused must not block other changes, such as
         // throttles.

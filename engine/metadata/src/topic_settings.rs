@@ -173,6 +173,8 @@ pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
 /// The setting that moves a topic's old records to the object store (KIP-405).
 pub const TIERED: &str = "remote.storage.enable";
+/// The setting that lets followers in other racks fetch a topic through the object store.
+pub const THROUGH_BUCKET: &str = "weir.remote.replication.enable";
 /// The setting that stops the uploads of a tiered topic (KIP-950).
 pub const COPY_DISABLE: &str = "remote.log.copy.disable";
 /// The setting that allows tiering to be disabled, which deletes the remote data (KIP-950).
@@ -291,6 +293,9 @@ topic_settings! {
         Kind::Word(&["uncompressed", "all"]),
         "Which batches the broker validates record by record: only those that are uncompressed or \
          must be decompressed anyway, or all";
+    THROUGH_BUCKET, None, "false", Kind::Flag,
+        "Whether followers in other racks fetch the topic's records through the object store, which \
+         saves traffic between zones and adds latency";
 }
 
 /// Looks up a topic setting by name.

@@ -22,9 +22,7 @@ pub(crate) fn crc32c_of(bytes: &[u8]) -> String {
 /// Returns the checksum header of a body. CRC-32C is far cheaper, but some stores ignore it.
 pub(crate) async fn header_of(body: &[SharedBytes], uses_crc32c: bool) -> (&'static str, String) {
     if uses_crc32c {
-        let mut digest = crc32c::Digest::default();
-        in_slices(body, |bytes| digest.update(bytes)).await;
-        (CRC32C_HEADER, STANDARD.encode(digest.finish().to_be_bytes()))
+        (CRC32C_HEADER, STANDARD.encode(crc32c_of_pieces(body).await.to_be_bytes()))
     } else {
         let mut digest = Md5::new();
         in_slices(body, |bytes| digest.update(bytes)).await;
@@ -39,4 +37,11 @@ pub(crate) async fn in_slices(body: &[SharedBytes], mut update: impl FnMut(&[u8]
         update(bytes);
         slice.yield_if_over().await;
     }
+}
+
+/// The CRC-32C of these pieces. The other tasks of the thread run meanwhile.
+pub async fn crc32c_of_pieces(pieces: &[SharedBytes]) -> u32 {
+    let mut digest = crc32c::Digest::default();
+    in_slices(pieces, |bytes| digest.update(bytes)).await;
+    digest.finish()
 }

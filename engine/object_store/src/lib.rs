@@ -29,6 +29,7 @@ mod store;
 mod tests;
 mod xml;
 
+pub use checksum::crc32c_of_pieces;
 pub use config::StoreConfig;
 pub use counters::OperationCounts;
 pub use error::{ErrorKind, StoreError};

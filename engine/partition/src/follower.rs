@@ -187,6 +187,13 @@ impl Follower {
         self.behind.retain(|id, epoch| stay(*id, *epoch));
     }
 
+    /// Forgets the progress of a partition that another fetcher takes over. If the partition comes
+    /// back, it continues at its log end offset, and is fsynced before its first fetch.
+    pub fn release(&mut self, id: TopicPartition) {
+        self.skip_offsets.remove(&id);
+        self.behind.remove(&id);
+    }
+
     /// The offset of the partition's next fetch.
     #[must_use]
     pub fn fetch_offset(&self, at: Position) -> Offset {

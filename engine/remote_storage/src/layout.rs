@@ -140,6 +140,27 @@ impl Layout {
         Some((TopicId::parse(topic)?, day.parse().ok()?))
     }
 
+    /// The prefix of the objects that carry fetch responses from this broker, or from all.
+    #[must_use]
+    pub fn transit_prefix(&self, broker: Option<i32>) -> String {
+        let broker = broker.map_or(String::new(), |id| format!("{id}/"));
+        format!("{}/transit/{broker}", self.directory)
+    }
+
+    /// The key of an object that carries fetch responses. The process's random token and its count
+    /// of objects make it unique.
+    #[must_use]
+    pub fn transit(&self, broker: i32, unix_ms: i64, (token, number): (u64, u64)) -> String {
+        format!("{}{unix_ms}_{token:016x}_{number}", self.transit_prefix(Some(broker)))
+    }
+
+    /// Parses the key of an object that carries fetch responses into its broker and its time.
+    #[must_use]
+    pub fn parse_transit(&self, key: &str) -> Option<(i32, i64)> {
+        let (broker, name) = key.strip_prefix(&self.transit_prefix(None))?.split_once('/')?;
+        Some((broker.parse().ok()?, name.split_once('_')?.0.parse().ok()?))
+    }
+
     /// The prefix of all partitions of a topic.
     #[must_use]
     pub fn topic_prefix(&self, topic: TopicId) -> String {

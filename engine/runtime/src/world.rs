@@ -123,8 +123,8 @@ impl World {
         self.shared.network.borrow().lost
     }
 
-    /// Whether any closed connection still has data to deliver. A network partition delays that
-    /// data for as long as it lasts.
+    /// Whether any closed connection still has data to deliver. A connection across a network
+    /// partition does not count, because it delivers nothing until the partition ends.
     #[must_use]
     pub fn has_lingering_connections(&self) -> bool {
         self.shared.network.borrow().has_lingering_connections()

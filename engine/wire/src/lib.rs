@@ -7,6 +7,7 @@ pub mod api_key;
 pub mod consumer_protocol;
 pub mod error;
 pub mod fetch;
+pub mod fetch_reference;
 pub mod frame;
 pub mod header;
 pub mod leaders;

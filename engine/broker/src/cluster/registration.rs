@@ -339,6 +339,9 @@ async fn heartbeat(
         // The controller moves the leaderships out of these directories.
         offline_log_dirs: offline.map(|dir| dir.id).collect(),
         cordoned_log_dirs: member.is_caught_up.get().then(|| cordoned.map(|dir| dir.id).collect()),
+        is_full: shard.node.dirs.iter().all(|dir| {
+            dir.health.is_offline() || dir.health.is_cordoned() || dir.reserve.is_full_now()
+        }),
     };
     let version = connection.version(ApiKey::BrokerHeartbeat, 2)?;
     let sent_at = clock::now();

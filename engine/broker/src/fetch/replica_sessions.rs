@@ -358,7 +358,14 @@ mod tests {
             };
             let forgotten: &Vec<_> = &forgotten.iter().map(|index| id_of(TOPIC, *index)).collect();
             let (session_id, session_epoch) = self.session;
-            let replica = Replica { id: 2, epoch: 1, session_id, session_epoch, forgotten };
+            let replica = Replica {
+                id: 2,
+                epoch: 1,
+                session_id,
+                session_epoch,
+                forgotten,
+                offers_download: false,
+            };
             let named = named.iter().map(|&partition| {
                 FetchPartition::of_consumer(TOPIC, FetchPosition { partition, offset: 5 }, 99)
             });

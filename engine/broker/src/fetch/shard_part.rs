@@ -222,9 +222,7 @@ impl ShardPart {
     /// `bytes_max`. The first partition with records keeps them. This is needed because each shard
     /// may exceed its byte limit by one batch.
     pub(crate) fn trim(&mut self, bytes_max: usize) {
-        let total =
-            |share: &Self| share.bytes + share.others.iter().map(|o| o.bytes).sum::<usize>();
-        let mut over = total(self).saturating_sub(bytes_max);
+        let mut over = self.read_bytes().saturating_sub(bytes_max);
         if over == 0 {
             return;
         }
@@ -240,6 +238,11 @@ impl ShardPart {
             entry.result.records_bytes = 0;
             entry.aborted.1 = entry.aborted.0;
         }
+    }
+
+    /// The bytes of records that all shards have read, before `trim`.
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.bytes + self.others.iter().map(|other| other.bytes).sum::<usize>()
     }
 
     /// The bytes of records that all shards contribute to the response, after `trim`.

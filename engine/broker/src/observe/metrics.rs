@@ -232,6 +232,16 @@ pub const METRICS: &[Metric] = &[
          acknowledges without fsync.",
     ),
     gauge(
+        "weir_partitions_rack_violations",
+        "",
+        "Partitions led by this broker whose replicas use fewer racks than they could.",
+    ),
+    gauge(
+        "weir_replica_bytes",
+        "",
+        "Size of all replicas on this broker's disks. A standalone broker does not report it.",
+    ),
+    gauge(
         "weir_partitions_leaderless",
         "",
         "Offline partitions: those with a replica on this broker and no leader.",
@@ -346,6 +356,11 @@ pub const METRICS: &[Metric] = &[
     gauge("weir_remote_stored_bytes", "", "Size of the led partitions' objects in the bucket."),
     gauge("weir_remote_cache_bytes", "", "Memory of cached and downloading remote records."),
     counter("weir_remote_corrupt_objects_total", "", "Reads that found a corrupt object."),
+    counter(
+        "weir_remote_replication_bytes_total",
+        "path",
+        "Bytes that this follower fetched from other racks for topics with weir.remote.replication.enable, through the bucket or directly.",
+    ),
     counter("weir_remote_bootstraps_total", "", "Replicas that started from the bucket."),
     // Quotas.
     counter(

@@ -52,21 +52,26 @@ async fn install(
     Ok(())
 }
 
-/// Lets a follower outside the ISR skip the records that its leader would serve from the bucket. It
-/// does so once in an epoch, so that a leader whose log contradicts the bucket cannot cause a loop.
+/// Lets a follower outside the ISR skip the records that its leader would serve from the bucket.
+///
+/// Within one leader epoch, it does so again only if the replica is empty and the bucket has grown,
+/// so that a leader whose log contradicts the bucket cannot cause a loop.
 pub(super) async fn follow(
     shard: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,
     epoch: LeaderEpoch,
 ) -> Result<(), Failure> {
-    if shard.remote.bootstrapped.borrow().get(&hosted.id) == Some(&epoch) {
+    let last_start = shard.remote.bootstrapped.borrow().get(&hosted.id).copied();
+    let started_at = last_start.filter(|(then, _)| *then == epoch).map(|(_, offset)| offset);
+    if started_at.is_some() && hosted.log.log_end() > Offset::ZERO {
         return Ok(());
     }
     // A follower fetches from its leader the records that `weir repair` has removed from its log.
     hosted.tier.forget_truncation(&hosted.log).await?;
     let archive = shard.remote.readable().await?;
     let head = archive.head(hosted.id).await?.head;
-    let is_usable = !head.is_closed && head.last_epoch() <= Some(epoch);
+    let has_grown = started_at.is_none_or(|offset| offset < head.end);
+    let is_usable = has_grown && !head.is_closed && head.last_epoch() <= Some(epoch);
     let Some(last) = head.entries.last().filter(|_| is_usable) else { return Ok(()) };
     let (end, local_start) = (hosted.log.log_end(), head.local_start.min(head.end));
     if end > Offset::ZERO && end >= local_start {
@@ -78,7 +83,7 @@ pub(super) async fn follow(
     }
     match hosted.log.log_end() {
         Offset::ZERO => {
-            shard.remote.bootstrapped.borrow_mut().insert(hosted.id, epoch);
+            shard.remote.bootstrapped.borrow_mut().insert(hosted.id, (epoch, head.end));
             install(shard, (hosted, Offset::ZERO), &head, &producers, None).await
         }
         end if end < local_start => discard(shard, hosted, epoch, Offset(local_start.0 - 1)).await,

@@ -44,6 +44,15 @@ impl TierFigures {
 
 /// Writes the metrics in Prometheus's text format.
 pub(crate) fn put(node: &Node, shards: &[&TierFigures], out: &mut String) {
+    // A follower without a store reports this too, because all its records travel directly.
+    let (name, transit) = ("weir_remote_replication_bytes_total", &node.remote.transit);
+    let paths = [("bucket", &transit.bucket_bytes), ("direct", &transit.direct_bytes)];
+    if node.remote.store.is_some() || transit.direct_bytes.load(Relaxed) > 0 {
+        put_header(out, name);
+        for (path, bytes) in paths {
+            let _ = writeln!(out, "{name}{{path=\"{path}\"}} {}", bytes.load(Relaxed));
+        }
+    }
     let Some(store) = &node.remote.store else { return };
     let counts = store.counts();
     let mut by_operation = |name: &str, value: fn(&object_store::OperationCounts) -> u64| {

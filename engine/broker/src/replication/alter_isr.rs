@@ -2,8 +2,10 @@
 //! (KIP-497).
 
 use crate::cluster::{controllers, directories};
+use crate::partitions::hosted_partition::Host;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::isr_proposal::IsrProposal;
+use crate::replication::bucket::limits::Limits;
 use crate::shard::shard::Shard;
 use client::ClientError;
 use client::Connection;
@@ -46,10 +48,23 @@ pub(crate) async fn check_slow_replicas(shard: Rc<Shard>) {
     let Some(after) = shard.node.config.member.as_ref().and_then(|member| member.slow_after) else {
         return;
     };
-    loop {
-        timer::sleep((after / u32::from(CHECKS_UNTIL_SLOW)).max(CHECK_INTERVAL_MIN)).await;
+    let every = (after / u32::from(CHECKS_UNTIL_SLOW)).max(CHECK_INTERVAL_MIN);
+    // A follower that fetches through the bucket is not slow while it waits for the store, so such
+    // topics are checked less often.
+    let grace =
+        (Limits::of(&shard.node).delay_max() / (u32::from(CHECKS_UNTIL_SLOW) - 1)).as_nanos();
+    let stride = 1 + grace.div_ceil(every.as_nanos());
+    for round in 1_u128.. {
+        timer::sleep(every).await;
+        let image = shard.image();
         for id in shard.membership.watched.take() {
             let Some(hosted) = shard.replica(id) else { continue };
+            let may_wait =
+                image.by_id.get(&id.topic_id).is_some_and(|one| one.replicates_through_bucket);
+            if may_wait && !round.is_multiple_of(stride) {
+                shard.watch_followers(id);
+                continue;
+            }
             hosted.check_slow_replicas(&*shard);
             if hosted.should_step_down() && directories::are_supported(&shard.image()) {
                 hosted.warn_limited(

@@ -4,6 +4,7 @@
 //! brokers use the same fetcher. Replica placement belongs to the controller.
 
 pub(crate) mod alter_isr;
+pub(crate) mod bucket;
 pub(crate) mod checkpoint;
 pub(crate) mod fetcher_manager;
 pub(crate) mod leader_throttle;

@@ -5,6 +5,7 @@ use crate::cluster::rollback_guard;
 use crate::cluster::{directories, forward, overridden, producer_ids, registration};
 use crate::metadata::metadata_listener;
 use crate::replication::alter_isr;
+use crate::replication::bucket;
 use crate::replication::fetcher_manager;
 use crate::server::embedded_controller;
 use config::logging::{info, warning};
@@ -92,6 +93,10 @@ pub(crate) fn spawn_tasks(shard: &Rc<Shard>) {
     spawn(resync::run(Rc::clone(shard)));
     if shard.id() == 0 {
         spawn(checkpoint::write_periodically(Rc::clone(shard)));
+    }
+    if shard.id() == 0 && shard.node.tiers() {
+        spawn(bucket::uploads::supervise(Rc::clone(shard)));
+        spawn(bucket::cleanup::run(Rc::clone(shard)));
     }
 }
 

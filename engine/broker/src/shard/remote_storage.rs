@@ -5,6 +5,7 @@
 
 use crate::fetch::throttle::Throttle;
 use crate::shard::store_identity::{self, StoreIdentity};
+use crate::shard::transit::{Transit, TransitNode};
 use config::Config;
 use config::logging::{info, warning};
 use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -71,6 +72,7 @@ pub(crate) struct RemoteNode {
     pub(crate) uploads: AtomicUsize,
     pub(crate) corrupt_objects: AtomicU64,
     pub(crate) bootstraps: AtomicU64,
+    pub(crate) transit: TransitNode,
     is_probed: AtomicBool,
     token: OnceLock<u64>,
 }
@@ -94,8 +96,8 @@ pub(crate) struct Remote {
     /// Locks that make concurrent readers of one partition manifest (no object name) or of one
     /// object's footer wait for the first reader's download.
     pub(crate) reading: Rc<Turns<(TopicPartition, Option<ObjectName>)>>,
-    /// The leader epoch in which a follower last started from the bucket.
-    pub(crate) bootstrapped: RefCell<BTreeMap<TopicPartition, LeaderEpoch>>,
+    /// The leader epoch and the offset at which a follower last started from the bucket.
+    pub(crate) bootstrapped: RefCell<BTreeMap<TopicPartition, (LeaderEpoch, Offset)>>,
     /// On shard 0: the deleted topics that are not yet marked as deleted in the bucket, each with
     /// its last description if that is known.
     pub(crate) deleted_topics: RefCell<BTreeMap<TopicId, Option<TopicEntry>>>,
@@ -106,6 +108,7 @@ pub(crate) struct Remote {
     pub(crate) noting_deletions: Rc<Turns<()>>,
     /// The queue of the partitions that are due for compaction in the bucket.
     pub(crate) compacting: Rc<Turns<()>>,
+    pub(crate) transit: Transit,
 }
 
 impl RemoteNode {
@@ -142,6 +145,7 @@ impl RemoteNode {
             uploads: AtomicUsize::new(0),
             corrupt_objects: AtomicU64::new(0),
             bootstraps: AtomicU64::new(0),
+            transit: TransitNode::default(),
             is_probed: AtomicBool::new(false),
             token: OnceLock::new(),
         };
@@ -226,6 +230,7 @@ impl Remote {
             stored_commits: RefCell::default(),
             noting_deletions: Rc::default(),
             compacting: Rc::default(),
+            transit: Transit::default(),
         }
     }
 

@@ -231,3 +231,13 @@ impl LeaderFixture {
 fn isr_tracking_matches_the_expected_output_files() {
     check(&directory("in_sync"), LeaderFixture::new, LeaderFixture::run);
 }
+
+#[test]
+fn lagging_partition_that_another_fetcher_took_over_is_fsynced_before_its_next_fetch() {
+    let (mut follower, zero) = (Follower::new(FetchMode::Replica), Offset::ZERO);
+    let at = Position { id: ID, leader_epoch: None, start: zero, end: zero, latest_epoch: None };
+    follower.on_response_appended(at, Offset(9));
+    assert!(!follower.syncs_first(ID));
+    follower.release(ID);
+    assert!(follower.syncs_first(ID));
+}

@@ -554,10 +554,15 @@ impl Network {
         }
     }
 
-    /// Whether any closed connection still has data to deliver.
+    /// Whether any closed connection still has data to deliver over a link that is not partitioned.
     pub(crate) fn has_lingering_connections(&self) -> bool {
-        let is_lingering =
-            |end: &End| matches!(&end.kind, Kind::Stream(stream) if stream.is_closed);
+        let is_cut = |from, to| self.directions.get(&(from, to)).is_some_and(|d| d.is_partitioned);
+        let is_lingering = |end: &End| {
+            let Kind::Stream(stream) = &end.kind else { return false };
+            let peer = stream.peer.map(|fd| self.machine_of(fd));
+            stream.is_closed
+                && !peer.is_some_and(|peer| is_cut(end.machine, peer) || is_cut(peer, end.machine))
+        };
         self.ends.iter().any(is_lingering)
     }
 

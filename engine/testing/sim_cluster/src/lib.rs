@@ -19,6 +19,7 @@ mod shared;
 
 pub use load::alternating;
 pub use scenarios::replicated::tiered::simulation::run_tiered;
+pub use scenarios::replicated::tiered::transit::run_bucket;
 pub use scenarios::replicated::{run_quorum, run_replicated};
 pub use scenarios::world::run;
 pub use shape::USUAL_SEEDS;

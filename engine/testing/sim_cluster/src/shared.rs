@@ -72,6 +72,9 @@ pub struct Outcome {
     /// The number of data objects that a head object (a partition's manifest in the bucket) has
     /// ever named.
     pub uploaded: u64,
+    /// The downloads of fetch responses, and those whose object was lost, corrupt or foreign.
+    pub downloads: u64,
+    pub spoiled_objects: u64,
     /// Times that a replica was found to have evicted segments.
     pub evicted: u64,
     /// Records that consumers read after seeking back.
@@ -119,6 +122,8 @@ impl Outcome {
         self.compacted += other.compacted;
         self.expired += other.expired;
         self.uploaded += other.uploaded;
+        self.downloads += other.downloads;
+        self.spoiled_objects += other.spoiled_objects;
         self.evicted += other.evicted;
         self.polled_again += other.polled_again;
         self.store_faults += other.store_faults;

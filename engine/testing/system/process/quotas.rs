@@ -126,7 +126,14 @@ impl Consumer {
     /// the number of partitions in the response.
     fn fetch(&mut self, partition_max_bytes: i32) -> (i32, usize) {
         let (session_id, session_epoch) = self.session;
-        let session = Replica { id: -1, epoch: -1, session_id, session_epoch, forgotten: &[] };
+        let session = Replica {
+            id: -1,
+            epoch: -1,
+            session_id,
+            session_epoch,
+            forgotten: &[],
+            offers_download: false,
+        };
         let limits = FetchLimits {
             max_wait_ms: 0,
             min_bytes: 0,

@@ -77,6 +77,8 @@ message! {
         want_shut_down: bool = false, _,
         offline_log_dirs: Vec<TopicId> = Vec::new(), 1.. in 0,
         cordoned_log_dirs: Option<Vec<TopicId>> = None, 2.. in 1,
+        // An extension of Weir, which other controllers ignore: every usable log directory is full.
+        is_full: bool = false, 0.. in 10_000,
     }
 }
 message! {

@@ -19,6 +19,7 @@ use crate::network::request::Request;
 use crate::observe::stages::Stage;
 use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::quotas::client::{ClientQuotas, Stopwatch, spawn_for};
+use crate::replication::bucket;
 use crate::replication::leader_throttle;
 use crate::shard::placement::RoutedImage;
 use crate::shard::response::Outcome;
@@ -37,12 +38,14 @@ use std::time::Duration;
 use wire::fetch::{
     AbortedTransaction, FetchHead, FetchRequest, FetchResult, put_empty_response, put_response,
 };
+use wire::fetch_reference::ThroughBucket;
 use wire::{ApiKey, WireError, header};
 
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
 /// The maximum wait of a fetch for which the memory budget of waiting fetches had no room. Such a
 /// fetch holds request memory that other requests need.
 const SHORT_WAIT_MS: i32 = 500;
+const NO_ERROR: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
     let fetch = FetchRequest::read(request.body(), request.version)?;
@@ -62,13 +65,16 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         Ok(part) => part,
         Err(error) => {
             let mut share = shard.buffers.take_part();
-            let head = FetchHead { error, session_id: 0, included: None };
+            let head = FetchHead { error, ..NO_ERROR };
             let outcome = respond(shard, request, &fetch, head, None, &mut share);
             shard.buffers.recycle_parts([share]);
             return Ok(outcome);
         }
     };
     let (version, received_at) = (request.version, clock::now());
+    let has_offer =
+        fetch.through_bucket != ThroughBucket::No && matches!(part, SessionRole::Replica(_));
+    let upload_at = has_offer.then(|| bucket::leader::next_upload(shard, received_at)).flatten();
     loop {
         // An incremental fetch is expanded into a full request and served like one.
         let payload = match part {
@@ -81,7 +87,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
                     out,
                     version,
                     id,
-                    fetch,
+                    bucket::leader::paced(fetch, upload_at, received_at),
                     &shard.image(),
                     received_at,
                 );
@@ -92,21 +98,28 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             Some(full) => (full, FetchRequest::read(full.body(), version)?),
             None => (request, fetch),
         };
-        if let Some(outcome) = serve(shard, request, &fetch, part, received_at).await {
-            return Ok(outcome);
+        match serve(shard, request, &fetch, part, (received_at, upload_at)).await {
+            Some(outcome) if has_offer => {
+                let may_upload = fetch.through_bucket == ThroughBucket::Allowed;
+                return Ok(
+                    Box::pin(bucket::leader::deliver(shard, request, outcome, may_upload)).await
+                );
+            }
+            Some(outcome) => return Ok(outcome),
+            None => {}
         }
     }
 }
 
 /// Serves a Fetch request that lists its partitions explicitly. Returns `None` if a follower's
-/// fetch session has updates for partitions that the request omits, so that the caller must rebuild
-/// the request from the session.
+/// fetch session has updates for partitions that the request omits, or if the upload that it has
+/// waited for is due, so that the caller must rebuild the request from the session.
 async fn serve(
     shard: &Rc<Shard>,
     request: &Request,
     fetch: &FetchRequest<'_>,
     part: SessionRole,
-    received_at: Nanos,
+    (received_at, upload_at): (Nanos, Option<Nanos>),
 ) -> Option<Outcome> {
     let wait_ms = wait_ms(request, fetch);
     let deadline = received_at + Duration::from_millis(wait_ms);
@@ -134,8 +147,7 @@ async fn serve(
             };
             gather(shard, request, fetch, &open, reading, stale, &mut share).await;
         }
-        let bytes = share.bytes + share.others.iter().map(|other| other.bytes).sum::<usize>();
-        if late || share.is_urgent() || bytes as i64 >= i64::from(fetch.min_bytes) {
+        if late || share.is_urgent() || share.read_bytes() as i64 >= i64::from(fetch.min_bytes) {
             break;
         }
         if share.others.iter().any(|other| other.is_refreshed) {
@@ -155,21 +167,22 @@ async fn serve(
             shard.buffers.recycle_parts(share.put(other));
         }
     }
-    share.trim(bytes_asked);
-    if quotas.is_some_and(|quotas| !quotas.admit_fetch(share.records_bytes())) {
-        shard.buffers.recycle_parts([share]);
-        return Some(throttled(shard, request, part));
-    }
-    leader_throttle::count(shard, fetch, &share);
-    if let Some(peer) = consumer {
-        let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
-        shard.fetches.lingers.on_response(peer, has_lingered, clock::now(), tail);
-    }
-    let head = FetchHead { error: ErrorCode::None, session_id: 0, included: None };
-    let outcome = respond(shard, request, fetch, head, Some(part), &mut share);
-    record_times(shard, moved, woken_at);
+    let outcome = (!bucket::leader::is_upload_due(fetch, upload_at)).then(|| {
+        share.trim(bytes_asked);
+        if quotas.is_some_and(|quotas| !quotas.admit_fetch(share.records_bytes())) {
+            return throttled(shard, request, part);
+        }
+        leader_throttle::count(shard, fetch, &share);
+        if let Some(peer) = consumer {
+            let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
+            shard.fetches.lingers.on_response(peer, has_lingered, clock::now(), tail);
+        }
+        let outcome = respond(shard, request, fetch, NO_ERROR, Some(part), &mut share);
+        record_times(shard, moved, woken_at);
+        outcome
+    });
     shard.buffers.recycle_parts([share]);
-    Some(outcome)
+    outcome
 }
 
 fn wait_ms(request: &Request, fetch: &FetchRequest<'_>) -> u64 {

@@ -19,6 +19,7 @@ use runtime::buffer::SharedBytes;
 use std::rc::Rc;
 use storage::{FetchRead, FileRecords, Read};
 use wire::fetch::{EpochEnd, FetchPartition, FetchRequest, FetchResult};
+use wire::fetch_reference::ThroughBucket;
 
 /// The buffers of a fetch's disk reads may hold twice its byte limit plus this amount.
 const EXTRA_BUFFER_BYTES: usize = 1024 * 1024;
@@ -207,12 +208,12 @@ struct PartitionRead {
 }
 
 impl PartitionRead {
-    /// Reads the partition's records from disk. TLS needs the records in memory, so only an
-    /// unencrypted connection gets file ranges for a zero-copy send.
-    async fn read_disk(&mut self, is_encrypted: bool) {
+    /// Reads the partition's records from disk. TLS and uploads need the records `in_memory`, and
+    /// any other fetch gets file ranges for a zero-copy send.
+    async fn read_disk(&mut self, in_memory: bool) {
         let Self { offset, below, bytes_max, .. } = *self;
         let (log, out) = (&self.hosted.log, &mut self.pieces);
-        let read = match is_encrypted {
+        let read = match in_memory {
             true => log.read_shared(offset, bytes_max, below, out).await.map(drop),
             false => {
                 let found = log.read_zero_copy(offset, bytes_max, below, out).await;
@@ -270,6 +271,7 @@ pub(super) async fn read_with_disk(
     share: &mut ShardPart,
 ) {
     let is_encrypted = shard.node.listeners[usize::from(request.listener)].protocol.has_tls();
+    let in_memory = is_encrypted || fetch.through_bucket != ThroughBucket::No;
     // The memory is reserved first, because other fetches read while this one waits for the disk.
     let (memory, reading) = (&shard.node.fetch_memory, reading.within_memory(shard));
     let reading = ReadParams { is_provisional: false, ..reading };
@@ -284,7 +286,7 @@ pub(super) async fn read_with_disk(
         // limits. Later ones are queued while all of them would fit.
         let fits = share.bytes + reserved + wanted <= reading.bytes_max;
         if !queued.is_empty() && (share.bytes == 0 || !fits || queued.len() == READS_AT_A_TIME) {
-            read_queued(&mut queued, (fetch, is_encrypted), reading, share, &mut may_hold).await;
+            read_queued(&mut queued, (fetch, in_memory), reading, share, &mut may_hold).await;
         }
         let first_piece = share.pieces.len();
         match start_read(shard, image, (fetch, &requested, index), reading, share) {
@@ -295,19 +297,19 @@ pub(super) async fn read_with_disk(
             }
         }
     }
-    read_queued(&mut queued, (fetch, is_encrypted), reading, share, &mut may_hold).await;
+    read_queued(&mut queued, (fetch, in_memory), reading, share, &mut may_hold).await;
     share.hold(memory, share.bytes);
 }
 
 /// Reads the queued partitions in parallel, and takes the memory of their records off `may_hold`.
 async fn read_queued(
     queued: &mut Vec<PartitionRead>,
-    (fetch, is_encrypted): (&FetchRequest<'_>, bool),
+    (fetch, in_memory): (&FetchRequest<'_>, bool),
     reading: ReadParams,
     share: &mut ShardPart,
     may_hold: &mut usize,
 ) {
-    runtime::all(queued.iter_mut().map(|read| read.read_disk(is_encrypted)).collect()).await;
+    runtime::all(queued.iter_mut().map(|read| read.read_disk(in_memory)).collect()).await;
     for mut read in queued.drain(..) {
         let (first_piece, held) =
             (share.pieces.len(), read.pieces.iter().map(SharedBytes::held_bytes));
@@ -397,13 +399,23 @@ fn check_partition(
         hosted.wait_idle(shard, idle_follower(fetch, reading), from);
     }
     let below = match replica_check {
-        // A throttled follower gets no records for now.
-        Some(_) if leader_throttle::is_throttled(shard, hosted, from) => from,
+        Some(_) if gets_no_records_now(shard, hosted, fetch, from) => from,
         // A follower may read all written records, because a disk error never rolls them back.
         Some(_) => leader.written(),
         None => sure_end.unwrap_or(from),
     };
     (result, below)
+}
+
+/// Whether a follower is throttled, or waits for the next upload to the bucket.
+fn gets_no_records_now(
+    shard: &Shard,
+    hosted: &Hosted,
+    fetch: &FetchRequest<'_>,
+    from: Offset,
+) -> bool {
+    fetch.through_bucket == ThroughBucket::Later
+        || leader_throttle::is_throttled(shard, hosted, from)
 }
 
 /// Whether a newer leader may have served this offset to the consumer. OFFSET_OUT_OF_RANGE from

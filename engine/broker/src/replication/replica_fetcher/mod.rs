@@ -7,11 +7,14 @@
 
 mod requests;
 mod responses;
+mod through_bucket;
 mod truncation;
 
 use crate::cluster::peers;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::partitions::replicated::now_ms;
+use crate::replication::bucket::lane::BucketLane;
+use crate::replication::bucket::limits::Limits;
 use crate::replication::remote_ranges::Lane;
 use crate::replication::session::{FetchTarget, Session};
 use crate::replication::source_view::{self, View};
@@ -74,6 +77,7 @@ pub(crate) struct ReplicaFetcher {
     broker: i32,
     mode: FetchMode,
     lane: Lane,
+    bucket: BucketLane,
     connection: Connection,
     /// The source broker's address, and the settings for connections to it.
     address: String,
@@ -99,7 +103,7 @@ impl ReplicaFetcher {
         broker: i32,
         mode: FetchMode,
     ) {
-        Self::run_lane(shard, Rc::clone(&view), settings, broker, mode, Lane::default()).await;
+        Self::run_lane(shard, Rc::clone(&view), settings, broker, mode, Default::default()).await;
         view.fetchers.borrow_mut().remove(&broker);
     }
 
@@ -109,7 +113,7 @@ impl ReplicaFetcher {
         settings: Settings,
         broker: i32,
         mode: FetchMode,
-        lane: Lane,
+        (lane, bucket): (Lane, BucketLane),
     ) {
         let mut log_at = Nanos(0);
         loop {
@@ -129,6 +133,7 @@ impl ReplicaFetcher {
                         broker,
                         mode,
                         lane: lane.clone(),
+                        bucket: bucket.clone(),
                         connection,
                         address,
                         settings: settings.clone(),
@@ -143,7 +148,8 @@ impl ReplicaFetcher {
                 }
                 Err(why) => why,
             };
-            if is_finished(&lane, &shard, &view, broker) {
+            // After any failure of the bucket fetcher, the direct one takes its partitions.
+            if bucket.is_bucket() || is_finished(&lane, &shard, &view, broker) {
                 break;
             }
             view.request_refresh();
@@ -163,6 +169,10 @@ impl ReplicaFetcher {
             timer::sleep(Duration::from_millis(mode.backoff_ms())).await;
         }
         lane.on_end();
+        bucket.on_end(clock::now(), Limits::of(&shard.node));
+        if bucket.is_bucket() {
+            view.changed.notify();
+        }
     }
 
     /// Fetches until the connection fails or is no longer needed, and returns the reason.
@@ -180,9 +190,9 @@ impl ReplicaFetcher {
                 return ErrorKind::Unavailable
                     .with("the source's address changed, or this broker is stopping");
             }
-            if is_finished(&self.lane, &shard, &view, broker) {
-                return ErrorKind::Unavailable
-                    .with("no partition has records in remote storage left to fetch");
+            self.review_partitions();
+            if self.bucket.is_finished() || is_finished(&self.lane, &shard, &view, broker) {
+                return ErrorKind::Unavailable.with("this fetcher has no partitions left");
             }
             if let Some(renewal) = self.connection.renew_session()
                 && let Err(why) = renewal.await
@@ -265,6 +275,11 @@ impl ReplicaFetcher {
         let malformed = |error: wire::WireError| {
             ErrorKind::Malformed.with(format!("malformed Fetch response: {error}"))
         };
+        let Some((frame, path)) = self.resolve(frame, version).await.map_err(malformed)? else {
+            // The leader's session counts the lost response as delivered.
+            self.session.reset();
+            return Ok(());
+        };
         let (_, body) = read_response_header(&frame, ApiKey::Fetch, version).map_err(malformed)?;
         let (mut got, body_bytes) = (Vec::new(), body.rest().len());
         let error =
@@ -287,7 +302,9 @@ impl ReplicaFetcher {
         let shard = Rc::clone(&self.shard);
         let body = frame.slice(frame.len() - body_bytes..frame.len());
         let _route = shard.routes.enter(Traffic::Fetch, Scope::FetchResponse(body, version)).await;
-        self.process_response(&got, &names).await
+        self.process_response(&got, &names).await?;
+        self.divide_partitions(&got, path);
+        Ok(())
     }
 
     /// Whether a pending fsync must finish before the next fetch, because the leader takes the
@@ -307,15 +324,19 @@ impl ReplicaFetcher {
             partition = one.name(),
             offset = self.follower.fetch_offset(one.position())
         );
-        // When the partition returns to this fetcher, it continues at its log end offset, and is
-        // fsynced before the next fetch.
-        self.follower.on_records(one.id);
-        self.follower.retain_behind(|id, _| id != one.id);
+        self.follower.release(one.id);
         self.back_off(one.id);
         if let Some(lane) = self.lane.on_moved(one.id) {
             let (shard, view) = (Rc::clone(&self.shard), Rc::clone(&self.view));
             let settings = self.settings.clone();
-            runtime::spawn(Self::run_lane(shard, view, settings, self.broker, self.mode, lane));
+            runtime::spawn(Self::run_lane(
+                shard,
+                view,
+                settings,
+                self.broker,
+                self.mode,
+                (lane, BucketLane::default()),
+            ));
         }
     }
 }

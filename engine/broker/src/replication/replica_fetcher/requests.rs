@@ -6,6 +6,8 @@ use super::UnsyncedAppend;
 use super::led_by;
 use crate::fetch::throttle::{self, ThrottleSide};
 use crate::partitions::replicated::now_ms;
+use crate::replication::bucket::downloads;
+use crate::replication::bucket::limits::{PARTITION_BYTES, RESPONSE_BYTES};
 use crate::replication::remote_ranges::CONSUMER_LIMITS;
 use crate::replication::session::{Changes, FetchTarget, SessionPartition};
 use crate::replication::source::Source;
@@ -41,6 +43,8 @@ const REPLICA_WAIT_MS: i32 = 500;
 const QUIET_AFTER: u32 = 10;
 
 const QUIET_WAIT_MS: i32 = 2500;
+
+const HANDOVER_WAIT_MS: i32 = 100;
 
 /// A waiting fetch is cancelled when the leader gains partitions, at most once in this interval.
 const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(20);
@@ -79,6 +83,7 @@ impl ReplicaFetcher {
         let mut changes = Changes::default();
         self.session.touched.extend(self.follower.on_time(now_ms()));
         self.session.touched.extend(self.lane.take_returned());
+        self.session.touched.extend(self.bucket.take_arrivals());
         let mut wanted = Vec::new();
         if let Some(changed) = self.session.advance(&self.shard, &source) {
             if !changed.is_empty() {
@@ -129,11 +134,11 @@ impl ReplicaFetcher {
     }
 
     /// Whether a partition is left out of the next fetch. It is backing off, is throttled, or
-    /// belongs to the other of the leader's two fetchers (one of which reads remote storage as a
-    /// consumer).
+    /// belongs to another fetcher of the same leader.
     fn is_paused(&self, id: TopicPartition, now: Nanos) -> bool {
         self.follower.is_backing_off(id)
             || self.lane.excludes(id)
+            || self.bucket.excludes(id)
             || self.shard.node.throttles.follower.is_spent(now) && self.is_subject_to_throttle(id)
     }
 
@@ -192,6 +197,7 @@ impl ReplicaFetcher {
                 FINAL_EPOCH
             },
             forgotten: &changes.forgotten,
+            offers_download: self.bucket.is_bucket() && downloads::is_ready(&self.shard),
         });
         fetch::put_partitions_request(&mut out, version, limits, replica, parts);
         finish_frame(&mut out, 0, 0);
@@ -200,11 +206,16 @@ impl ReplicaFetcher {
         let timeout = if is_replica { REPLICA_RECEIVE_TIMEOUT } else { RECEIVE_TIMEOUT };
         let (view, broker, may_at) = (Rc::clone(&self.view), self.broker, self.cancelled_at);
         let grace = (GRACE_PER_PARTITION * self.session.partitions.len() as u32).min(GRACE_MAX);
+        let bucket = self.bucket.clone();
         let more = async {
-            if !is_replica {
+            // New partitions start with the direct fetcher.
+            if !is_replica || bucket.is_bucket() {
                 std::future::pending::<()>().await;
             }
-            let has_more = || leads_more(&view.source.borrow(), &source, broker).then_some(());
+            let has_more = || {
+                (bucket.has_arrivals() || leads_more(&view.source.borrow(), &source, broker))
+                    .then_some(())
+            };
             view.changed.until(has_more).await;
             timer::sleep_until((may_at + CANCEL_INTERVAL_MIN).max(clock::now() + grace)).await;
             Ok(FetchOutcome::Cancelled)
@@ -221,6 +232,13 @@ impl ReplicaFetcher {
         let configured = self.shard.node.config.fetch.replica_partition_bytes_max;
         match self.mode {
             _ if self.lane.is_consumer() => (CONSUMER_LIMITS, CONSUMER_LIMITS.partition_max_bytes),
+            FetchMode::Replica if self.bucket.is_bucket() => {
+                let mut limits = self.replica_limits();
+                limits.max_bytes = limits.max_bytes.max(RESPONSE_BYTES);
+                // A partition that the direct fetcher hands over waits for this fetch.
+                limits.max_wait_ms = limits.max_wait_ms.min(HANDOVER_WAIT_MS);
+                (limits, configured.max(PARTITION_BYTES))
+            }
             FetchMode::Replica => (self.replica_limits(), configured),
             FetchMode::Client => (LIMITS, configured),
         }

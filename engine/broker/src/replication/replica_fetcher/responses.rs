@@ -28,6 +28,14 @@ async fn follow_log_start(hosted: &HostedPartition, start: Offset) {
     }
 }
 
+fn partition_of(part: &Fetched<'_>, names: &BTreeMap<&str, TopicId>) -> Option<TopicPartition> {
+    let topic_id = match part.topic {
+        TopicRef::Id(id) => id,
+        TopicRef::Name(name) => *names.get(name)?,
+    };
+    Some(TopicPartition { topic_id, partition: PartitionIndex(part.partition) })
+}
+
 impl ReplicaFetcher {
     /// Processes each partition of a fetch response.
     pub(super) async fn process_response(
@@ -45,20 +53,15 @@ impl ReplicaFetcher {
         self.until_durable().await;
         let (mut slice, long_at) = (Slice::begin(), clock::now() + Duration::from_millis(100));
         for part in got {
-            let topic_id = match part.topic {
-                TopicRef::Id(id) => Some(id),
-                TopicRef::Name(name) => names.get(name).copied(),
-            };
-            let id = topic_id.map(|topic_id| TopicPartition {
-                topic_id,
-                partition: PartitionIndex(part.partition),
-            });
-            let requested = id.and_then(|id| self.session.partitions.get(&id)).cloned();
+            let requested =
+                partition_of(part, names).and_then(|id| self.session.partitions.get(&id)).cloned();
             let Some(requested @ SessionPartition { at, .. }) = requested.as_deref() else {
                 continue;
             };
             self.session.touched.insert(at.id);
-            let Some(one) = &requested.target() else { continue };
+            let Some(one) = &requested.target().filter(|_| !self.bucket.excludes(at.id)) else {
+                continue;
+            };
             let is_following = one.hosted.role() != Role::Leader && !one.hosted.is_closing();
             let now = one.position();
             if !is_following || !self.follower.is_response_current(*at, now, self.is_still_led(one))
@@ -91,7 +94,9 @@ impl ReplicaFetcher {
                     self.back_off(one.id)
                 }
                 ErrorCode::OffsetOutOfRange => self.on_out_of_range(one).await?,
-                ErrorCode::OffsetMovedToTieredStorage if is_replica && !self.lane.is_consumer() => {
+                ErrorCode::OffsetMovedToTieredStorage
+                    if is_replica && !self.lane.is_consumer() && !self.bucket.is_bucket() =>
+                {
                     self.on_moved(one);
                 }
                 error => self.on_error(one, error),

@@ -16,6 +16,7 @@ use metadata::image::{MetadataImage, NO_LEADER, PartitionImage};
 use model::{BrokerId, TopicId};
 use runtime::clock;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ struct ShardFigures {
     active_shards: usize,
     traffic: Vec<(TopicId, Counts)>,
     unavailable: usize,
+    replica_bytes: u64,
     follower_lag: i64,
     oldest_transaction_ms: Option<i64>,
     tier: TierFigures,
@@ -48,6 +50,7 @@ fn figures_of(shard: &Shard) -> ShardFigures {
         active_shards: shard.routes.active_shards(),
         traffic: shard.traffic.drain(),
         unavailable: shard.logs.refusals().len() + offline,
+        replica_bytes: hosted.iter().map(|one| one.log.size_bytes()).sum(),
         follower_lag: hosted.iter().map(|one| one.follower_lag()).max().unwrap_or(0),
         oldest_transaction_ms: loaded
             .filter_map(|log| log.peek(TransactionCoordinator::oldest_start_ms))
@@ -108,7 +111,9 @@ impl BrokerPage {
         put_partitions(&first.image, node.id(), out);
         let unavailable: usize = all().map(|one| one.unavailable).sum();
         put_metric(out, "weir_partitions_refused", unavailable);
-        if !node.is_in_cluster() {
+        if node.is_in_cluster() {
+            put_metric(out, "weir_replica_bytes", all().map(|one| one.replica_bytes).sum::<u64>());
+        } else {
             put_metric(out, "weir_cluster_partitions_offline", unavailable);
         }
         let lag = all().map(|one| one.follower_lag).max().unwrap_or(0);
@@ -143,6 +148,14 @@ fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
     let fsyncs = |id: &BrokerId| {
         *id == me || image.brokers.get(id).is_some_and(|broker| broker.reports_durable_offsets)
     };
+    let rack = |id: &BrokerId| image.brokers.get(id)?.rack.as_deref();
+    // While only some brokers have a rack, the balancer repairs nothing either.
+    let unfenced = image.brokers.values().filter(|one| !one.is_fenced);
+    let racks: Option<BTreeSet<&str>> = unfenced.map(|one| one.rack.as_deref()).collect();
+    let violates_racks = |one: &PartitionImage| {
+        let used = || one.replicas.iter().map(rack).collect::<BTreeSet<_>>().len();
+        racks.as_ref().is_some_and(|racks| used() < racks.len().min(one.replicas.len()))
+    };
     for (name, count) in [
         ("weir_partitions", here.len()),
         ("weir_partitions_led", led(&|_, _| true)),
@@ -150,6 +163,7 @@ fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
         ("weir_partitions_under_min_in_sync", led(&|min, one| one.in_sync.len() < min)),
         ("weir_partitions_at_min_in_sync", led(&|min, one| one.in_sync.len() == min)),
         ("weir_partitions_with_unsynced_copies", led(&|_, one| !one.in_sync.iter().all(fsyncs))),
+        ("weir_partitions_rack_violations", led(&|_, one| violates_racks(one))),
         (
             "weir_partitions_leaderless",
             here.iter().filter(|(_, one)| one.leader == NO_LEADER).count(),

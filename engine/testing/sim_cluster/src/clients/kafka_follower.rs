@@ -138,6 +138,7 @@ impl Follower {
             session_id: 0,
             session_epoch: FINAL_EPOCH,
             forgotten: &[],
+            offers_download: false,
         };
         let put = |out: &mut Vec<u8>| {
             fetch::put_partitions_request(

@@ -16,6 +16,7 @@ pub(crate) mod peer;
 pub(crate) mod pipelining;
 pub(crate) mod producers;
 pub(crate) mod readers;
+pub(crate) mod replica_bytes;
 pub(crate) mod sessions;
 pub(crate) mod sharers;
 pub(crate) mod short_logs;

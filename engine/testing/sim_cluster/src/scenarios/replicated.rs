@@ -23,6 +23,7 @@ use crate::clients::leaders::{Leaders, address_of};
 use crate::clients::movers;
 use crate::clients::operators;
 use crate::clients::patient::{CLOCK_OFFSET_MS_MAX, write_patiently};
+use crate::clients::replica_bytes;
 use crate::clients::short_logs::ShortLog;
 use crate::clients::visitors::{
     Commits, Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_verify, read, read_whole, write,
@@ -99,6 +100,10 @@ struct Run {
     scaling: Option<(usize, Utilization)>,
     short_logs: Vec<Rc<ShortLog>>,
     commits: Rc<Commits>,
+    /// The brokers' racks, in turn. With racks, the topics replicate through the bucket.
+    racks: &'static [&'static str],
+    /// Whether `finish` requires the replicas to be identical, which needs them whole on disk.
+    compares_replicas: bool,
 }
 
 /// The class of faults that a run injects in addition to those of `Run::inject_fault`.
@@ -217,6 +222,8 @@ impl Run {
             scaling: None,
             short_logs: Vec::new(),
             commits: Rc::default(),
+            racks: &[],
+            compares_replicas: false,
             shared,
             brokers,
             extra_faults: wear,
@@ -256,6 +263,9 @@ impl Run {
     /// Creates a topic from a description in the format of `TOPICS`.
     fn create_topic(&self, topic: (&str, i32, usize, i32), mut settings: TopicSettings) {
         let (name, partitions, copies, in_sync_min) = topic;
+        if !self.racks.is_empty() && !name.starts_with("__") {
+            settings.push(("weir.remote.replication.enable", "true".to_owned()));
+        }
         match &self.controllers {
             Controllers::Model(node) => {
                 let mut controller = node.controller.borrow_mut();
@@ -302,7 +312,9 @@ impl Run {
             ("auto.create.topics.enable", "false".to_owned()),
             ("replica.selector.class", selector.to_owned()),
         ];
-        let settings = BTreeMap::from_iter(settings.into_iter().chain(self.settings.clone()));
+        let settings = BTreeMap::from_iter(
+            settings.into_iter().chain(self.rack_settings(broker)).chain(self.settings.clone()),
+        );
         let pairs = settings.into_iter().map(|(name, value)| (name.to_owned(), value));
         let mut config = Config::from_pairs(pairs).expect("the settings are valid");
         config.journal_bytes = config.journal_bytes.min(1024 * 1024);
@@ -331,6 +343,31 @@ impl Run {
                     .await;
             *ended.borrow_mut() = Some(result);
         });
+    }
+
+    /// The rack of a broker, and the settings with which even a few records use the bucket.
+    fn rack_settings(&self, broker: i32) -> Vec<(&'static str, String)> {
+        let Some(rack) = self.racks.iter().cycle().nth(broker as usize - 1) else {
+            return Vec::new();
+        };
+        let settings = [
+            ("broker.rack", *rack),
+            ("weir.remote.replication.interval.ms", "8"),
+            ("weir.remote.replication.min.bytes", "0"),
+        ];
+        settings.map(|(name, value)| (name, value.to_owned())).into()
+    }
+
+    fn compare_replicas(&mut self) {
+        let (shared, client) = (Rc::clone(&self.shared), self.client);
+        self.world.start(client, move || async move {
+            for (topic, partitions, copies, _) in TOPICS {
+                for partition in 0..partitions {
+                    replica_bytes::compare(&shared, topic, partition, copies).await;
+                }
+            }
+        });
+        self.wait("the comparison of the replicas", |run| !run.world.is_running(client));
     }
 
     /// Whether every broker is registered and unfenced.
@@ -497,10 +534,8 @@ impl Run {
                 all.into_iter().for_each(|one| self.restart_after_crash(one));
             }
             8..10 => {
-                self.members[broker as usize - 1].stop.set(true);
                 self.shared.count(|outcome| outcome.stops += 1);
-                self.wait("a stop", |run| !run.world.is_running(machine));
-                self.start(broker);
+                self.restart_cleanly(broker);
             }
             10..12 => {
                 let ms = 1 + self.random.below(600);
@@ -698,6 +733,13 @@ impl Run {
         });
     }
 
+    fn restart_cleanly(&mut self, broker: i32) {
+        let Member { machine, ref stop, .. } = self.members[broker as usize - 1];
+        stop.set(true);
+        self.wait("a stop", |run| !run.world.is_running(machine));
+        self.start(broker);
+    }
+
     fn restart_after_crash(&mut self, broker: i32) {
         let ms = self.random.below(600);
         self.world.run_for(Duration::from_millis(ms));
@@ -776,6 +818,9 @@ impl Run {
             self.elect_others();
             self.wait_for_admin();
         }
+        if self.compares_replicas {
+            self.compare_replicas();
+        }
         match self.controllers.clone() {
             Controllers::Model(node) => self.read_from_one_alone(&node, &all),
             Controllers::Combined(_) => self.read_after_a_power_cut(&all),
@@ -797,6 +842,11 @@ impl Run {
             let wide = topics.find(|one| one.name == topic[0].0).expect("the topic exists");
             wide.partitions.iter().all(|one| one.leader == last && *one.in_sync == [last])
         };
+        // A broker that registered with a full disk could not store its broker epoch, so the
+        // controller would not rely on it after a kill. A restart stores the epoch.
+        if self.extra_faults == ExtraFaults::DiskErrors {
+            self.restart_cleanly(last.0);
+        }
         // A waiting fetch may not include a partition that has just moved to its leader. The next
         // fetch reports the follower's position, and only the one after that returns the new high
         // watermark.

@@ -780,7 +780,14 @@ pub(super) async fn fetch_as(
     let requested = fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100);
     let requested = [fetch::FetchPartition { last_fetched_epoch, ..requested }].into_iter();
     let epoch = i64::MAX;
-    let replica = fetch::Replica { id, epoch, session_id: 0, session_epoch: -1, forgotten: &[] };
+    let replica = fetch::Replica {
+        id,
+        epoch,
+        session_id: 0,
+        session_epoch: -1,
+        forgotten: &[],
+        offers_download: false,
+    };
     let limits = fetch::FetchLimits { max_wait_ms: 0, ..kafka_follower::LIMITS };
     let put =
         |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(replica), requested);

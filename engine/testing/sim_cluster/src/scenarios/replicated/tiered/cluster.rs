@@ -3,6 +3,7 @@
 use crate::models::bucket_checker::BucketChecker;
 use crate::scenarios::replicated::Run;
 use crate::shape::TopicSettings;
+use crate::shared::Shared;
 use model::{Offset, TopicPartition};
 use object_store::fake::{self, FakeStore, Fault, Operation, Request};
 use runtime::simulated::Disk;
@@ -88,8 +89,11 @@ impl Cluster {
     /// Installs the function that chooses the fault of each request.
     pub(super) fn set_faults(&self, mut choose: impl FnMut(&Request) -> Option<Fault> + 'static) {
         let (store, checker) = (self.store.clone(), Rc::clone(&self.checker));
+        let shared = Rc::clone(&self.run.shared);
         self.store.set_faults(move |request| {
-            if request.operation != Operation::Get {
+            if request.key.contains("/transit/") {
+                spoil(&store, request, &shared);
+            } else if request.operation != Operation::Get {
                 checker.borrow_mut().check(&store);
             }
             choose(request)
@@ -135,4 +139,32 @@ pub(super) fn local_start(run: &Run, broker: i32, id: TopicPartition) -> Option<
             Some(i64::from_be_bytes(bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()?))
         });
     bases.min().max(recorded).map(Offset)
+}
+
+/// Sometimes deletes, corrupts or shifts the bytes of an object in transit just before it is read.
+fn spoil(store: &FakeStore, request: &Request, shared: &Shared) {
+    let Some((range, mut bytes)) = request.range.clone().zip(store.get(&request.key)) else {
+        return;
+    };
+    shared.count(|outcome| outcome.downloads += 1);
+    if !shared.one_in(8) {
+        return;
+    }
+    shared.count(|outcome| outcome.spoiled_objects += 1);
+    let at = (range.start + shared.below(range.end - range.start)) as usize;
+    match shared.below(6) {
+        0 => {
+            store.remove(&request.key);
+            return;
+        }
+        1 => bytes.truncate(at),
+        // The range then holds another follower's response.
+        2 => {
+            // An earlier fault may have truncated the object.
+            let shift = bytes.len().min(range.start as usize);
+            bytes.rotate_left(shift);
+        }
+        _ => bytes.get_mut(at).into_iter().for_each(|byte| *byte ^= 1),
+    }
+    store.insert(&request.key, bytes);
 }

@@ -20,3 +20,4 @@ mod restored;
 pub(crate) mod simulation;
 #[cfg(test)]
 mod stage;
+pub(crate) mod transit;

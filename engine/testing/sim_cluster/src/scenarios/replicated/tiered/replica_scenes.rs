@@ -123,6 +123,29 @@ fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
 }
 
 #[test]
+fn a_follower_that_started_below_the_log_start_offset_starts_again_once_the_bucket_has_grown() {
+    let mut stage = Stage::replicated();
+    stage.set("local.retention.bytes", "-1");
+    stage.write_and_upload(4);
+    stage.wipe(3);
+    stage.set_faults(|request| (request.operation != Operation::Get).then_some(Fault::Denied));
+    stage.write(12);
+    stage.delete_below(8);
+    let leader = stage.machine(1);
+    stage.separate(3, leader, true);
+    stage.start(3);
+    stage.until("the first start", |stage| stage.run.world.has_logged("starts from the bucket"));
+    assert_eq!(stage.local_start(3), 4);
+    stage.heal_store();
+    stage.until_uploaded();
+    stage.separate(3, leader, false);
+    stage.until("a full ISR", |stage| stage.run.is_fully_replicated());
+    assert_eq!((stage.local_start(3), stage.metric(3, "weir_remote_bootstraps_total")), (16, 2.0));
+    stage.elect(3);
+    stage.check_records(8);
+}
+
+#[test]
 fn unclean_leader_whose_log_ends_before_the_uploaded_records_continues_from_the_bucket() {
     let mut stage = Stage::replicated();
     stage.write(4);

@@ -36,7 +36,10 @@ type Complete = BTreeMap<String, TopicPartition>;
 /// An invariant is violated.
 #[must_use]
 pub fn run_tiered(seed: u64) -> Outcome {
-    let mut run = Run::new(seed, seed % 3 == 2);
+    run_on(Run::new(seed, seed % 3 == 2), seed)
+}
+
+pub(super) fn run_on(mut run: Run, seed: u64) -> Outcome {
     run.shared = Shared::shaped(run.random.next_u64(), shape(&mut run.random));
     run.shared.brokers.set(run.brokers);
     run.settings.clone_from(&run.shared.shape.settings);
@@ -176,7 +179,7 @@ impl Cluster {
     }
 
     /// Chooses how the store behaves until it is repaired.
-    fn disturb_store(&mut self) {
+    pub(super) fn disturb_store(&mut self) {
         let mut random = Random::new(self.run.random.next_u64());
         let shared = Rc::clone(&self.run.shared);
         match random.below(10) {
@@ -199,7 +202,7 @@ impl Cluster {
         }
     }
 
-    fn repair_store(&mut self) {
+    pub(super) fn repair_store(&mut self) {
         self.heal_store();
         if !self.run.world.is_running(self.store_machine) {
             self.start_store();
