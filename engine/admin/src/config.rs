@@ -21,6 +21,7 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DYNAMIC_BROKER: i8 = 2;
+const SOURCE_DYNAMIC_DEFAULT: i8 = 3;
 const SOURCE_DEFAULT: i8 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -173,7 +174,7 @@ pub(crate) fn source(code: i8) -> &'static str {
     match code {
         SOURCE_TOPIC => "topic",
         SOURCE_DYNAMIC_BROKER => "dynamic broker",
-        3 => "dynamic default broker",
+        SOURCE_DYNAMIC_DEFAULT => "dynamic default broker",
         4 => "broker",
         SOURCE_DEFAULT => "default",
         8 => "group",
@@ -348,4 +349,9 @@ fn all_altered(response: &IncrementalAlterConfigsResponse) -> Result<(), String>
         (result.error_code != 0).then(|| format_error(name, result.error_code, reported))
     };
     join_failures(response.responses.iter().filter_map(failed).collect())
+}
+
+/// Whether a broker config was set at run time, on the broker or for all brokers.
+pub(crate) fn is_dynamic(entry: &DescribeConfigsEntry) -> bool {
+    [SOURCE_DYNAMIC_BROKER, SOURCE_DYNAMIC_DEFAULT].contains(&entry.config_source)
 }

@@ -147,9 +147,12 @@ pub fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
 async fn run_on_cluster(admin: Admin, place: &Where, format: Format) -> Result<(), String> {
     let (bootstrap, mut settings) = place.resolve()?;
     let admin = match admin {
-        // These run for as long as there are records, so the timeout applies to each request.
+        // These have no fixed end, so the timeout applies to each request.
         Admin::Records(verb) | Admin::Topic(TopicVerb::Records(verb)) => {
             return records::run(verb, &bootstrap, settings).await;
+        }
+        Admin::Cluster(cluster::Verb::Balance(args)) if args.watch => {
+            return cluster::balance::watch::run(&args, &bootstrap, &settings, format).await;
         }
         admin => admin,
     };

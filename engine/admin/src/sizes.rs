@@ -1,20 +1,76 @@
-//! The sizes of replicas, as each broker reports them.
+//! The sizes of replicas and the free space, as each broker reports them.
 
 use crate::failures::format_error;
 use crate::offsets::Partition;
+use balancer::{FULL_PERCENT, Space};
 use client::Cluster;
 use model::ErrorCode;
 use std::collections::BTreeMap;
+use wire::messages::DescribeLogDirsResult;
 use wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 /// The bytes of each replica, by broker.
 pub(crate) type Sizes = BTreeMap<i32, BTreeMap<Partition, i64>>;
 
-/// The sizes, and a failure for each broker that did not report its own. A broker that denies the
-/// request is left out without a failure, because sizes need a permission on the whole cluster.
+/// What one broker reports of its log directories.
+pub(crate) struct Disks {
+    pub(crate) sizes: BTreeMap<Partition, i64>,
+    /// `None` if the broker is too old to report it.
+    pub(crate) space: Option<Space>,
+    /// Whether all its online directories are cordoned.
+    pub(crate) is_cordoned: bool,
+}
+
+/// The space of a broker from the used bytes, the free bytes and the eligibility for new replicas of
+/// each online directory.
+pub(crate) fn space_of(dirs: &[(i64, i64, bool)]) -> Space {
+    let room =
+        |&(used, free, _): &(i64, i64, bool)| used.saturating_add(free) / 100 * FULL_PERCENT - used;
+    Space {
+        free: dirs.iter().fold(0, |sum, (_, free, _)| sum.saturating_add(*free)),
+        intake_max: dirs
+            .iter()
+            .filter(|(.., is_eligible)| *is_eligible)
+            .map(room)
+            .min()
+            .unwrap_or(0),
+    }
+}
+
+impl Disks {
+    fn of(mut dirs: Vec<DescribeLogDirsResult>) -> Self {
+        dirs.retain(|dir| dir.error_code == 0);
+        let mut sizes = BTreeMap::new();
+        for topic in dirs.iter().flat_map(|dir| &dir.topics) {
+            for partition in topic.partitions.iter().filter(|one| !one.is_future_key) {
+                let key = (topic.name.clone(), partition.partition_index);
+                *sizes.entry(key).or_default() += partition.partition_size;
+            }
+        }
+        let figures = |dir: &DescribeLogDirsResult| {
+            let used =
+                dir.topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.partition_size);
+            let free = if dir.is_full { 0 } else { dir.usable_bytes };
+            (free >= 0).then(|| (used.sum(), free, !dir.is_cordoned && !dir.is_full))
+        };
+        let figures: Option<Vec<_>> = dirs.iter().map(figures).collect();
+        let is_cordoned = !dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned);
+        Self { sizes, space: figures.as_deref().map(space_of), is_cordoned }
+    }
+}
+
+/// The sizes alone, with the failures of `disks`.
 pub(crate) async fn by_broker(cluster: &mut Cluster) -> (Sizes, Vec<String>) {
-    let (mut found, mut failures) = (Sizes::new(), Vec::new());
-    for (node, result) in cluster.request_all(&DescribeLogDirsRequest::default()).await {
+    let (all, failures) = disks(cluster).await;
+    (all.into_iter().map(|(id, disks)| (id, disks.sizes)).collect(), failures)
+}
+
+/// The directories, and a failure for each broker that did not report its own. A broker that denies the
+/// request is left out without a failure, because sizes need a permission on the whole cluster.
+pub(crate) async fn disks(cluster: &mut Cluster) -> (BTreeMap<i32, Disks>, Vec<String>) {
+    let (mut found, mut failures) = (BTreeMap::new(), Vec::new());
+    let request = DescribeLogDirsRequest { topics: None, with_health: true };
+    for (node, result) in cluster.request_all(&request).await {
         let what = format!("cannot read the sizes of broker {}", node.id);
         let response: DescribeLogDirsResponse = match result {
             Ok(response) => response,
@@ -32,13 +88,7 @@ pub(crate) async fn by_broker(cluster: &mut Cluster) -> (Sizes, Vec<String>) {
                 continue;
             }
         }
-        let sizes = found.entry(node.id).or_default();
-        for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
-            for partition in topic.partitions.iter().filter(|one| !one.is_future_key) {
-                let key = (topic.name.clone(), partition.partition_index);
-                *sizes.entry(key).or_default() += partition.partition_size;
-            }
-        }
+        found.insert(node.id, Disks::of(response.results));
     }
     (found, failures)
 }

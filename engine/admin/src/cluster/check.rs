@@ -9,11 +9,13 @@ pub(super) struct Check {
     pub(super) detail: String,
     /// False if the check could not look at everything, so that finding nothing proves nothing.
     is_complete: bool,
+    /// Whether a finding leaves the exit code at 0.
+    is_warning: bool,
 }
 
 impl Check {
     pub(super) fn new(name: &'static str, affected: usize, detail: String) -> Self {
-        Self { name, affected, detail, is_complete: true }
+        Self { name, affected, detail, is_complete: true, is_warning: false }
     }
 
     pub(super) fn of(
@@ -39,8 +41,13 @@ impl Check {
         }
     }
 
+    pub(super) fn into_warning(self) -> Self {
+        Self { is_warning: true, ..self }
+    }
+
     pub(super) fn status(&self) -> &'static str {
         match (self.affected, self.is_complete) {
+            (1.., _) if self.is_warning => "warning",
             (1.., _) => "failed",
             (0, true) => "ok",
             (0, false) => "unknown",

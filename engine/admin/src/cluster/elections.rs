@@ -3,10 +3,12 @@
 
 use super::known::{TIMEOUT_MS, all_partitions};
 use crate::failures::{format_error, join_failures};
+use crate::offsets::Partition;
 use crate::view::print_line;
 use client::Cluster;
 use model::ErrorCode;
 use std::collections::BTreeMap;
+use wire::messages::MetadataPartition;
 use wire::messages::{ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopic};
 
 const UNCLEAN: i8 = 1;
@@ -29,6 +31,37 @@ pub(super) async fn elect(
             wanted.entry(topic).or_default().push(index);
         }
     }
+    let (elected, failures) = request(cluster, wanted, unclean).await?;
+    print_line(&format!("{elected} partitions have a new leader"));
+    join_failures(failures)
+}
+
+/// Elects the preferred leaders that are in sync and that `may_lead`. Returns their number.
+pub(super) async fn elect_preferred(
+    cluster: &mut Cluster,
+    partitions: &BTreeMap<Partition, MetadataPartition>,
+    may_lead: impl Fn(i32) -> bool,
+) -> Result<usize, String> {
+    let mut wanted: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    for ((topic, index), one) in partitions {
+        let is_due = |id: &i32| *id != one.leader_id && one.isr_nodes.contains(id) && may_lead(*id);
+        if one.replica_nodes.first().is_some_and(is_due) {
+            wanted.entry(topic.clone()).or_default().push(*index);
+        }
+    }
+    if wanted.is_empty() {
+        return Ok(0);
+    }
+    let (elected, failures) = request(cluster, wanted, false).await?;
+    join_failures(failures).map(|()| elected)
+}
+
+/// Returns the number of new leaders, and a line for each election that failed.
+async fn request(
+    cluster: &mut Cluster,
+    wanted: BTreeMap<String, Vec<i32>>,
+    unclean: bool,
+) -> Result<(usize, Vec<String>), String> {
     let of = |(topic, partitions)| ElectLeadersTopic { topic, partitions };
     let request = ElectLeadersRequest {
         election_type: if unclean { UNCLEAN } else { 0 },
@@ -53,6 +86,5 @@ pub(super) async fn elect(
             }
         }
     }
-    print_line(&format!("{elected} partitions have a new leader"));
-    join_failures(failures)
+    Ok((elected, failures))
 }

@@ -1,12 +1,13 @@
 //! `weir cluster health`: one row for each check, and exit code 1 if any check fails.
 
+use super::balance_checks;
 use super::check::Check;
 use super::disk_checks;
 use super::known::{
     all_partitions, effective_min_isr, min_isr_by_topic, out_of_sync_replicas, registered,
 };
 use super::probe::{self, Controller};
-use super::reassign::ongoing;
+use super::reassignments::ongoing;
 use crate::failures::join_failures;
 use crate::offsets::Partition;
 use crate::view::{Format, View};
@@ -43,11 +44,14 @@ pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), Str
     ];
     checks.extend(partition_checks(cluster, &partitions).await.map(of_metadata));
     checks.extend(disks);
+    checks.extend(
+        balance_checks::run(cluster, partitions, unreachable.is_empty()).await.map(of_metadata),
+    );
     let mut view = View::new(&["CHECK", "STATUS", "COUNT", "DETAIL"]);
     let mut failed = Vec::new();
     for check in checks {
         let (status, Check { name, affected, detail, .. }) = (check.status(), check);
-        failed.extend((affected > 0).then_some(name));
+        failed.extend((status == "failed").then_some(name));
         view.row(vec![json!(name), json!(status), json!(affected), json!(detail)]);
     }
     view.show(format);

@@ -8,7 +8,7 @@ use crate::view::warn;
 use client::Cluster;
 use model::ErrorCode;
 use model::text::printable;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use wire::ApiKey;
 use wire::messages::{
@@ -125,4 +125,18 @@ pub(super) async fn quorum(
 /// timestamps.
 pub(super) fn now_ms(quorum: &DescribedQuorumPartition) -> i64 {
     quorum.current_voters.iter().map(|one| one.last_caught_up_timestamp).max().unwrap_or(-1)
+}
+
+/// Returns the partitions whose ISR is too small for `acks=all`.
+pub(super) async fn under_min_isr(
+    cluster: &mut Cluster,
+    all: &BTreeMap<Partition, MetadataPartition>,
+) -> Result<BTreeSet<Partition>, String> {
+    let lacking: Vec<_> =
+        all.iter().filter(|(_, one)| !out_of_sync_replicas(one).is_empty()).collect();
+    let min = min_isr_by_topic(cluster, lacking.iter().map(|(id, _)| *id)).await?;
+    let too_few = |(id, one): &(&Partition, &MetadataPartition)| {
+        one.isr_nodes.len() < effective_min_isr(&min, id, one)
+    };
+    Ok(lacking.into_iter().filter(too_few).map(|(id, _)| id.clone()).collect())
 }

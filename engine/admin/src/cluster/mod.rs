@@ -1,11 +1,13 @@
 //! `weir cluster`: cluster health, quorum membership, reassignments and leader elections.
 
-mod balance;
+pub(crate) mod balance;
+mod balance_checks;
 mod check;
 mod controllers;
 mod directories;
 mod disk_checks;
 mod elections;
+mod free_space;
 mod health;
 mod known;
 mod plan_dirs;
@@ -13,21 +15,18 @@ mod plan_file;
 mod probe;
 mod progress;
 mod reassign;
+mod reassignments;
 mod restart;
-mod spread;
 mod throttle;
 
-use self::known::{
-    all_partitions, effective_min_isr, min_isr_by_topic, out_of_sync_replicas, quorum, registered,
-};
+use self::known::under_min_isr;
+use self::known::{all_partitions, out_of_sync_replicas, quorum, registered};
 use super::failures::{format_error, join_failures};
-use super::offsets::Partition;
 use super::sizes;
 use super::view::{Format, View, print_line};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataPartition, UnregisterBrokerRequest,
     UnregisterBrokerResponse,
@@ -61,7 +60,8 @@ pub(crate) enum Verb {
         #[command(flatten)]
         only: Only,
     },
-    /// Balance replicas across all unfenced brokers, or drain brokers
+    /// Balance the brokers by rack, free space, bytes, traffic, leaders and replicas, or drain
+    /// brokers
     Balance(balance::Balance),
     /// Reassign partitions to other brokers
     #[command(subcommand)]
@@ -141,7 +141,7 @@ async fn dispatch(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(
         Verb::AddController { address } => controllers::add(cluster, &address).await,
         Verb::RemoveController { node } => controllers::remove(cluster, node).await,
         Verb::Partitions { topics, only } => partitions(cluster, topics, only, format).await,
-        Verb::Balance(requested) => balance::run(cluster, requested).await,
+        Verb::Balance(requested) => balance::run(cluster, requested, format).await,
         Verb::Reassign(verb) => reassign::run(cluster, verb, format).await,
         Verb::Directories => directories::list(cluster, format).await,
         Verb::Move(requested) => requested.run(cluster).await,
@@ -151,20 +151,6 @@ async fn dispatch(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(
             elections::elect(cluster, topics, unclean).await
         }
     }
-}
-
-/// Returns the partitions whose ISR is too small for `acks=all`.
-async fn under_min_isr(
-    cluster: &mut Cluster,
-    all: &BTreeMap<Partition, MetadataPartition>,
-) -> Result<BTreeSet<Partition>, String> {
-    let lacking: Vec<_> =
-        all.iter().filter(|(_, one)| !out_of_sync_replicas(one).is_empty()).collect();
-    let min = min_isr_by_topic(cluster, lacking.iter().map(|(id, _)| *id)).await?;
-    let too_few = |(id, one): &(&Partition, &MetadataPartition)| {
-        one.isr_nodes.len() < effective_min_isr(&min, id, one)
-    };
-    Ok(lacking.into_iter().filter(too_few).map(|(id, _)| id.clone()).collect())
 }
 
 async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {

@@ -7,11 +7,11 @@ use crate::failures::{format_error, join_failures};
 use crate::offsets::Partition;
 use client::Cluster;
 use model::ErrorCode;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use wire::messages::{
     AlterReplicaLogDir, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
-    DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
+    DescribableLogDirTopic, DescribeLogDirsResult,
 };
 
 fn address_of(cluster: &Cluster, broker: i32) -> Result<String, String> {
@@ -142,24 +142,4 @@ pub(super) async fn misplaced(
         }
     }
     Ok(lines)
-}
-
-/// Fails if a broker that is to get new replicas has cordoned all its log directories.
-pub(super) async fn check_cordons(
-    cluster: &mut Cluster,
-    targets: &BTreeSet<i32>,
-) -> Result<(), String> {
-    let request = DescribeLogDirsRequest { topics: Some(Vec::new()), ..Default::default() };
-    for (node, result) in cluster.request_all::<_, DescribeLogDirsResponse>(&request).await {
-        // A user who may not describe directories learns of the cordon from the controller.
-        let dirs = result.map(|response| response.results).unwrap_or_default();
-        if targets.contains(&node.id) && !dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned)
-        {
-            return Err(format!(
-                "the plan would add replicas to broker {}, which is cordoned; leave it out of --brokers, or unset its cordoned.log.dirs",
-                node.id
-            ));
-        }
-    }
-    Ok(())
 }

@@ -1,10 +1,17 @@
 //! Reassignment plans in the JSON format of `kafka-reassign-partitions`.
 
-use super::spread::PartitionAssignment;
 use crate::offsets::Partition;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+/// The replica assignment of a partition. The first replica is the preferred leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PartitionAssignment {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) replicas: Vec<i32>,
+}
 
 /// The log directory of each replica that has a specific one, by broker.
 pub(super) type LogDirs = BTreeMap<i32, BTreeMap<Partition, String>>;

@@ -5,7 +5,7 @@ use super::known::{
     all_partitions, describe_quorum, effective_min_isr, min_isr_by_topic, now_ms,
     out_of_sync_replicas, print_note, registered,
 };
-use super::reassign;
+use super::reassignments;
 use crate::offsets::Partition;
 use crate::view::{Format, View, print_line};
 use client::Cluster;
@@ -188,7 +188,8 @@ pub(super) async fn check(
         let mut all = all_partitions(cluster, Vec::new()).await?;
         // Ignore shadow replicas, which are never in the ISR. If the controller cannot list them,
         // all replicas are counted.
-        for (id, shadows) in reassign::shadow_replicas(cluster, &brokers).await.unwrap_or_default()
+        for (id, shadows) in
+            reassignments::shadow_replicas(cluster, &brokers).await.unwrap_or_default()
         {
             all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
         }

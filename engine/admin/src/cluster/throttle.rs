@@ -2,15 +2,16 @@
 //! the throttled replica lists of topics.
 
 use super::known::{all_partitions, print_note, registered};
-use super::spread::PartitionAssignment;
+use super::plan_file::PartitionAssignment;
 use crate::config::{self, Kind};
+use crate::offsets::Partition;
 use client::Cluster;
 use model::limits::STRING_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
-const RATES: [&str; 2] =
+pub(super) const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-const REPLICAS: [&str; 2] =
+pub(super) const REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 /// Throttles the replication that `plan` causes, in addition to existing throttles. `before` has
@@ -64,7 +65,7 @@ pub(super) async fn begin<'p>(
 }
 
 /// Returns, for each config in `REPLICAS`, the non-empty throttled replica lists of these topics.
-async fn throttled_replicas(
+pub(super) async fn throttled_replicas(
     cluster: &mut Cluster,
     topics: BTreeSet<String>,
 ) -> Result<[BTreeMap<String, String>; 2], String> {
@@ -93,22 +94,6 @@ async fn live(cluster: &mut Cluster) -> Result<BTreeSet<i32>, String> {
     Ok(brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id).collect())
 }
 
-/// Returns the topics that throttle individual replicas, as a plan does. Topics with `*` are
-/// excluded, because the operator may have set that deliberately.
-///
-/// # Errors
-/// A request fails.
-pub(super) async fn topics_throttled_by_plans(
-    cluster: &mut Cluster,
-) -> Result<Vec<String>, String> {
-    let all = all_partitions(cluster, Vec::new()).await?.into_keys().map(|(topic, _)| topic);
-    let lists = config::of_topics(cluster, all.collect(), REPLICAS[1]).await?.into_iter();
-    Ok(lists
-        .filter(|(_, list)| !["", "*"].contains(&list.trim()))
-        .map(|(topic, _)| topic)
-        .collect())
-}
-
 /// Removes the throttled replica lists of these topics. If no other topic has one, it also removes
 /// the brokers' rates.
 ///
@@ -121,7 +106,12 @@ pub(super) async fn end(cluster: &mut Cluster, topics: &BTreeSet<String>) -> Res
     let all: BTreeSet<String> =
         all_partitions(cluster, Vec::new()).await?.into_keys().map(|(topic, _)| topic).collect();
     let held = throttled_replicas(cluster, all).await?;
-    let held: BTreeSet<&String> = held.iter().flat_map(BTreeMap::keys).collect();
+    // A list that has only marks of rates throttles nothing.
+    let throttles = |list: &str| {
+        list.split(',').any(|entry| partition_of(entry).is_none_or(|at| at < OWN_RATE))
+    };
+    let held: BTreeSet<&String> =
+        held.iter().flatten().filter(|(_, list)| throttles(list)).map(|(topic, _)| topic).collect();
     let (ending, elsewhere): (Vec<_>, Vec<_>) =
         held.into_iter().partition(|topic| topics.contains(*topic));
     let ends = ending.into_iter().map(|topic| (topic.as_str(), REPLICAS.map(config::unset).into()));
@@ -137,6 +127,41 @@ pub(super) async fn end(cluster: &mut Cluster, topics: &BTreeSet<String>) -> Res
         if !ends.is_empty() {
             config::alter(cluster, Kind::Broker, &id, ends, false).await?;
         }
+    }
+    Ok(())
+}
+
+/// The partition numbers from which on an entry of a throttled replica list is a mark of the balancer,
+/// for one of its entries and for one of its rates.
+pub(super) const OWN_ENTRY: i64 = 1_000_000_000;
+
+pub(super) const OWN_RATE: i64 = 2_000_000_000;
+
+fn partition_of(entry: &str) -> Option<i64> {
+    entry.split_once(':')?.0.trim().parse().ok()
+}
+
+/// Removes the balancer's marks from these partitions, because an operator takes over their
+/// reassignments. The balancer then neither cancels them nor removes their throttles.
+pub(super) async fn take_over(
+    cluster: &mut Cluster,
+    partitions: &BTreeSet<&Partition>,
+) -> Result<(), String> {
+    let held =
+        throttled_replicas(cluster, partitions.iter().map(|(topic, _)| topic.clone()).collect())
+            .await?;
+    for (name, lists) in REPLICAS.into_iter().zip(&held) {
+        let mut changes = Vec::new();
+        for (topic, list) in lists {
+            let index = |entry: &str| i32::try_from(partition_of(entry)? - OWN_ENTRY).ok();
+            let stays = |entry: &&str| {
+                index(entry).is_none_or(|index| !partitions.contains(&(topic.clone(), index)))
+            };
+            let kept = list.split(',').filter(stays).collect::<Vec<_>>().join(",");
+            changes
+                .extend((kept != *list).then(|| (topic.as_str(), vec![config::set(name, &kept)])));
+        }
+        config::alter_topics(cluster, changes).await?;
     }
     Ok(())
 }

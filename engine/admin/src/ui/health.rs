@@ -78,6 +78,7 @@ pub(super) fn problems(snapshot: &Snapshot) -> Vec<(Severity, String)> {
             _ => problems.push((severity, format!("{count} partitions are {state}."))),
         }
     }
+    problems.extend(snapshot.imbalances.iter().map(|text| (Warning, text.clone())));
     problems.extend(snapshot.warnings.iter().map(|warning| (Warning, warning.clone())));
     problems.sort_by_key(|(severity, _)| Reverse(*severity));
     problems
@@ -104,8 +105,14 @@ mod tests {
         let topic = Topic { min_isr: Some(2), partitions, ..Topic::default() };
         snapshot.topics.insert("t".to_owned(), topic);
         let (path, total_bytes, free_bytes) = ("/d".to_owned(), Some(100), Some(14));
-        let directories =
-            vec![Directory { path, is_online: true, bytes: 0, total_bytes, free_bytes }];
+        let directories = vec![Directory {
+            path,
+            is_online: true,
+            is_cordoned: false,
+            bytes: 0,
+            total_bytes,
+            free_bytes,
+        }];
         snapshot.brokers.insert(1, Broker { directories, ..Broker::default() });
         snapshot.brokers.insert(2, Broker { is_fenced: true, ..Broker::default() });
         let texts: Vec<String> = problems(&snapshot).into_iter().map(|(_, text)| text).collect();

@@ -17,6 +17,8 @@ pub(super) struct Snapshot {
     pub(super) brokers: BTreeMap<i32, Broker>,
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) groups: BTreeMap<String, Group>,
+    /// Sentences about rack violations and imbalanced brokers.
+    pub(super) imbalances: Vec<String>,
     /// Sentences about the parts of the sample that are missing.
     pub(super) warnings: Vec<String>,
 }
@@ -43,6 +45,7 @@ pub(super) struct Broker {
 pub(super) struct Directory {
     pub(super) path: String,
     pub(super) is_online: bool,
+    pub(super) is_cordoned: bool,
     pub(super) bytes: i64,
     pub(super) total_bytes: Option<i64>,
     pub(super) free_bytes: Option<i64>,

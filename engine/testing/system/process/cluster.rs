@@ -527,8 +527,9 @@ fn interrupted_move_of_all_replicas_off_a_broker_completes_when_balance_is_rerun
     let message = String::from_utf8(ran.stdout).unwrap();
     assert!(ran.status.success() && message.contains("broker 3: 0 replicas"), "{message}");
     cluster.until(|_| (!is_throttled()).then_some(()));
-    // Simulate a throttle left over from reassignments that finished after the command was killed.
-    let set = ["config", "set", "topic", "t", "follower.replication.throttled.replicas=0:1"];
+    // Simulate a throttle left over from a move that finished after the command was killed.
+    let marked = "follower.replication.throttled.replicas=0:1,1000000000:1";
+    let set = ["config", "set", "topic", "t", marked];
     let ran = admin(&set).stderr(Stdio::piped()).output().unwrap();
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
     assert!(is_throttled(), "a setting is visible once its change has returned");

@@ -20,7 +20,7 @@ pub(crate) fn health(address: &str) -> (Option<i32>, String) {
 fn a_standalone_broker_is_healthy() {
     let broker = Broker::start(&[]);
     let (code, checks) = health(&broker.address);
-    assert_eq!((code, checks.matches("=ok").count()), (Some(0), 9), "{checks}");
+    assert_eq!((code, checks.matches("=ok").count()), (Some(0), 11), "{checks}");
     let listing = Running::start(&broker.address, "cluster brokers").finish(b"");
     assert!(listing.status.success() && listing.stderr.is_empty(), "{listing:?}");
 }
@@ -49,7 +49,7 @@ fn records_survive_a_failover_and_health_names_each_fault() {
     let one_down = "controller=ok fenced-brokers=failed unreachable-brokers=ok \
                     offline-partitions=ok under-min-isr-partitions=ok \
                     under-replicated-partitions=failed log-directories=ok corrupt-records=ok \
-                    overdue-scrubs=ok ";
+                    overdue-scrubs=ok rack-violations=ok imbalanced-brokers=ok ";
     until(one_down, || health(survivor) == (Some(1), one_down.to_owned()));
 
     nodes.kill((leader + 2) % 3);

@@ -11,6 +11,7 @@ mod answers;
 mod attacks;
 mod audit_log;
 mod bad_input;
+mod balancing;
 mod bucket_replication;
 mod cluster;
 mod cluster_health;

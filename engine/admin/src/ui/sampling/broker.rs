@@ -138,6 +138,7 @@ fn merge_directory(snapshot: &mut Snapshot, directory: DescribeLogDirsResult) ->
         path: directory.log_dir,
         is_online: directory.error_code == 0,
         bytes,
+        is_cordoned: directory.is_cordoned,
         total_bytes: Some(directory.total_bytes).filter(|bytes| *bytes >= 0),
         free_bytes: Some(directory.usable_bytes).filter(|bytes| *bytes >= 0),
     }

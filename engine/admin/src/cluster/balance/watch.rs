@@ -1,0 +1,330 @@
+//! `weir cluster balance --watch`: observes the cluster in rounds, and runs one small batch of moves
+//! at a time. Each round starts from the cluster's own state, so the watcher may stop at any moment.
+
+use super::absences::Absences;
+use super::flags::Balance;
+use super::history::History;
+use super::lease::Lease;
+use super::moves;
+use super::observation::Observation;
+use super::partition_move::Move;
+use super::report::{Report, some_of};
+use super::throttles::Throttles;
+use crate::cluster::known::{out_of_sync_replicas, under_min_isr};
+use crate::cluster::{elections, reassignments};
+use crate::failures;
+use crate::offsets::Partition;
+use crate::view::{Format, print_json_text, print_line};
+use balancer::{Batch, Mobility, Role, Shortfall};
+use client::{Cluster, Settings};
+use model::calendar::format_rfc3339;
+use runtime::process::StopSignals;
+use runtime::{clock, timer};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use wire::messages::MetadataPartition;
+
+const INTERVAL: Duration = Duration::from_secs(15);
+const REPLACE_AFTER: Duration = Duration::from_secs(30 * 60);
+/// The shortest pause between two rounds while there is work.
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+/// Without `--throttle`, a broker copies this number of bytes per second beyond the new writes.
+const DEFAULT_RATE: u64 = 50_000_000;
+/// A batch ends at this number of moves, or once it keeps one broker busy for this time.
+const BATCH_MOVES: usize = 100;
+const BATCH_SECONDS: u64 = 60;
+
+/// The watcher's output. A condition is printed when it starts, not in each round.
+struct Log {
+    format: Format,
+    previous: BTreeSet<String>,
+    current: BTreeSet<String>,
+}
+
+impl Log {
+    fn event(&self, message: &str) {
+        let time = format_rfc3339(clock::unix_ms());
+        match self.format {
+            Format::Table => print_line(&format!("{time} {message}")),
+            Format::Json => {
+                print_json_text(&format!("{}\n", json!({"time": time, "message": message})))
+            }
+        }
+    }
+
+    fn condition(&mut self, message: String) {
+        if !self.previous.contains(&message) && !self.current.contains(&message) {
+            self.event(&message);
+        }
+        self.current.insert(message);
+    }
+
+    fn failure(&mut self, why: &str) {
+        self.condition(format!("paused: {}", failures::split(why).collect::<Vec<_>>().join("; ")));
+    }
+
+    fn end_round(&mut self) {
+        self.previous = std::mem::take(&mut self.current);
+    }
+}
+
+/// How soon the next round follows.
+#[derive(PartialEq, Eq)]
+enum Pace {
+    Idle,
+    Busy,
+}
+
+struct Watcher<'w> {
+    args: &'w Balance,
+    lease: &'w Lease,
+    log: Log,
+    history: History,
+    absences: Absences,
+    /// Whether a batch, perhaps of an earlier watcher, may have left throttles or elections to do.
+    has_loose_ends: bool,
+}
+
+fn names<'p>(ids: impl Iterator<Item = &'p Partition>) -> Option<String> {
+    let all: Vec<String> = ids.map(|(topic, index)| format!("{topic}-{index}")).collect();
+    (!all.is_empty()).then(|| some_of(all.iter()))
+}
+
+/// Runs until SIGINT or SIGTERM. A failure pauses the watcher, and never ends it.
+pub(crate) async fn run(
+    args: &Balance,
+    bootstrap: &str,
+    settings: &Settings,
+    format: Format,
+) -> Result<(), String> {
+    let signals = StopSignals::listen().map_err(|error| error.to_string())?;
+    let (lease, interval) = (Lease::new(), args.interval.unwrap_or(INTERVAL));
+    let mut watcher = Watcher {
+        args,
+        lease: &lease,
+        log: Log { format, previous: BTreeSet::new(), current: BTreeSet::new() },
+        history: History::default(),
+        absences: Absences::new(interval, args.replace_after.unwrap_or(REPLACE_AFTER)),
+        has_loose_ends: true,
+    };
+    let mut group = None;
+    let work = async {
+        let (mut cluster, for_group) = loop {
+            // A join can take a whole session, so `--timeout` does not apply to the group.
+            let patient = Settings { request_timeout: None, ..settings.clone() };
+            let open = |settings| Cluster::open_first(bootstrap, settings);
+            match runtime::both(open(settings), open(&patient)).await {
+                (Ok(cluster), Ok(for_group)) => break (cluster, for_group),
+                (Err(why), _) | (_, Err(why)) => watcher.log.failure(&why.to_string()),
+            }
+            watcher.log.end_round();
+            timer::sleep(BUSY_INTERVAL).await;
+        };
+        runtime::both(lease.hold(group.insert(for_group)), watcher.watch(&mut cluster, interval))
+            .await;
+    };
+    runtime::race(work, async { _ = signals.wait().await }).await;
+    if let Some(cluster) = &mut group {
+        lease.leave(cluster).await;
+    }
+    watcher.log.event("stopped; moves in progress go on, and the next run removes their throttles");
+    Ok(())
+}
+
+impl Watcher<'_> {
+    async fn watch(&mut self, cluster: &mut Cluster, interval: Duration) {
+        loop {
+            let started = clock::now();
+            let pace = self.round(cluster).await.unwrap_or_else(|why| {
+                self.log.failure(&why);
+                Pace::Idle
+            });
+            self.log.end_round();
+            // Observing a large cluster is work for its brokers, so it takes a small part of the time.
+            let busy = BUSY_INTERVAL.max(Duration::from_nanos(4 * clock::now().since(started)));
+            let was_held = self.lease.check().is_ok();
+            let until =
+                clock::now() + if pace == Pace::Busy { busy.min(interval) } else { interval };
+            while clock::now() < until && (was_held || self.lease.check().is_err()) {
+                timer::sleep_until(until.min(clock::now() + BUSY_INTERVAL)).await;
+            }
+        }
+    }
+
+    async fn round(&mut self, cluster: &mut Cluster) -> Result<Pace, String> {
+        let seen = Observation::take(cluster, &[]).await?;
+        if seen.disks.is_empty() {
+            return Err("the brokers do not report their log directories; the watcher needs the Describe permission on the cluster".to_owned());
+        }
+        self.history.record(clock::now(), seen.sizes());
+        self.absences.record(clock::now(), &seen.missing_brokers());
+        if let Some(offline) =
+            names(seen.partitions.iter().filter(|(_, one)| one.leader_id < 0).map(|(id, _)| id))
+        {
+            return Err(format!("these partitions are offline: {offline}"));
+        }
+        if let Some(few) = names(under_min_isr(cluster, &settled(&seen)).await?.iter()) {
+            return Err(format!(
+                "these partitions are below min.insync.replicas: {few}; if a broker is lost, run `weir cluster balance --without ID --execute`"
+            ));
+        }
+        if let Err(why) = self.lease.check() {
+            let is_unborn = self.lease.is_failing() && !seen.has_groups();
+            let hint = "; the group needs __consumer_offsets, which is created once offsets.topic.replication.factor brokers are unfenced and not cordoned";
+            self.log.condition(if is_unborn { why + hint } else { why });
+            self.has_loose_ends = true;
+            return Ok(if self.history.has_rates() { Pace::Idle } else { Pace::Busy });
+        }
+        self.log.condition("this watcher is active".to_owned());
+        for id in self
+            .args
+            .without
+            .iter()
+            .filter(|id| seen.brokers.iter().all(|one| one.broker_id != **id))
+        {
+            self.log.condition(format!("--without names broker {id}, which is not registered"));
+        }
+        let (gone, notes) = self.absences.judge(&seen.brokers);
+        notes.into_iter().for_each(|note| self.log.condition(note));
+        if !self.history.has_rates() || self.follow_own_moves(cluster, &seen, &gone).await? {
+            return Ok(Pace::Busy);
+        }
+        if self.has_loose_ends {
+            moves::release_throttles(cluster, &seen).await?;
+            elections::elect_preferred(cluster, &seen.partitions, |id| {
+                seen.disks
+                    .get(&id)
+                    .is_some_and(|disks| disks.space.is_none_or(|space| space.free > 0))
+            })
+            .await?;
+        }
+        let pace = self.start_batch(cluster, &seen, &gone).await?;
+        self.has_loose_ends =
+            pace == Pace::Busy || self.has_loose_ends && seen.active_moves().next().is_some();
+        Ok(pace)
+    }
+
+    /// Returns whether the watcher must wait for its own moves. It cancels those whose target has
+    /// become unsuitable, so that the next round finds another.
+    async fn follow_own_moves(
+        &mut self,
+        cluster: &mut Cluster,
+        seen: &Observation,
+        gone: &BTreeSet<i32>,
+    ) -> Result<bool, String> {
+        if seen.moving.is_empty() {
+            return Ok(false);
+        }
+        let (throttles, overbooked) = (Throttles::read(cluster).await?, seen.overbooked_brokers());
+        let own: Vec<_> = seen
+            .moving
+            .iter()
+            .filter(|(id, [_, adding, _])| throttles.is_own(id, adding))
+            .collect();
+        self.has_loose_ends |= !own.is_empty();
+        let is_unsuitable = |id: &i32| {
+            gone.contains(id)
+                || overbooked.contains(id)
+                || seen.is_cordoned(*id)
+                || self.args.without.contains(id)
+        };
+        let stuck = own.iter().filter(|(_, [_, adding, _])| adding.iter().any(is_unsuitable));
+        if let Some(names) = names(stuck.clone().map(|(id, _)| *id)) {
+            self.lease.check()?;
+            reassignments::alter(cluster, stuck.map(|(id, _)| ((*id).clone(), None))).await?;
+            self.log.event(&format!(
+                "cancelled its own moves to a broker that is gone, full or being drained: {names}"
+            ));
+            return Ok(true);
+        }
+        if !own.is_empty() {
+            self.log.condition(
+                "waiting for its moves; `weir cluster reassign verify` lists them".to_owned(),
+            );
+        }
+        // The replacement of a lost broker waits only for earlier replacements.
+        let is_replacing =
+            own.iter().any(|(_, [.., removing])| removing.iter().any(|id| gone.contains(id)));
+        Ok(!own.is_empty() && (gone.is_empty() || is_replacing))
+    }
+
+    /// Why only drains and replacements may run now.
+    fn reason_to_wait(seen: &Observation) -> Option<String> {
+        let theirs = names(seen.active_moves().map(|(id, _)| id));
+        let lacking = settled(seen).values().any(|one| !out_of_sync_replicas(one).is_empty());
+        theirs
+            .map(|names| format!("balancing waits for these reassignments: {names}"))
+            .or(lacking.then(|| "waiting until no partition is under-replicated".to_owned()))
+    }
+
+    async fn start_batch(
+        &mut self,
+        cluster: &mut Cluster,
+        seen: &Observation,
+        gone: &BTreeSet<i32>,
+    ) -> Result<Pace, String> {
+        let mut model = seen.model(&self.history, |id| {
+            let leaves = gone.contains(&id) || self.args.without.contains(&id);
+            if leaves { seen.leaving_role(id) } else { seen.default_role(id) }
+        });
+        let waiting = Self::reason_to_wait(seen);
+        for (id, one) in seen.partitions.keys().zip(&mut model.partitions) {
+            if seen.moving.contains_key(id) {
+                one.mobility = Mobility::Pinned;
+            } else if waiting.is_some() && one.mobility == Mobility::Free {
+                one.mobility = Mobility::RepairOnly;
+            }
+        }
+        let bytes = self.args.throttle.unwrap_or(DEFAULT_RATE).saturating_mul(BATCH_SECONDS);
+        let batch =
+            Batch { moves: BATCH_MOVES, bytes_per_broker: bytes.try_into().unwrap_or(i64::MAX) };
+        let plan = balancer::plan(&model, Some(batch));
+        let rate = self.args.throttle.unwrap_or_else(|| DEFAULT_RATE + new_writes(&model, &plan));
+        let report = Report { cluster: &model, plan: &plan, rate: Some(rate) };
+        if plan.changes.is_empty() {
+            let is_shown =
+                |one: &&Shortfall| waiting.is_none() || !matches!(one, Shortfall::Imbalanced(_));
+            plan.shortfalls
+                .iter()
+                .filter(is_shown)
+                .for_each(|one| self.log.condition(report.describe(one)));
+            let used = balancer::usage(&model);
+            for one in model
+                .brokers
+                .iter()
+                .filter(|one| one.role == Role::Draining && used[&one.id].replicas == 0)
+            {
+                self.log.condition(format!("broker {} is drained, and may be stopped", one.id));
+            }
+            self.log.condition(waiting.unwrap_or_else(|| "no partition needs to move".to_owned()));
+            return Ok(Pace::Idle);
+        }
+        let (moves, lease) = (Move::of(seen, &model, &plan), self.lease);
+        self.has_loose_ends = true;
+        if moves::start(cluster, seen, &moves, Some(rate), || lease.check().is_ok()).await? {
+            self.log.event(&report.summary(true));
+            report.change_lines().iter().for_each(|line| self.log.event(line));
+        }
+        Ok(Pace::Busy)
+    }
+}
+
+/// The partitions without the replicas that are still being added, which are not expected in the ISR.
+fn settled(seen: &Observation) -> BTreeMap<Partition, MetadataPartition> {
+    let mut all = seen.partitions.clone();
+    for (id, [_, adding, _]) in &seen.moving {
+        if let Some(one) = all.get_mut(id) {
+            one.replica_nodes.retain(|node| !adding.contains(node) || one.isr_nodes.contains(node));
+        }
+    }
+    all
+}
+
+/// The replication traffic of the moving partitions. It counts against a throttle, so a move can
+/// only complete under a higher one.
+fn new_writes(model: &balancer::Cluster, plan: &balancer::Plan) -> u64 {
+    let moving = plan.changes.iter().map(|change| &model.partitions[change.partition]);
+    moving.map(|one| one.rate.unsigned_abs() * one.replication_factor as u64).sum()
+}
