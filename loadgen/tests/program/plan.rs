@@ -340,3 +340,40 @@ fn the_cheapest_disks_hold_one_segment_per_replica_beyond_the_retention() {
     }
     assert!(Plan::of_earlier("--retention 10m --node-disk 40G").warns("--segment-size"));
 }
+
+#[test]
+fn bucket_replication_is_recommended_only_where_it_pays_and_the_objective_allows() {
+    let verdict = |flags: &str| {
+        let plan =
+            Plan::of_earlier(&format!("--zones 3 --target-rate 20MB --retention 1h {flags}"));
+        let [own, cheapest] = ["/bucket_replication/recommended", "/cheapest/bucket_replication"]
+            .map(|pointer| plan.json.pointer(pointer) == Some(&Value::Bool(true)));
+        assert_eq!(own, cheapest, "{flags}: {}", plan.stderr);
+        (own, plan)
+    };
+    let (is_recommended, plan) = verdict("--objective 2s --peak-factor 1");
+    assert!(is_recommended && plan.markdown.contains("weir.remote.replication.enable=true"));
+    let figure = |name: &str| plan.number(&format!("/bucket_replication/{name}"));
+    assert_eq!(
+        (plan.number("/brokers"), figure("puts_per_s"), figure("gets_per_s")),
+        (3.0, 12.0, 24.0)
+    );
+    let saving = figure("direct_replication_per_month") - figure("requests_per_month");
+    assert!((plan.number("/cost/per_month") - saving - figure("per_month")).abs() < 1e-6);
+    assert!(verdict("--objective 1s --store-latency 100ms").0);
+    for (flags, why) in [
+        ("--objective 1s", "misses the objective"),
+        ("--objective 2s --price-cross-zone-gb 0", "does not pay"),
+        ("--objective 2s --price-million-puts 500", "does not pay"),
+        ("--objective 10s --store-latency 3s", "send records directly"),
+        (
+            "--currency EUR --price-core-hour 1 --price-disk-gb-month 1 --price-cross-zone-gb 1",
+            "in this currency",
+        ),
+        ("--objective 2s --target-rate 1MB", "so little traffic"),
+        ("--objective 2s --zones 1 --store-latency 1s", "have no effect"),
+    ] {
+        let (is_recommended, plan) = verdict(flags);
+        assert!(!is_recommended && plan.markdown.contains(why), "{flags}: {}", plan.markdown);
+    }
+}

@@ -57,6 +57,10 @@ pub(crate) struct PlanArgs {
     /// Whether producers send only to leaders in their own zone. The search for the cheapest design sets it.
     #[arg(skip)]
     pub(super) has_local_producers: bool,
+    /// Time for one upload to the object store and one download from it at p99, which decides
+    /// whether replication through the bucket meets the objective [assumed: 600ms]
+    #[arg(long, value_name = "TIME", value_parser = duration_s, help_heading = "Target")]
+    pub(super) store_latency: Option<f64>,
     /// Growth per month, in percent
     #[arg(long, default_value_t = 0.0, value_parser = growth, allow_negative_numbers = true, help_heading = "Target")]
     pub(super) growth: f64,
@@ -195,17 +199,17 @@ pub(super) struct TieringArgs {
     pub(super) price_store_gb_month: Option<f64>,
     /// Price of one million PUT requests [assumed: 5]
     #[arg(long, value_name = "PRICE", value_parser = not_negative)]
-    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    #[arg(help_heading = "Prices")]
     pub(super) price_million_puts: Option<f64>,
     /// Price of one million GET requests [assumed: 0.4]
     #[arg(long, value_name = "PRICE", value_parser = not_negative)]
-    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    #[arg(help_heading = "Prices")]
     pub(super) price_million_gets: Option<f64>,
 }
 
 impl TieringArgs {
     /// Returns the tiered storage options as command-line flags. Without `--local-retention`, it
-    /// returns only `--segment-size`.
+    /// returns only `--segment-size` and the prices of requests.
     fn flags(&self) -> Vec<String> {
         let inputs = [
             ("local-retention", self.local_retention, "s"),
@@ -219,9 +223,11 @@ impl TieringArgs {
             ("price-million-puts", self.price_million_puts, ""),
             ("price-million-gets", self.price_million_gets, ""),
         ];
-        let inputs = inputs
-            .into_iter()
-            .filter(|(name, ..)| *name == "segment-size" || self.local_retention.is_some());
+        let inputs = inputs.into_iter().filter(|(name, ..)| {
+            *name == "segment-size"
+                || name.starts_with("price-million")
+                || self.local_retention.is_some()
+        });
         inputs
             .filter_map(|(name, value, unit)| Some(format!("--{name}={}{unit}", value?)))
             .collect()
@@ -269,6 +275,7 @@ impl PlanArgs {
         flags.extend(
             numbers.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))),
         );
+        flags.extend(self.store_latency.map(|seconds| format!("--store-latency={seconds}s")));
         flags.extend(self.tiering.flags());
         flags
     }
@@ -278,6 +285,12 @@ impl PlanArgs {
     pub(super) fn clients(&self, measured: Fleet) -> (f64, f64) {
         let producers = self.target_producers.map_or(measured.producers, f64::from);
         (producers, self.consumer_parallelism.map_or(measured.consumers, f64::from))
+    }
+
+    /// The seconds that an upload and a download take at p99. The assumption is of the order that
+    /// users of public clouds' standard object storage report.
+    pub(super) fn store_latency(&self) -> f64 {
+        self.store_latency.unwrap_or(0.6)
     }
 
     pub(super) fn objective_ms(&self) -> f64 {

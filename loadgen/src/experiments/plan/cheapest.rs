@@ -1,6 +1,8 @@
-//! Searches the cheapest design that carries the load: disk size, client placement and tiering.
+//! Searches the cheapest design that carries the load: disk size, client placement, tiering and
+//! the path of replication.
 
 use super::args::PlanArgs;
+use super::bucket_replication::{BucketReplication, Verdict};
 use super::format::{duration, figure, quantity};
 use super::sizing::Planner;
 use super::tiering::Design;
@@ -18,6 +20,7 @@ pub(super) struct Cheapest {
     args: PlanArgs,
     design: Design,
     is_weir: bool,
+    replicates_through_bucket: bool,
 }
 
 /// Returns the variants of the plan's options to price: each disk size, with and without tiered
@@ -49,8 +52,16 @@ impl Cheapest {
     pub(super) fn of(planner: &Planner<'_>) -> Self {
         let priced = |args: PlanArgs| {
             let planner = Planner { args: &args, ..*planner };
-            let design = Design::tiered(&planner).unwrap_or_else(|| Design::of(&planner));
-            Self { is_weir: planner.measured.is_weir(), args, design }
+            let mut design = Design::tiered(&planner).unwrap_or_else(|| Design::of(&planner));
+            let bucket = BucketReplication::of(&planner, &design.sizing)
+                .filter(|one| one.verdict == Verdict::Recommended);
+            design.per_month_min -= bucket.as_ref().map_or(0.0, BucketReplication::saving);
+            Self {
+                is_weir: planner.measured.is_weir(),
+                replicates_through_bucket: bucket.is_some(),
+                args,
+                design,
+            }
         };
         let all = choices(planner).into_iter().map(priced);
         let cheapest = all.min_by(|a, b| a.design.per_month_min.total_cmp(&b.design.per_month_min));
@@ -71,6 +82,10 @@ impl Cheapest {
         if args.has_local_producers && args.zones > 1 {
             let text = "rack-aware producers (client.rack and partitioner.rack.aware=true, for records \
                         without keys)";
+            settings.push(text.to_owned());
+        }
+        if self.replicates_through_bucket {
+            let text = "replication through the bucket (brokers: weir.remote.storage.url; topics: weir.remote.replication.enable=true)";
             settings.push(text.to_owned());
         }
         if let Some(seconds) = args.tiering.local_retention {
@@ -114,6 +129,7 @@ impl Cheapest {
             "brokers": design.sizing.brokers, "binding": design.sizing.binding,
             "partitions": design.partitions, "disk_gb": design.disk_gb_min,
             "per_month": design.per_month_min, "follower_fetching": args.follower_fetching,
+            "bucket_replication": self.replicates_through_bucket,
             "rack_aware_producers": args.has_local_producers,
             "local_retention_s": args.tiering.local_retention, "settings": self.settings(),
         })

@@ -6,6 +6,7 @@ use super::instances::Instance;
 use super::sizing::{DISK_SPACE, DISK_THROUGHPUT, DISK_WRITES, Planner, Sizing};
 
 pub(super) const MONTH_HOURS: f64 = 730.0;
+pub(super) const REPLICATION: &str = "cross-zone replication";
 /// Assumed prices in USD, of the order of public clouds' on-demand prices. They are not a quote.
 const ASSUMED_CORE_HOUR: f64 = 0.05;
 const ASSUMED_DISK_GB_MONTH: f64 = 0.08;
@@ -60,6 +61,11 @@ impl Planner<'_> {
         self.load(sizing.rates.mean).mb_per_s() * MONTH_HOURS * 3600.0 / 1e3
     }
 
+    /// The followers of a partition that are not in the zone of its leader.
+    pub(super) fn remote_followers(&self) -> f64 {
+        self.args.replicas - (self.args.replicas / f64::from(self.args.zones)).max(1.0)
+    }
+
     /// Returns the monthly cost of produce, replication and fetch traffic between availability
     /// zones. It assumes that clients, leaders and replicas are spread evenly over the zones.
     pub(super) fn cross_zone_costs(&self, sizing: &Sizing) -> Vec<CostItem> {
@@ -69,10 +75,9 @@ impl Planner<'_> {
         }
         let readable_zones = if args.follower_fetching { args.replicas.min(zones) } else { 1.0 };
         let writable_zones = if args.has_local_producers { zones } else { 1.0 };
-        let remote_followers = args.replicas - (args.replicas / zones).max(1.0);
         let streams = [
             ("cross-zone produce traffic", 1.0, "", 1.0 - writable_zones / zones),
-            ("cross-zone replication", remote_followers, "followers in other zones", 1.0),
+            (REPLICATION, self.remote_followers(), "followers in other zones", 1.0),
             (
                 "cross-zone fetch traffic",
                 self.load(0.0).fanout,

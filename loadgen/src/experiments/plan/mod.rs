@@ -6,6 +6,7 @@
 
 mod applicability;
 mod args;
+mod bucket_replication;
 mod cheapest;
 mod costs;
 mod cpu;

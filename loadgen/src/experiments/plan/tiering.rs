@@ -6,8 +6,8 @@ use super::sizing::{CONFIDENCE, DISK_SPACE, Planner, Sizing, Tier};
 
 /// Assumed prices in USD, of the order of public clouds' standard object storage.
 const ASSUMED_STORE_GB_MONTH: f64 = 0.023;
-const ASSUMED_MILLION_PUTS: f64 = 5.0;
-const ASSUMED_MILLION_GETS: f64 = 0.4;
+pub(super) const ASSUMED_MILLION_PUTS: f64 = 5.0;
+pub(super) const ASSUMED_MILLION_GETS: f64 = 0.4;
 /// The PUT requests per uploaded object: one for the object, and one each to update its partition's
 /// list of objects when it is added and when it is removed.
 const PUTS_PER_OBJECT: f64 = 3.0;

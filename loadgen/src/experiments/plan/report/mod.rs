@@ -1,5 +1,6 @@
 //! Writes a capacity plan to the terminal and as Markdown, HTML and JSON.
 
+mod bucket_replication;
 mod evidence;
 mod json;
 mod limits;
@@ -9,6 +10,8 @@ mod summary;
 mod tables;
 mod tiering;
 
+use super::bucket_replication::BucketReplication;
+use super::costs::total;
 use super::sizing::{Planner, Sizing};
 use crate::exit::{ExitStatus, Failure};
 use crate::report::markdown;
@@ -27,8 +30,24 @@ pub(super) fn write(
     output: &Output,
 ) -> Result<ExitStatus, Failure> {
     let (args, tiering) = (planner.args, Comparison::of(&planner));
-    let summary = Summary::of(&planner, &sizing, tiering.as_ref().map(|both| both.sentence(args)));
+    let (bucket, per_month) =
+        (BucketReplication::of(&planner, &sizing), total(&planner.costs(&sizing)));
+    let mut summary =
+        Summary::of(&planner, &sizing, tiering.as_ref().map(|both| both.sentence(args)));
+    summary.bucket = bucket.as_ref().map(|bucket| bucket.sentence(args, per_month));
+    if bucket.is_none()
+        && args.currency != "USD"
+        && planner.measured.is_weir()
+        && planner.remote_followers() > 0.0
+    {
+        summary.bucket = Some("Set --price-million-puts and --price-million-gets to price replication through the bucket in this currency.".to_owned());
+    }
+    let prices = args.tiering.price_million_puts.or(args.tiering.price_million_gets);
+    if bucket.is_none() && args.store_latency.or(prices.filter(|_| tiering.is_none())).is_some() {
+        summary.warnings.push("The options of replication through the bucket have no effect: it needs Weir, several zones and replicas, and both prices of requests in another currency than USD.".to_owned());
+    }
     let mut sections = tables::all(&planner, &sizing);
+    sections.splice(1..1, bucket.iter().flat_map(|bucket| bucket.sections(args, per_month)));
     // Put the tiered storage comparison right after the inputs, since it is part of the result.
     sections.splice(1..1, tiering.iter().flat_map(|both| both.sections(args)));
     sections.extend(evidence::all(&planner, &sizing));
@@ -37,6 +56,8 @@ pub(super) fn write(
     output.write("report.md", &as_markdown(&summary, &sections))?;
     let mut plan = json::of(&planner, &sizing, &summary);
     plan["tiering"] = tiering.map(|both| both.json(args)).unwrap_or_default();
+    plan["bucket_replication"] =
+        bucket.map(|bucket| bucket.json(args, per_month)).unwrap_or_default();
     output.write("plan.json", &pretty(&plan))?;
     show(&as_text(&summary, &sections), output.dir());
     Ok(if summary.is_unreliable { ExitStatus::Invalid } else { ExitStatus::Success })

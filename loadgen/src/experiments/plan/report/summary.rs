@@ -20,6 +20,8 @@ pub(super) struct Summary {
     pub(super) confidence: String,
     /// The size and the cost with tiered storage, if `--local-retention` is set.
     pub(super) tiering: Option<String>,
+    /// Whether replication through the bucket pays, if Weir replicates between zones.
+    pub(super) bucket: Option<String>,
     /// What the cluster of `--cluster-brokers` carries.
     pub(super) capacity: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -58,6 +60,7 @@ impl Summary {
             cost: cost(planner, sizing),
             cheapest: (cheapest.sentence(total(&planner.costs(sizing))), cheapest.json()),
             tiering,
+            bucket: None,
             is_validated: validation.is_ok(),
             confidence: confidence(planner, sizing, validation),
             capacity: planner.args.cluster_brokers.map(|brokers| capacity(planner, brokers)),
@@ -71,6 +74,7 @@ impl Summary {
         let mut lines = vec![("Recommendation", &self.recommendation), ("Cost", &self.cost)];
         lines.push(("Cheapest design", &self.cheapest.0));
         lines.extend(self.tiering.iter().map(|tiering| ("Tiered storage", tiering)));
+        lines.extend(self.bucket.iter().map(|bucket| ("Replication", bucket)));
         lines.push(("Confidence", &self.confidence));
         lines.extend(self.warnings.iter().map(|warning| ("Warning", warning)));
         lines.extend(self.capacity.iter().map(|capacity| ("Capacity", capacity)));
