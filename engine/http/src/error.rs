@@ -44,11 +44,13 @@ pub struct RequestFailure {
     pub message: String,
     /// The truststore lacks the server's CA.
     pub is_untrusted: bool,
+    /// The status of a final response, such as 404. A status that the request retries is not final.
+    pub status: Option<u16>,
 }
 
 impl From<String> for RequestFailure {
     fn from(message: String) -> Self {
-        Self { message, is_untrusted: false }
+        Self { message, is_untrusted: false, status: None }
     }
 }
 

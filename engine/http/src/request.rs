@@ -181,13 +181,17 @@ impl HttpRequest {
                 Ok(response) if matches!(response.status, 408 | 429 | 500 | 502..=504) => {
                     (self.describe(&response), response.retry_after)
                 }
-                Ok(response) => return Err(self.describe(&response).into()),
+                Ok(response) => {
+                    let status = Some(response.status);
+                    return Err(RequestFailure { status, ..self.describe(&response).into() });
+                }
                 Err(error) if is_interrupted(&error) => (self.describe_error(error), None),
                 Err(error) => {
                     let is_untrusted = error.is_untrusted();
                     return Err(RequestFailure {
                         message: self.describe_error(error),
                         is_untrusted,
+                        status: None,
                     });
                 }
             };
