@@ -48,7 +48,7 @@ fn name_of(number: i8) -> String {
     found.map_or_else(|| number.to_string(), |(name, _)| (*name).to_owned())
 }
 
-/// Of what rules speak.
+/// The resources that ACLs apply to.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Resources {
     /// Topic name, or * for all topics
@@ -85,7 +85,7 @@ impl Resources {
     }
 }
 
-/// A rule, or several that differ in what they speak of.
+/// The ACLs of one principal for each combination of an operation and a resource.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Rule {
     /// Principal as User:NAME, or User:* for all users
@@ -127,7 +127,9 @@ pub(crate) enum Verb {
 
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
-        Verb::List { principal, on } => list(cluster, principal, &on, format).await,
+        Verb::List { principal, on } => {
+            list(cluster, principal, &on).await.map(|view| view.show(format))
+        }
         Verb::Allow(rule) => create(cluster, &rule, ALLOW).await,
         Verb::Deny(rule) => create(cluster, &rule, DENY).await,
         Verb::Remove { principal, on } => remove(cluster, principal, &on).await,
@@ -145,12 +147,11 @@ fn resource_filters(on: &Resources, match_applicable: bool) -> Vec<(i8, i8, Opti
     named.into_iter().map(|(kind, of, name)| (kind, pattern(of), Some(name))).collect()
 }
 
-async fn list(
+pub(crate) async fn list(
     cluster: &mut Cluster,
     principal: Option<String>,
     on: &Resources,
-    format: Format,
-) -> Result<(), String> {
+) -> Result<View, String> {
     let columns = ["RESOURCE", "NAME", "PATTERN", "PRINCIPAL", "HOST", "OPERATION", "PERMISSION"];
     let mut view = View::new(&columns);
     for (resource_type_filter, pattern_type_filter, resource_name_filter) in
@@ -196,8 +197,7 @@ async fn list(
             }
         }
     }
-    view.show(format);
-    Ok(())
+    Ok(view)
 }
 
 async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Result<(), String> {

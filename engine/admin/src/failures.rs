@@ -50,7 +50,8 @@ pub(super) fn report(line: &str) {
 /// Prints each failure on standard error, without secrets, and returns exit code 1.
 pub fn failed(why: &str) -> ExitCode {
     // A broker may quote the value of a setting that it rejects.
-    let secrets = Secrets::of(std::env::args_os().chain(std::env::var_os("WEIR_BOOTSTRAP_SERVER")));
+    let variables = ["WEIR_BOOTSTRAP_SERVER", "WEIR_SCHEMA_REGISTRY"].map(std::env::var_os);
+    let secrets = Secrets::of(std::env::args_os().chain(variables.into_iter().flatten()));
     for failure in split(why) {
         let _ = writeln!(std::io::stderr(), "weir: {}", printable(&secrets.redact(failure)));
     }

@@ -2,6 +2,7 @@
 //!
 //! An offset is committed only after its record was written to standard output.
 
+use super::decoding::DecodedRecord;
 use super::display::put_record;
 use super::flags::ConsumeFlags;
 use super::printer::Printer;
@@ -9,11 +10,13 @@ use super::topic_lookup::brokers_for;
 use crate::failures::{THROTTLED, report};
 use crate::view::{Format, warn};
 use client::{
-    Cluster, GroupMember, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader, within,
+    Cluster, ConsumedRecord, GroupMember, OffsetSpec, PartitionRecords, ReadOptions, Settings,
+    TopicReader, within,
 };
+use deserializer::{Deserializer, Registry};
 use runtime::clock::{self, Nanos};
 use runtime::process::StopSignals;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -21,6 +24,10 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_secs(1);
 /// While following, the consumer looks for added partitions at this interval.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+/// Output is handed to the printer at this size, because deserialized records can be very large.
+const CHUNK_BYTES: usize = 4 << 20;
+/// The number of different deserialization failures that get a warning.
+const WARNINGS_MAX: usize = 20;
 const COMMIT_REJECTED: &str = "the group rebalanced before the last offsets were committed, so \
                                those records will be delivered again";
 
@@ -30,6 +37,9 @@ struct Consumer {
     member: Option<GroupMember>,
     printer: Printer,
     is_terminal: bool,
+    registry: Option<Registry>,
+    /// The deserialization failures that have had their warning.
+    warned: BTreeSet<String>,
     /// The number of records that `--count` still allows.
     remaining: u64,
     /// The offset at which each partition is complete. It is empty while following.
@@ -86,6 +96,7 @@ impl Consumer {
         bootstrap: &str,
         settings: &Settings,
     ) -> Result<Self, String> {
+        let registry = flags.registry.open(settings)?;
         let mut cluster = Cluster::open_first(bootstrap, settings).await?;
         let brokers = brokers_for(&mut cluster, &flags.topic, false).await?;
         let options = ReadOptions { read_committed: flags.read_committed, ..Default::default() };
@@ -97,6 +108,8 @@ impl Consumer {
                 .map(|group| GroupMember::new(cluster, group, &flags.topic)),
             printer: Printer::new()?,
             is_terminal: std::io::stdout().is_terminal(),
+            registry,
+            warned: BTreeSet::new(),
             remaining: flags.count.unwrap_or(u64::MAX),
             ends: BTreeMap::new(),
             printed: BTreeMap::new(),
@@ -198,15 +211,60 @@ impl Consumer {
         if next >= end {
             self.reader.unassign(partition);
         }
-        let mut out = Vec::new();
+        let (mut out, mut flush_at) = (Vec::new(), clock::now() + TICK);
         for record in fetched.records.iter().take_while(|record| record.offset < end) {
-            put_record(&mut out, &self.flags, self.is_terminal, partition, record);
+            let decoded = self.decode(partition, record).await;
+            put_record(&mut out, &self.flags, self.is_terminal, partition, record, &decoded);
             self.remaining -= 1;
+            let after = record.offset.saturating_add(1);
             if self.remaining == 0 {
-                next = record.offset.saturating_add(1);
+                next = after;
                 break;
             }
+            // Requests to the registry take time, in which a member must still send heartbeats.
+            if out.len() >= CHUNK_BYTES || self.registry.is_some() && clock::now() >= flush_at {
+                if !self.flush(std::mem::take(&mut out), partition, after).await? {
+                    return Ok(false);
+                }
+                if let Some(member) = &mut self.member {
+                    member.heartbeat().await?;
+                }
+                flush_at = clock::now() + TICK;
+            }
         }
+        self.flush(out, partition, next).await
+    }
+
+    /// Deserializes a record, and warns of the first failure of each kind.
+    async fn decode(&mut self, partition: i32, record: &ConsumedRecord) -> DecodedRecord {
+        let deserializers = [self.flags.key_deserializer, self.flags.value_deserializer];
+        let decoded = DecodedRecord::of(record, deserializers, self.registry.as_ref()).await;
+        for (part, outcome) in [("key", &decoded.key), ("value", &decoded.value)] {
+            let Some(Err(why)) = outcome else { continue };
+            // Large keys of type long look like many different schema IDs.
+            let may_be_long = part == "key"
+                && deserializers[0] == Deserializer::Auto
+                && record.key.as_ref().is_some_and(|key| key.len() == 8);
+            let kind = if may_be_long { "long".to_owned() } else { format!("{part} {why}") };
+            if self.warned.len() < WARNINGS_MAX && self.warned.insert(kind) {
+                let rest = match self.warned.len() {
+                    WARNINGS_MAX => "; only --format json reports further failures",
+                    _ if may_be_long => "; if the keys are numbers, add --key-deserializer long",
+                    _ => "",
+                };
+                let (topic, offset) = (&self.flags.topic, record.offset);
+                warn(&format!(
+                    "the {part} at offset {offset} of {topic}-{partition}, and any with the same \
+                     failure, is printed as raw bytes: {why}{rest}"
+                ));
+            }
+        }
+        decoded
+    }
+
+    /// Prints the records of a partition before offset `next`. Returns false if standard output
+    /// accepts no more.
+    async fn flush(&mut self, out: Vec<u8>, partition: i32, next: i64) -> Result<bool, String> {
         if out.is_empty() {
             self.printed.insert(partition, next);
             return Ok(true);

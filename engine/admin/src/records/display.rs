@@ -1,5 +1,6 @@
 //! Formats consumed records: byte for byte in a pipe or file, and escaped on a terminal.
 
+use super::decoding::DecodedRecord;
 use super::flags::{ConsumeFlags, Field};
 use super::json;
 use crate::view::Format;
@@ -17,9 +18,10 @@ pub(super) fn put_record(
     is_terminal: bool,
     partition: i32,
     record: &ConsumedRecord,
+    decoded: &DecodedRecord,
 ) {
     if flags.format == Format::Json {
-        out.extend_from_slice(json::encode(&flags.topic, partition, record).as_bytes());
+        out.extend_from_slice(json::encode(&flags.topic, partition, record, decoded).as_bytes());
         out.push(b'\n');
         return;
     }
@@ -27,12 +29,13 @@ pub(super) fn put_record(
         true => out.extend_from_slice(for_terminal(bytes).as_bytes()),
         false => out.extend_from_slice(bytes.unwrap_or_default()),
     };
+    let [key, value] = decoded.shown(record);
     for field in &flags.print {
         match field {
             Field::Partition => out.extend(partition.to_string().bytes()),
             Field::Offset => out.extend(record.offset.to_string().bytes()),
             Field::Timestamp => out.extend(record.timestamp_ms.to_string().bytes()),
-            Field::Key => put(out, record.key.as_deref()),
+            Field::Key => put(out, key),
             Field::Headers => {
                 for (index, (key, value)) in record.headers.iter().enumerate() {
                     out.extend((index > 0).then_some(b','));
@@ -45,10 +48,10 @@ pub(super) fn put_record(
         out.push(b'\t');
     }
     if let Some(separator) = &flags.key_separator {
-        put(out, record.key.as_deref());
+        put(out, key);
         out.extend_from_slice(separator.as_bytes());
     }
-    put(out, record.value.as_deref());
+    put(out, value);
     out.extend((!flags.no_newline).then_some(b'\n'));
 }
 

@@ -1,11 +1,13 @@
 //! The flags of `weir produce` and `weir consume`.
 
+use super::decoding::{RegistryFlag, deserializer};
 use crate::flags::pair;
 use crate::units;
 use crate::view::Format;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args, ValueEnum, value_parser};
 use client::Acks;
+use deserializer::Deserializer;
 use model::Compression;
 use std::path::PathBuf;
 
@@ -97,6 +99,14 @@ pub(crate) struct ConsumeFlags {
     /// Print no newline after each value
     #[arg(long)]
     pub(super) no_newline: bool,
+    #[command(flatten)]
+    pub(super) registry: RegistryFlag,
+    /// How to read keys; auto uses the schema registry, if there is one
+    #[arg(long, value_name = "TYPE", default_value = "auto", value_parser = deserializer())]
+    pub(super) key_deserializer: Deserializer,
+    /// How to read values
+    #[arg(long, value_name = "TYPE", default_value = "auto", value_parser = deserializer())]
+    pub(super) value_deserializer: Deserializer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

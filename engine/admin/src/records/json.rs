@@ -1,18 +1,28 @@
 //! The JSON form of a record, which `weir consume` prints and `weir produce` reads.
 //!
 //! A key or value is a string or null. Bytes that are not UTF-8 are in base64, which the field
-//! `key_encoding` or `value_encoding` indicates.
+//! `key_encoding` or `value_encoding` indicates. A deserializer adds the fields of `DERIVED` beside them.
 
+use super::decoding::DecodedRecord;
 use crate::view::printable_json;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{ConsumedRecord, Header, NewRecord};
+use deserializer::Outcome;
 use serde_json::{Map, Value, json};
 
 type Object = Map<String, Value>;
 
+/// The fields that describe a key or value after `key_` or `value_`. `weir produce` ignores them.
+const DERIVED: [&str; 4] = ["decoded", "format", "schema_id", "error"];
+
 /// One line of JSON without its newline. It contains no control characters.
-pub(crate) fn encode(topic: &str, partition: i32, record: &ConsumedRecord) -> String {
+pub(crate) fn encode(
+    topic: &str,
+    partition: i32,
+    record: &ConsumedRecord,
+    decoded: &DecodedRecord,
+) -> String {
     let header = |(key, value): &Header| {
         format!("{{\"key\":{},{}}}", json!(key), bytes_field("value", value.as_deref()))
     };
@@ -24,8 +34,8 @@ pub(crate) fn encode(topic: &str, partition: i32, record: &ConsumedRecord) -> St
         record.offset,
         json!((record.timestamp_ms >= 0).then_some(record.timestamp_ms)),
         if record.is_log_append_time { "LogAppendTime" } else { "CreateTime" },
-        bytes_field("key", record.key.as_deref()),
-        bytes_field("value", record.value.as_deref()),
+        bytes_field("key", record.key.as_deref()) + &derived_fields("key", &decoded.key),
+        bytes_field("value", record.value.as_deref()) + &derived_fields("value", &decoded.value),
         headers.join(",")
     ))
 }
@@ -38,6 +48,21 @@ fn bytes_field(name: &str, bytes: Option<&[u8]>) -> String {
             format!("\"{name}\":\"{}\",\"{name}_encoding\":\"base64\"", STANDARD.encode(bytes))
         }
     }
+}
+
+fn derived_fields(name: &str, outcome: &Outcome) -> String {
+    let values = match outcome {
+        None => return String::new(),
+        Some(Ok(decoded)) => [
+            Some(decoded.json.clone()),
+            Some(json!(decoded.format).to_string()),
+            decoded.schema_id.map(|id| id.to_string()),
+            None,
+        ],
+        Some(Err(why)) => [None, None, None, Some(json!(why).to_string())],
+    };
+    let fields = DERIVED.iter().zip(values);
+    fields.filter_map(|(field, value)| Some(format!(",\"{name}_{field}\":{}", value?))).collect()
 }
 
 /// Reads one line. The fields that it omits keep their values from `defaults`.
@@ -68,6 +93,10 @@ pub(super) fn decode(line: &[u8], defaults: NewRecord) -> Result<NewRecord, Stri
     record.headers = headers;
     // These describe where the record was read.
     fields.retain(|name, _| !["topic", "offset", "timestamp_type"].contains(&name.as_str()));
+    fields.retain(|name, _| {
+        let field = name.strip_prefix("key_").or(name.strip_prefix("value_"));
+        !field.is_some_and(|field| DERIVED.contains(&field))
+    });
     reject_unknown(&fields).map(|()| record)
 }
 
@@ -134,7 +163,11 @@ mod tests {
                 value,
                 headers,
             };
-            let line = encode("t", 2, &consumed);
+            let (format, json) = ("avro", "{\"a\":\"\u{9b}\"}".to_owned());
+            let value = Some(Ok(deserializer::Decoded { format, schema_id: Some(1), json }));
+            let decoded =
+                DecodedRecord { key: Some(Err("why".to_owned())), value, key_doubt: None };
+            let line = encode("t", 2, &consumed, &decoded);
             assert!(!line.contains(char::is_control), "{line:?}");
             assert_eq!(decode(line.as_bytes(), NewRecord::default()), Ok(expected));
         }

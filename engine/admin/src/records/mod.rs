@@ -4,6 +4,7 @@
 //! record.
 
 mod consume;
+pub(crate) mod decoding;
 mod display;
 mod flags;
 mod input;

@@ -3,10 +3,11 @@
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the content type and the content of each file.
-const FILES: [(&str, &str, &str); 14] = [
+const FILES: [(&str, &str, &str); 15] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
+    ("/acls.js", SCRIPT, include_str!("page/acls.js")),
     ("/api.js", SCRIPT, include_str!("page/api.js")),
     ("/chart.js", SCRIPT, include_str!("page/chart.js")),
     ("/cluster.js", SCRIPT, include_str!("page/cluster.js")),

@@ -1,8 +1,10 @@
-//! Keeps the console on this machine, and keeps other web sites in the user's browser away from it.
+//! Keeps strangers, and other web sites in the user's browser, away from the console.
 //!
-//! The console has no authentication and reads the cluster with the user's credentials.
+//! The console reads the cluster with the user's credentials. Without a token it serves only
+//! loopback.
 
 use super::http::{Failure, Request, Status};
+use super::token::Token;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// Parses `--listen`.
@@ -11,26 +13,31 @@ pub(super) fn listen_address(text: &str) -> Result<SocketAddr, String> {
         Some(port) => port.parse().ok().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))),
         None => text.parse().ok(),
     };
-    let address = address.ok_or("use a loopback address and a port, such as 127.0.0.1:9480")?;
-    if !address.ip().is_loopback() {
-        return Err("the console has no authentication and reads records with your credentials, \
-                    so it listens only on a loopback address such as 127.0.0.1; use an SSH tunnel \
-                    to reach it from another machine"
-            .to_owned());
-    }
-    Ok(address)
+    address.ok_or_else(|| {
+        "use an IP address and a port, such as 127.0.0.1:9480 or 0.0.0.0:9480".to_owned()
+    })
 }
 
 /// Accepts only a read that the console's own page, the user or a local program has sent.
-pub(super) fn check(request: &Request) -> Result<(), Failure> {
+pub(super) fn check(request: &Request, token: Option<&Token>) -> Result<(), Failure> {
     let forbidden = |why: &str| Err(Failure::new(Status::Forbidden, why));
+    if token.is_some_and(|token| !token.is_in(request)) {
+        let why = "The console needs its token, as the password of any user or as a bearer token.";
+        return Err(Failure::new(Status::Unauthorized, why));
+    }
     // After DNS rebinding, another site's name resolves to loopback, but the header still has it.
+    // Such a site does not have the token.
     let hosts: Vec<&str> = request.headers("host").collect();
     let host = match hosts[..] {
-        [host] if is_loopback(host) => host,
+        [host] if token.is_some() || is_loopback(host) => host,
         _ => return forbidden("The Host header must be localhost or a loopback address."),
     };
-    let is_own_origin = |origin: &str| origin.strip_prefix("http://") == Some(host);
+    // A proxy that terminates TLS changes the scheme and may change the host. Over HTTPS, browsers
+    // send Sec-Fetch-Site, which decides then.
+    let is_own_origin = |origin: &str| {
+        origin.strip_prefix("http://") == Some(host)
+            || token.is_some() && request.headers("sec-fetch-site").next().is_some()
+    };
     let is_own_site = |site: &str| ["same-origin", "none"].contains(&site);
     if !request.headers("origin").all(is_own_origin)
         || !request.headers("sec-fetch-site").all(is_own_site)
@@ -72,12 +79,10 @@ mod tests {
     }
 
     #[test]
-    fn only_loopback_addresses_are_listened_on() {
+    fn listen_address_needs_an_ip_address_and_a_port() {
         assert_eq!(listen_address("localhost:7"), Ok("127.0.0.1:7".parse().unwrap()));
         assert!(listen_address("[::1]:0").is_ok());
-        for address in ["0.0.0.0:7", "[::]:7", "192.0.2.1:7"] {
-            assert!(listen_address(address).unwrap_err().contains("SSH tunnel"), "{address}");
-        }
+        assert!(listen_address("0.0.0.0:7").is_ok());
         assert!(listen_address("localhost").unwrap_err().contains("a port"));
     }
 }

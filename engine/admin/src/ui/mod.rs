@@ -1,10 +1,11 @@
-//! `weir ui`: a read-only web console, served on loopback by a client of any Kafka cluster.
+//! `weir ui`: a read-only web console, served by a client of any Kafka cluster.
 //!
 //! In: flags and HTTP requests. Out: the embedded page and JSON. Never: a request that changes the
-//! cluster, or a listener that another machine can reach.
+//! cluster, or a response to another machine without the token.
 
 mod api;
 mod assets;
+mod filter;
 mod guard;
 mod health;
 mod history;
@@ -16,9 +17,12 @@ mod server;
 mod snapshot;
 mod state;
 mod throttling;
+mod token;
 
 use self::state::Console;
+use self::token::Token;
 use crate::connection::Where;
+use crate::records::decoding::RegistryFlag;
 use crate::{failures, units};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
@@ -28,6 +32,7 @@ use runtime::{Io, Runtime};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
@@ -37,9 +42,14 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
 struct Options {
-    /// Loopback address to serve the console on; port 0 selects a free port
+    /// Address to serve the console on; one beyond loopback requires a token, and port 0 selects a
+    /// free port
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9480", value_parser = guard::listen_address)]
     listen: SocketAddr,
+    /// Require the token in this file (default: WEIR_UI_TOKEN; beyond loopback, else a random
+    /// token, which is printed)
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
     /// Time between two samples of the cluster, from 100ms to 1h
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = interval)]
     interval: Duration,
@@ -47,6 +57,8 @@ struct Options {
     /// times; may be repeated (default: none)
     #[arg(long, value_name = "HOST:PORT[,...]", value_delimiter = ',', value_parser = metrics_address)]
     metrics_address: Vec<String>,
+    #[command(flatten)]
+    registry: RegistryFlag,
     #[command(flatten)]
     cluster: Where,
 }
@@ -73,7 +85,7 @@ fn metrics_address(text: &str) -> Result<String, String> {
 #[must_use]
 pub fn command() -> Command {
     Options::augment_args(Command::new("ui"))
-        .about("Serve a read-only web console for a cluster on this machine's loopback address")
+        .about("Serve a read-only web console for a cluster")
         .long_about(None::<&'static str>)
         .mut_arg("timeout", |timeout| {
             timeout.help("Report a broker as unreachable after this time (default: 5s)")
@@ -92,7 +104,12 @@ fn serve(matches: &ArgMatches) -> Result<(), String> {
     settings.client_id = "weir-ui".to_owned();
     settings.request_timeout.get_or_insert(DEFAULT_TIMEOUT);
     let flags = connection_flags(matches, &bootstrap);
-    let console = Rc::new(Console::new(bootstrap, settings, options.interval, flags));
+    let console = Rc::new(Console {
+        token: Token::select(options.token_file.as_deref(), !options.listen.ip().is_loopback())?,
+        registry: options.registry.open(&settings)?,
+        registry_url: options.registry.url().map(model::text::redacted),
+        ..Console::new(bootstrap, settings, options.interval, flags)
+    });
     console.throttling.replace(options.metrics_address.into_iter().map(|at| (at, None)).collect());
     let _ = runtime::process::raise_open_files();
     let signals = StopSignals::listen().map_err(|error| error.to_string())?;
@@ -103,7 +120,14 @@ fn serve(matches: &ArgMatches) -> Result<(), String> {
         };
         let listener = Listener::bind(options.listen, false).map_err(cannot_listen)?;
         let address = listener.local_address().map_err(cannot_listen)?;
-        let _ = writeln!(std::io::stdout(), "The console is at http://{address}/");
+        let hint = match &console.token {
+            Some(Token { text, is_generated: true }) => {
+                format!("Sign in with any user name, and this token as the password: {text}\n")
+            }
+            Some(_) => "Sign in with any user name, and the token as the password.\n".to_owned(),
+            None => String::new(),
+        };
+        let _ = write!(std::io::stdout(), "The console is at http://{address}/\n{hint}");
         runtime::spawn(sampling::run(Rc::clone(&console)));
         runtime::spawn(server::run(console, listener));
         signals.wait().await;

@@ -1,7 +1,11 @@
 //! Reads one page of a topic's records, within limits on time and memory.
 
+use super::filter::Filter;
+use crate::records::decoding::DecodedRecord;
 use client::{ConsumedRecord, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader};
-use runtime::{clock, timer};
+use deserializer::{Deserializer, Registry};
+use runtime::clock::{self, Nanos};
+use runtime::timer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
@@ -28,14 +32,39 @@ pub(super) struct Query {
     pub(super) cursor: BTreeMap<i32, i64>,
     /// Text in lower case that the key, the value or a header must contain.
     pub(super) search: Option<String>,
+    pub(super) filter: Filter,
+    /// Those of the key and of the value.
+    pub(super) deserializers: [Deserializer; 2],
     pub(super) limit: usize,
     pub(super) read_committed: bool,
 }
 
 impl Query {
+    /// Whether the query leaves out records by their content.
+    fn selects(&self) -> bool {
+        self.search.is_some() || !self.filter.is_empty()
+    }
+
+    /// Deserializes a record. A key that no schema explains may still be an integer.
+    pub(super) async fn decode(
+        &self,
+        registry: Option<&Registry>,
+        record: &ConsumedRecord,
+    ) -> DecodedRecord {
+        let mut decoded = DecodedRecord::of(record, self.deserializers, registry).await;
+        let is_open =
+            self.deserializers[0] == Deserializer::Auto && !matches!(decoded.key, Some(Ok(_)));
+        if let Some(integer) =
+            record.key.as_deref().filter(|_| is_open).and_then(deserializer::guess_integer)
+        {
+            decoded.key_doubt = decoded.key.replace(Ok(integer)).and_then(Result::err);
+        }
+        decoded
+    }
+
     /// The number of offsets before the end of each partition that `Start::End` covers.
     pub(super) fn newest_per_partition(&self) -> i64 {
-        let searched = self.search.as_ref().map_or(0, |_| SEARCHED_FROM_END);
+        let searched = if self.selects() { SEARCHED_FROM_END } else { 0 };
         (searched / self.partitions.len().max(1)).max(self.limit) as i64
     }
 }
@@ -49,6 +78,8 @@ pub(super) struct Page {
     pub(super) stopped: &'static str,
     pub(super) error: Option<String>,
     pub(super) scanned_records: usize,
+    /// The number of records that a search or filter saw only as raw bytes, and the first reason.
+    pub(super) undecoded: Option<(usize, String)>,
     /// Whether a page from the end leaves out older records.
     pub(super) has_skipped: bool,
 }
@@ -62,6 +93,7 @@ struct Range {
 
 struct Scan<'a> {
     query: &'a Query,
+    registry: Option<&'a Registry>,
     ranges: BTreeMap<i32, Range>,
     scanned_bytes: usize,
     page: Page,
@@ -70,16 +102,18 @@ struct Scan<'a> {
 pub(super) async fn read(
     bootstrap: &str,
     settings: &Settings,
+    registry: Option<&Registry>,
     query: &Query,
 ) -> Result<Page, String> {
     let options = ReadOptions {
         max_wait: Duration::from_millis(100),
-        partition_max_bytes: if query.search.is_some() { 1024 * 1024 } else { 128 * 1024 },
+        partition_max_bytes: if query.selects() { 1024 * 1024 } else { 128 * 1024 },
         read_committed: query.read_committed,
         ..ReadOptions::default()
     };
     let mut reader = TopicReader::open(bootstrap, settings, &query.topic, options).await?;
-    let mut scan = Scan { query, ranges: BTreeMap::new(), scanned_bytes: 0, page: Page::default() };
+    let mut scan =
+        Scan { query, registry, ranges: BTreeMap::new(), scanned_bytes: 0, page: Page::default() };
     scan.locate(&mut reader).await?;
     let deadline = clock::now() + SCAN_TIME;
     scan.page.stopped = loop {
@@ -87,9 +121,15 @@ pub(super) async fn read(
             break "end";
         } else if scan.scanned_bytes >= SCAN_BYTES {
             break "bytes";
+        } else if clock::now() >= deadline {
+            break "time";
         }
         match timer::before(Some(deadline), reader.poll()).await {
-            Some(Ok(fetched)) => fetched.into_iter().for_each(|one| scan.add(one, &mut reader)),
+            Some(Ok(fetched)) => {
+                for one in fetched {
+                    scan.add(one, &mut reader, deadline).await;
+                }
+            }
             Some(Err(why)) => {
                 scan.page.error = Some(why.into());
                 break "error";
@@ -130,18 +170,21 @@ impl Scan<'_> {
         Ok(())
     }
 
-    fn add(&mut self, fetched: PartitionRecords, reader: &mut TopicReader) {
+    async fn add(&mut self, fetched: PartitionRecords, reader: &mut TopicReader, deadline: Nanos) {
         let Some(range) = self.ranges.get_mut(&fetched.partition) else { return };
         let (limit, keeps_newest) = (self.query.limit, self.query.start == Start::End);
         range.next = fetched.next_offset.min(range.end);
         for record in fetched.records.into_iter().filter(|record| record.offset < range.end) {
-            if range.matches.len() == limit && !keeps_newest {
+            let is_late = self.query.selects() && clock::now() >= deadline;
+            if is_late || range.matches.len() == limit && !keeps_newest {
                 range.next = record.offset;
                 break;
             }
             self.page.scanned_records += 1;
             self.scanned_bytes += record.memory_bytes();
-            if self.query.search.as_ref().is_none_or(|text| contains(&record, text)) {
+            if !self.query.selects()
+                || matches(self.query, self.registry, &record, &mut self.page).await
+            {
                 range.matches.push_back(record);
             }
         }
@@ -183,12 +226,23 @@ impl Scan<'_> {
     }
 }
 
-fn fields(record: &ConsumedRecord) -> impl Iterator<Item = &[u8]> {
+async fn matches(
+    query: &Query,
+    registry: Option<&Registry>,
+    record: &ConsumedRecord,
+    page: &mut Page,
+) -> bool {
+    let decoded = query.decode(registry, record).await;
+    let parts = [&decoded.key, &decoded.value].into_iter().enumerate();
+    let mut used = parts.filter(|(part, _)| query.search.is_some() || query.filter.reads(*part));
+    if let Some(why) = used.find_map(|(_, outcome)| outcome.as_ref()?.as_ref().err()) {
+        page.undecoded.get_or_insert_with(|| (0, why.clone())).0 += 1;
+    }
     let headers =
         record.headers.iter().flat_map(|(key, value)| [Some(key.as_bytes()), value.as_deref()]);
-    [record.key.as_deref(), record.value.as_deref()].into_iter().chain(headers).flatten()
-}
-
-fn contains(record: &ConsumedRecord, lower_case: &str) -> bool {
-    fields(record).any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
+    let mut fields = decoded.shown(record).into_iter().chain(headers).flatten();
+    let has_text = query.search.as_ref().is_none_or(|lower_case| {
+        fields.any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
+    });
+    has_text && query.filter.matches(record, &decoded)
 }

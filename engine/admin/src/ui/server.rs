@@ -43,11 +43,14 @@ async fn respond(console: Rc<Console>, request: Result<Received, InvalidRequest>
         Err(invalid) => Failure::from(invalid).into(),
     };
     response.headers.extend(COMMON_HEADERS.map(|(name, value)| (name, value.to_owned())));
+    if response.status == Status::Unauthorized {
+        response.headers.push(("WWW-Authenticate", r#"Basic realm="Weir console""#.to_owned()));
+    }
     response
 }
 
 async fn route(console: &Console, request: &Request) -> Response {
-    if let Err(failure) = guard::check(request) {
+    if let Err(failure) = guard::check(request, console.token.as_ref()) {
         return failure.into();
     }
     match assets::find(&request.path) {

@@ -3,8 +3,10 @@
 use super::history::History;
 use super::snapshot::Snapshot;
 use super::throttling::Throttling;
+use super::token::Token;
 use crate::quota::{DescribeError, Quota};
 use client::Settings;
+use deserializer::Registry;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,6 +18,10 @@ pub(super) struct Console {
     pub(super) interval: Duration,
     /// The flags that connect a `weir` command to the same cluster.
     pub(super) connection_flags: Vec<String>,
+    pub(super) token: Option<Token>,
+    pub(super) registry: Option<Registry>,
+    /// The registry's URL without its credentials, for the suggested commands.
+    pub(super) registry_url: Option<String>,
     /// The last successful sample. It stays while the cluster is unreachable.
     pub(super) snapshot: RefCell<Option<Rc<Snapshot>>>,
     /// Why the last sample failed, if it did.
@@ -41,6 +47,9 @@ impl Console {
             settings,
             interval,
             connection_flags,
+            token: None,
+            registry: None,
+            registry_url: None,
             snapshot: RefCell::default(),
             error: RefCell::default(),
             history: RefCell::default(),

@@ -2,7 +2,7 @@
 
 use super::commands::command;
 use super::fields::{history, merged, partition};
-use super::groups;
+use super::{groups, topics};
 use crate::ui::health::{self, PartitionCounts, Severity};
 use crate::ui::history::Series;
 use crate::ui::http::{Failure, Status};
@@ -26,9 +26,11 @@ pub(super) fn overview(console: &Console) -> Value {
         .iter()
         .map(|(severity, text)| json!({ "severity": severity.name(), "text": text }));
     let counts = PartitionCounts::of(&snapshot);
-    let unhealthy = (snapshot.partitions())
+    let mut unhealthy: Vec<_> = (snapshot.partitions())
         .filter(|(_, _, one)| one.leader.is_none() || one.is_under_replicated())
-        .map(|(topic, index, one)| partition(topic, index, one));
+        .collect();
+    unhealthy.sort_by_key(|(topic, _, _)| topics::is_listed_last(&snapshot, topic));
+    let unhealthy = unhealthy.into_iter().map(|(topic, index, one)| partition(topic, index, one));
     let groups = groups::by_lag(&snapshot, |_| true);
     let behind = (groups.iter())
         .filter(|group| matches!(group.summary.progress(), Progress::Behind | Progress::Stalled));

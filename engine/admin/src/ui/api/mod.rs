@@ -3,6 +3,7 @@
 //! In: a request that passed the guard. Out: JSON. Never: an offset as a JSON number, because
 //! JavaScript would round it.
 
+mod acls;
 mod cluster;
 mod commands;
 mod fields;
@@ -20,6 +21,7 @@ pub(super) async fn respond(console: &Console, request: &Request) -> Response {
     let result = match request.path.as_str() {
         "/api/export" => return records::export(console, request).await.unwrap_or_else(Into::into),
         "/api/records" => records::page(console, request).await,
+        "/api/acls" => acls::list(console, request).await,
         "/api/settings" => settings::describe(console, request).await,
         _ => from_sample(console, request),
     };

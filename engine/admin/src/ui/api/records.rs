@@ -3,17 +3,34 @@
 use super::commands::{command, quoted};
 use super::fields::offset;
 use super::topics;
+use crate::records::decoding::DecodedRecord;
 use crate::records::json::encode;
+use crate::ui::filter::Filter;
 use crate::ui::http::{Failure, Request, Response, Status};
 use crate::ui::scan::{self, Page, Query, Start};
 use crate::ui::state::Console;
 use client::ConsumedRecord;
+use deserializer::{Deserializer, Outcome};
+use runtime::clock;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::time::Duration;
 
-const PARAMETERS: [&str; 9] =
-    ["topic", "partition", "from", "offset", "time", "search", "isolation", "limit", "cursor"];
+const PARAMETERS: [&str; 12] = [
+    "topic",
+    "partition",
+    "from",
+    "offset",
+    "time",
+    "search",
+    "isolation",
+    "limit",
+    "cursor",
+    "filter",
+    "key_deserializer",
+    "value_deserializer",
+];
 const SCANS_AT_ONCE: usize = 4;
 const PAGE_RECORDS: usize = 50;
 const PAGE_RECORDS_MAX: usize = 500;
@@ -23,15 +40,28 @@ const EXPORT_RECORDS_MAX: usize = 100_000;
 const VALUE_BYTES: usize = 16 * 1024;
 const KEY_BYTES: usize = 1024;
 const HEADERS: usize = 32;
+/// The records of a page that remain after this time are shown as raw bytes.
+const DECODING_TIME: Duration = Duration::from_secs(5);
 
 pub(super) async fn page(console: &Console, request: &Request) -> Result<Value, Failure> {
     let (query, mut errors) = parse(console, request, PAGE_RECORDS, PAGE_RECORDS_MAX)?;
     let page = read(console, &query).await?;
     errors.extend(page.error);
     let cursor: Vec<String> = page.cursor.iter().map(|(at, next)| format!("{at}:{next}")).collect();
-    let records = page.records.iter().map(|(partition, record)| preview(*partition, record));
+    let (mut records, deadline) = (Vec::new(), clock::now() + DECODING_TIME);
+    for (partition, record) in &page.records {
+        let late =
+            || Some(Err("the page took too long to deserialize; select fewer records".to_owned()));
+        let decoded = match clock::now() < deadline {
+            true => query.decode(console.registry.as_ref(), record).await,
+            false => DecodedRecord { value: late(), ..DecodedRecord::default() },
+        };
+        records.push(preview(console, &query, *partition, record, &decoded));
+    }
+    let undecoded = page.undecoded.map(|(count, why)| json!({ "records": count, "reason": why }));
     Ok(json!({
-        "records": records.collect::<Value>(),
+        "records": records,
+        "undecoded": undecoded,
         "cursor": cursor.join(","),
         "stopped": page.stopped,
         "skipped": page.has_skipped,
@@ -45,7 +75,7 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
     let (query, errors) = parse(console, request, EXPORT_RECORDS, EXPORT_RECORDS_MAX)?;
     let page = read(console, &query).await?;
     let stopped = match page.stopped {
-        _ if !errors.is_empty() || page.error.is_some() => "error",
+        _ if !errors.is_empty() || page.error.is_some() || page.undecoded.is_some() => "error",
         "end" if page.has_skipped => "limit",
         stopped => stopped,
     };
@@ -55,8 +85,10 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
         ("Weir-Records", page.records.len().to_string()),
         ("Weir-Stopped", stopped.to_owned()),
     ];
+    // An export has the raw bytes, whose size the scan has bounded.
     for (partition, record) in page.records {
-        let _ = writeln!(response.body, "{}", encode(&query.topic, partition, &record));
+        let line = encode(&query.topic, partition, &record, &DecodedRecord::default());
+        let _ = writeln!(response.body, "{line}");
     }
     Ok(response)
 }
@@ -67,7 +99,8 @@ async fn read(console: &Console, query: &Query) -> Result<Page, Failure> {
         return Err(Failure::new(Status::TooManyRequests, why));
     }
     console.scans.update(|scans| scans + 1);
-    let page = scan::read(&console.servers(), &console.settings, query).await;
+    let page =
+        scan::read(&console.servers(), &console.settings, console.registry.as_ref(), query).await;
     console.scans.update(|scans| scans - 1);
     page.map_err(Failure::of_cluster)
 }
@@ -111,7 +144,31 @@ fn parse(
     let topic = request.required("topic")?.to_owned();
     let (partitions, errors) = readable_partitions(console, &topic, only)?;
     let search = request.parameter("search").filter(|text| !text.is_empty()).map(str::to_lowercase);
-    Ok((Query { topic, partitions, start, cursor, search, limit, read_committed }, errors))
+    let filter = Filter::parse(request.parameter("filter").unwrap_or_default())
+        .map_err(Failure::bad_request)?;
+    let deserializers =
+        [deserializer(request, "key_deserializer")?, deserializer(request, "value_deserializer")?];
+    Ok((
+        Query {
+            topic,
+            partitions,
+            start,
+            cursor,
+            search,
+            filter,
+            deserializers,
+            limit,
+            read_committed,
+        },
+        errors,
+    ))
+}
+
+fn deserializer(request: &Request, parameter: &str) -> Result<Deserializer, Failure> {
+    Deserializer::from_name(request.parameter(parameter).unwrap_or("auto")).ok_or_else(|| {
+        let names = Deserializer::ALL.map(Deserializer::name).join(", ");
+        Failure::bad_request(format!("The {parameter} is one of {names}."))
+    })
 }
 
 fn cursor(text: &str) -> Option<BTreeMap<i32, i64>> {
@@ -145,7 +202,38 @@ fn readable_partitions(
     Ok((readable, error.into_iter().collect()))
 }
 
-fn preview(partition: i32, record: &ConsumedRecord) -> Value {
+fn preview(
+    console: &Console,
+    query: &Query,
+    partition: i32,
+    record: &ConsumedRecord,
+    decoded: &DecodedRecord,
+) -> Value {
+    let part = |bytes: &Option<Vec<u8>>, outcome: &Outcome, deserializer, bytes_max| {
+        let mut part = payload(bytes.as_deref(), bytes_max);
+        let schema = bytes.as_deref().and_then(deserializer::split_schema_id);
+        match (outcome, schema) {
+            (Some(Ok(decoded)), _) => {
+                part["decoded"] = payload(Some(decoded.json.as_bytes()), VALUE_BYTES);
+                part["decoded"]["format"] = json!(decoded.format);
+                part["decoded"]["schema_id"] = json!(decoded.schema_id);
+            }
+            (Some(Err(why)), _) => part["error"] = json!(why),
+            (None, Some((id, _)))
+                if console.registry.is_none() && deserializer == Deserializer::Auto =>
+            {
+                part["error"] = json!(format!(
+                    "this may be schema {id} of a registry; start weir ui with --schema-registry"
+                ));
+            }
+            (None, _) => {}
+        }
+        part
+    };
+    let mut key = part(&record.key, &decoded.key, query.deserializers[0], KEY_BYTES);
+    if let Some(why) = &decoded.key_doubt {
+        key["decoded"]["doubt"] = json!(why);
+    }
     let headers = record.headers.iter().take(HEADERS).map(|(key, value)| {
         let key = &key[..key.floor_char_boundary(KEY_BYTES)];
         json!({ "key": key, "value": payload(value.as_deref(), KEY_BYTES) })
@@ -154,8 +242,8 @@ fn preview(partition: i32, record: &ConsumedRecord) -> Value {
         "partition": partition,
         "offset": offset(Some(record.offset)),
         "timestamp_ms": record.timestamp_ms,
-        "key": payload(record.key.as_deref(), KEY_BYTES),
-        "value": payload(record.value.as_deref(), VALUE_BYTES),
+        "key": key,
+        "value": part(&record.value, &decoded.value, query.deserializers[1], VALUE_BYTES),
         "headers": headers.collect::<Value>(),
         "header_count": record.headers.len(),
     })
@@ -176,7 +264,8 @@ fn payload(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     payload
 }
 
-/// `weir consume` has no search, so `grep` filters its output.
+/// `weir consume` has no search, so `grep` filters its output. It has no field filter either, and
+/// the page says so.
 fn consume_command(console: &Console, request: &Request, query: &Query) -> String {
     let mut flags = match query.start {
         Start::End => format!("--offset -{}", query.newest_per_partition()),
@@ -190,8 +279,15 @@ fn consume_command(console: &Console, request: &Request, query: &Query) -> Strin
     if query.read_committed {
         flags += " --read-committed";
     }
+    for (part, one) in ["key", "value"].into_iter().zip(query.deserializers) {
+        if one != Deserializer::Auto {
+            let _ = write!(flags, " --{part}-deserializer {}", one.name());
+        }
+    }
     let line = format!("consume {flags} --format json");
-    let consume = command(console, &line.split(' ').collect::<Vec<_>>(), &[&query.topic]);
+    let registry = console.registry_url.iter().flat_map(|url| ["--schema-registry", url]);
+    let consume =
+        command(console, &line.split(' ').chain(registry).collect::<Vec<_>>(), &[&query.topic]);
     match &query.search {
         Some(text) => format!("{consume} | grep -iF -e {}", quoted(text)),
         None => consume,

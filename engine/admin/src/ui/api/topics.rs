@@ -18,7 +18,9 @@ type Readers<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Option<i64>>>;
 pub(super) fn list(console: &Console) -> Value {
     let snapshot = console.latest();
     let readers = readers(&snapshot);
-    let topics = snapshot.topics.iter().map(|(name, topic)| row(console, name, topic, &readers));
+    let mut topics: Vec<_> = snapshot.topics.iter().collect();
+    topics.sort_by_key(|(name, _)| is_listed_last(&snapshot, name));
+    let topics = topics.into_iter().map(|(name, topic)| row(console, name, topic, &readers));
     json!({
         "topics": topics.collect::<Value>(),
         "commands": [
@@ -26,6 +28,11 @@ pub(super) fn list(console: &Console) -> Value {
             command(console, &["group", "lag"], &[]),
         ],
     })
+}
+
+/// Users' topics come before internal ones, and before those of tools, such as `_schemas`.
+pub(super) fn is_listed_last(snapshot: &Snapshot, name: &str) -> bool {
+    name.starts_with('_') || snapshot.topics.get(name).is_some_and(|topic| topic.is_internal)
 }
 
 pub(super) fn find<'a>(snapshot: &'a Snapshot, name: &str) -> Result<&'a Topic, Failure> {

@@ -5,7 +5,7 @@ export const SERVER_DOWN = "The console cannot reach weir ui. Start the command 
 /** The JSON at a path. Every failure becomes an object with `error`. */
 export async function get(path) {
   try {
-    return await (await fetch(path)).json();
+    return await (await fetch(location.origin + path)).json();
   } catch {
     return { error: SERVER_DOWN };
   }
@@ -14,7 +14,7 @@ export async function get(path) {
 /** Saves the response as a file, and returns why the scan stopped or the error. */
 export async function download(path, fileName) {
   try {
-    const response = await fetch(path);
+    const response = await fetch(location.origin + path);
     if (!response.ok) return await response.json();
     const href = URL.createObjectURL(await response.blob());
     Object.assign(document.createElement("a"), { href, download: fileName }).click();

@@ -1,5 +1,6 @@
 // Chooses the view from the address, polls its data, and reports the state of the connection.
 
+import { acls } from "./acls.js";
 import { get, SERVER_DOWN } from "./api.js";
 import { broker, cluster } from "./cluster.js";
 import { h, printable, update } from "./dom.js";
@@ -11,7 +12,7 @@ import { topic, topics } from "./topics.js";
 import { address, commands, notice } from "./widgets.js";
 
 const POLL_MS = 2000;
-const TABS = [["Cluster", "#/"], ["Topics", "#/topics"], ["Groups", "#/groups"], ["Records", "#/records"], ["Quotas", "#/quotas"]];
+const TABS = [["Cluster", "#/"], ["Topics", "#/topics"], ["Groups", "#/groups"], ["Records", "#/records"], ["ACLs", "#/acls"], ["Quotas", "#/quotas"]];
 const ROUTES = new Map([
   ["", { tab: "Cluster", view: cluster, api: () => "/api/cluster" }],
   ["broker", { tab: "Cluster", view: broker, api: ({ id }) => address("/api/broker", { id }), settings: ({ id }) => ({ broker: id }) }],
@@ -20,6 +21,7 @@ const ROUTES = new Map([
   ["groups", { tab: "Groups", view: groups, api: () => "/api/groups" }],
   ["group", { tab: "Groups", view: group, api: ({ name }) => address("/api/group", { name }) }],
   ["records", { tab: "Records", view: records, api: () => "/api/topics", start: startRecords }],
+  ["acls", { tab: "ACLs", view: acls, api: () => "/api/acls", pollMs: 10000 }],
   ["quotas", { tab: "Quotas", view: quotas, api: () => "/api/quotas" }],
 ]);
 
@@ -61,7 +63,7 @@ class Page {
         this.loadDetails();
       }
       const isWaiting = this.data?.status?.state === "connecting";
-      await new Promise((resolve) => setTimeout(resolve, isWaiting ? POLL_MS / 10 : POLL_MS));
+      await new Promise((resolve) => setTimeout(resolve, isWaiting ? POLL_MS / 10 : this.route.pollMs ?? POLL_MS));
     }
   }
 

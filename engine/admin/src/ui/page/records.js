@@ -3,16 +3,17 @@
 import { download, get } from "./api.js";
 import { h } from "./dom.js";
 import { bytes, dateTime, hexDump, hexPairs, indentedJson, payloadBytes, payloadText, plural } from "./format.js";
-import { address, card, commands, heading, muted, notice } from "./widgets.js";
+import { address, badge, card, commands, heading, muted, notice } from "./widgets.js";
 
 const RECORDS_SHOWN_MAX = 500;
 const PREVIEW_CHARACTERS = 200;
 const LIVE_PAUSE_MS = 1000;
+const DESERIALIZERS = [["", "Automatic"], ["bytes", "Raw bytes"], ["short"], ["int"], ["long"], ["float"], ["double"]];
 const STOPPED = {
   limit: "More records follow.",
   time: "The scan reached its time limit.",
   bytes: "The scan reached its size limit.",
-  error: "Some partitions could not be read.",
+  error: "Some records could not be read or deserialized.",
 };
 
 const isNewestFirst = (page) => (page.query.from ?? "end") === "end";
@@ -76,23 +77,34 @@ function form(page, topics) {
       chosen.from === "offset" && [h("span", {}, "Offset"), h("input", { name: "offset", required: true, inputmode: "numeric", value: chosen.offset })],
       chosen.from === "time" && [h("span", {}, "Local time"), h("input", { name: "time", required: true, type: "datetime-local", step: 1, value: localTime })]),
     field("Transactions", select("isolation", [["", "Committed"], ["read_uncommitted", "All records"]])),
+    field("Key type", select("key_deserializer", DESERIALIZERS)),
+    field("Value type", select("value_deserializer", DESERIALIZERS)),
+    field("Filter by field", h("input", { name: "filter", type: "search", placeholder: "value.total >= 100 and key = 42", value: chosen.filter }), "grow filter"),
     field("Search", h("input", { name: "search", type: "search", placeholder: "Text in key, value or headers", value: chosen.search }), "grow"),
     h("button", { class: "primary" }, "Show"));
 }
 
 function preview(payload, format) {
   if (!payload) return muted("null");
+  if (format === "json" && payload.decoded) return payload.decoded.text.slice(0, PREVIEW_CHARACTERS);
+  if (format === "json" && payload.error) return [badge("warning", "raw"), " ", preview({ ...payload, error: null }, format)];
   if (format === "hex" || (format === "json" && payload.text == null)) return hexPairs(payloadBytes(payload).subarray(0, 48));
   return payloadText(payload).slice(0, PREVIEW_CHARACTERS);
 }
 
 function payloadBlock(label, payload, format) {
   if (!payload) return h("p", { class: "muted" }, label, " · null");
+  if (format === "json" && payload.decoded) {
+    const { format: type, schema_id: id } = payload.decoded;
+    return payloadBlock([label, ` · ${type}`, id != null && ` · schema ${id}`], { ...payload.decoded, bytes: payload.bytes }, format);
+  }
   const isHex = format === "hex" || (format === "json" && payload.text == null);
   const text = isHex ? hexDump(payloadBytes(payload)) : payloadText(payload);
   return [
     h("p", { class: "muted" }, label, ` · ${bytes(payload.bytes)}`, payload.text == null && " · binary",
       payload.truncated && ` · truncated to the first ${bytes(payloadBytes(payload).length)}`),
+    payload.doubt && h("p", { class: "muted" }, "Read as an integer, because no schema applies: ", payload.doubt),
+    payload.error && h("p", { class: "reason" }, "Not deserialized: ", payload.error),
     h("pre", { class: isHex && "hex" }, (format === "json" && !isHex && indentedJson(text)) || text),
   ];
 }
@@ -129,15 +141,20 @@ function results(page) {
     ["json", "text", "hex"].map((name) =>
       h("button", { class: "small", "aria-pressed": String(name === format), onclick: () => page.set("format", name) },
         { json: "JSON", text: "Text", hex: "Hex" }[name])));
+  const selects = page.query.search || page.query.filter;
+  const reason = records.flatMap((record) => [record.value?.error, record.key?.error]).find(Boolean);
   const summary = [
-    page.query.search && `Searched ${plural(scanned, "record")}.`,
-    page.query.search && page.state.hasOlder && "To search older records, read from the start or from a time.",
+    selects && `Searched ${plural(scanned, "record")}.`,
+    result.undecoded ? `${plural(result.undecoded.records, "record")} could not be deserialized for the search: ${result.undecoded.reason}.`
+      : reason && `Some records are shown as raw bytes: ${reason}.`,
+    selects && page.state.hasOlder && "To search older records, read from the start or from a time.",
     page.state.hasGaps && "Records arrived faster than the page shows them, so some are left out.",
     STOPPED[result.stopped],
     exported,
   ].filter(Boolean).join(" ");
   return card([plural(records.length, "record"), muted(newestFirst ? " · newest first" : " · oldest first")], tools,
     h("p", { class: "summary muted", role: "status", hidden: !summary }, summary),
+    h("div", { class: "columns", hidden: !records.length }, ["Partition:offset", "Time", "Key", "Value"].map((title) => h("span", {}, title))),
     h("div", { id: "records" }, (newestFirst ? records.toReversed() : records).map((record) => recordRow(page, record))),
     !records.length && h("p", { class: "empty" }, live ? "Waiting for records…" : "No record matches."),
     !live && result.stopped !== "end" &&
@@ -162,5 +179,6 @@ export function records(page, data) {
     h("div", { hidden: !errors.length }, notice("critical", "Records could not be read", errors.map((text) => h("p", {}, text)))),
     results(page),
     result && commands(page, result.commands, address("/api/records", page.query)),
+    result && page.query.filter && muted("The command does not apply the filter by field."),
   ];
 }

@@ -80,5 +80,5 @@ export function commands(page, lines, json) {
     h("p", {}, "The same from the command line, or ", h("a", { href: json }, "as JSON"), ":"),
     lines.map((line) => h("div", { class: "command" },
       h("code", {}, line),
-      h("button", { class: "small", onclick: copy(line) }, page.state.copied === line ? "Copied" : "Copy"))));
+      navigator.clipboard && h("button", { class: "small", onclick: copy(line) }, page.state.copied === line ? "Copied" : "Copy"))));
 }

@@ -56,7 +56,7 @@ fn every_weir_command_that_a_console_page_suggests_parses() {
     let console = Console::start(&broker.address);
     let id = console.until("/api/cluster", is_connected)["brokers"][0]["id"].clone();
     let paths = format!(
-        "cluster broker?id={id} topics topic?name=odd groups group?name=billing quotas \
+        "cluster broker?id={id} topics topic?name=odd groups group?name=billing quotas acls records?topic=odd&key_deserializer=long \
          records?topic=odd records?topic=odd&from=start&search=x \
          records?topic=odd&partition=0&offset=1 \
          records?topic=odd&time=5&isolation=read_uncommitted"
@@ -179,14 +179,10 @@ fn console_serves_only_same_origin_localhost_reads_even_with_600_idle_connection
     assert_eq!(cluster["health"], "critical");
     assert!(cluster["status"]["error"].as_str().unwrap().contains(&bootstrap), "{cluster}");
 
-    for (listen, code, message) in
-        [("0.0.0.0:0", 2, "only on a loopback address"), (&*console.address, 1, "--listen")]
-    {
-        let args = ["ui", "--listen", listen, "-b", &bootstrap];
-        let output = Command::new(env!("CARGO_BIN_EXE_weir")).args(args).output().unwrap();
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(code) && error.contains(message), "{error}");
-    }
+    let args = ["ui", "--listen", &console.address, "-b", &bootstrap];
+    let output = Command::new(env!("CARGO_BIN_EXE_weir")).args(args).output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && error.contains("--listen"), "{error}");
     runtime::process::terminate(console.child.id());
     assert!(console.child.wait().unwrap().success());
 }

@@ -116,7 +116,7 @@ pub(super) fn produce_order(client: &mut Client, number: i32) {
     produce(client, "orders", number % 3, builder.finish(Compression::None));
 }
 
-fn produce(client: &mut Client, topic: &str, partition: i32, batch: &[u8]) {
+pub(super) fn produce(client: &mut Client, topic: &str, partition: i32, batch: &[u8]) {
     let frame = client.produce_frame(topic, 1, &[(partition, batch)]);
     client.send(&frame);
     assert_eq!(client.read_produce_response().unwrap()[0].1, 0);

@@ -1,8 +1,10 @@
 //! Tests of the web console (`weir ui`): its JSON endpoints, the requests that it rejects, and its
 //! page in a real browser.
 
+mod access;
 mod api;
 mod browser;
+mod decoding;
 mod fixture;
 mod page;
 mod quotas;

@@ -1,0 +1,66 @@
+//! The flags that select how keys and values are deserialized, which `weir consume` and the console
+//! share.
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use client::{ConsumedRecord, Settings};
+use deserializer::{Deserializer, Outcome, Registry};
+
+#[derive(Args, Clone)]
+pub(crate) struct RegistryFlag {
+    /// Deserialize Avro, Protobuf and JSON Schema records with this schema registry, as
+    /// http[s]://[USER:PASSWORD@]HOST[:PORT]
+    #[arg(long, env = "WEIR_SCHEMA_REGISTRY", hide_env_values = true, value_name = "URL")]
+    schema_registry: Option<String>,
+}
+
+impl RegistryFlag {
+    pub(crate) fn url(&self) -> Option<&str> {
+        self.schema_registry.as_deref().filter(|url| !url.is_empty())
+    }
+
+    /// If the brokers are reached with TLS, the same stores apply to the registry.
+    pub(crate) fn open(&self, settings: &Settings) -> Result<Option<Registry>, String> {
+        let open = |url| Registry::new(url, settings.security.tls());
+        self.url().map(open).transpose().map_err(|why| format!("--schema-registry: {why}"))
+    }
+}
+
+pub(super) fn deserializer() -> impl TypedValueParser<Value = Deserializer> {
+    PossibleValuesParser::new(Deserializer::ALL.map(Deserializer::name))
+        .map(|name| Deserializer::from_name(&name).expect("the parser accepts only these names"))
+}
+
+/// The deserialized key and value of a record.
+#[derive(Default)]
+pub(crate) struct DecodedRecord {
+    pub(crate) key: Outcome,
+    pub(crate) value: Outcome,
+    /// Why a key that was then read as an integer could not be read with a schema.
+    pub(crate) key_doubt: Option<String>,
+}
+
+impl DecodedRecord {
+    pub(crate) async fn of(
+        record: &ConsumedRecord,
+        [of_key, of_value]: [Deserializer; 2],
+        registry: Option<&Registry>,
+    ) -> Self {
+        let apply = async |one: Deserializer, bytes: &Option<Vec<u8>>| {
+            one.apply(registry, bytes.as_deref()?).await
+        };
+        Self {
+            key: apply(of_key, &record.key).await,
+            value: apply(of_value, &record.value).await,
+            key_doubt: None,
+        }
+    }
+
+    /// The key and the value as text shows them: JSON if they were deserialized, else their bytes.
+    pub(crate) fn shown<'a>(&'a self, record: &'a ConsumedRecord) -> [Option<&'a [u8]>; 2] {
+        [(&self.key, &record.key), (&self.value, &record.value)].map(|pair| match pair {
+            (Some(Ok(decoded)), _) => Some(decoded.json.as_bytes()),
+            (_, bytes) => bytes.as_deref(),
+        })
+    }
+}

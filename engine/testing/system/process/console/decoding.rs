@@ -1,0 +1,175 @@
+//! Deserialization in the console and in `weir consume`, with a stub of a schema registry.
+
+use super::browser::Browser;
+use super::fixture::{AS_TEXT, Console, MARKUP, produce};
+use crate::common::{Broker, free_port};
+use crate::produce_consume::{Running, bytes, text};
+use model::Compression;
+use model::record_batch::BatchBuilder;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+
+fn schema_at(path: &str) -> Option<Value> {
+    let order = r#"{"type":"record","name":"Order","fields":[{"name":"total","type":"long"},
+        {"name":"note","type":"string"}]}"#;
+    let reference = json!({ "name": "a/n.proto", "subject": "a/n", "version": 2 });
+    let proto =
+        "syntax = 'proto3'; import 'a/n.proto'; message Order { int64 total = 1; Note note = 2; }";
+    let deep = r#"{"type":"array","items":"#.repeat(1000) + r#""int""# + &"}".repeat(1000);
+    let list = r#"{"type":"record","name":"L","fields":[{"name":"n","type":["null","L"]}]}"#;
+    Some(match path {
+        "/schemas/ids/1" => json!({ "schema": order }),
+        "/schemas/ids/2" => {
+            json!({ "schema": proto, "schemaType": "PROTOBUF", "references": [reference] })
+        }
+        "/subjects/a%2Fn/versions/2?deleted=true" => {
+            json!({ "schema": "syntax = 'proto3'; message Note { string text = 1; }" })
+        }
+        "/schemas/ids/3" => json!({ "schema": "{}", "schemaType": "JSON" }),
+        "/schemas/ids/4" => json!({ "schema": deep }),
+        "/schemas/ids/5" => json!({ "schema": list }),
+        _ => return None,
+    })
+}
+
+/// Returns the registry's URL, and the paths that it is asked for.
+fn registry() -> (String, Receiver<String>) {
+    let (listener, (requested, paths)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let path = head[0].split(' ').nth(1).unwrap();
+            let _ = requested.send(path.to_owned());
+            let (status, body) = schema_at(path).map_or((404, json!({})), |body| (200, body));
+            let _ = write!(stream, "HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n{body}");
+        }
+    });
+    (url, paths)
+}
+
+/// Starts a broker whose topic `t` has records with keys of type long: Avro, Protobuf, JSON Schema,
+/// a deep schema, an unknown schema twice, and plain text.
+fn broker_with_records() -> Broker {
+    let broker = Broker::start(&[]);
+    let client = &mut broker.client().with_long_timeout();
+    client.create("t", 1);
+    let framed = |id: u8, payload: &[u8]| [&[0, 0, 0, 0, id], payload].concat();
+    let avro = [&[20, 2 * MARKUP.len() as u8], MARKUP.as_bytes()].concat();
+    let values = [
+        framed(1, &avro),
+        framed(2, b"\x00\x08\x14\x12\x04\x0a\x02hi"),
+        framed(3, b"{\n\"total\": 30}"),
+        framed(4, b"\x00"),
+        framed(9, b"lost"),
+        framed(9, b"lost"),
+        b"plain".to_vec(),
+    ];
+    let mut builder = BatchBuilder::default();
+    let now = runtime::clock::unix_ms();
+    builder.begin(now);
+    for (key, value) in (40..46).chain([1_700_000_000_000_i64]).zip(values) {
+        builder.push(now, Some(&key.to_be_bytes()), Some(&value), &[]);
+    }
+    produce(client, "t", 0, builder.finish(Compression::None));
+    broker
+}
+
+#[test]
+fn consume_prints_decoded_records_and_the_others_as_raw_bytes_with_a_warning() {
+    let (broker, (url, paths)) = (broker_with_records(), registry());
+    let consume = format!("consume t --schema-registry {url} --key-deserializer long");
+    let output = Running::start(&broker.address, &format!("{consume} -K =")).finish(b"");
+    let [printed, warnings] =
+        [output.stdout, output.stderr].map(|all| String::from_utf8(all).unwrap());
+    let expected = format!(
+        "40={{\"total\":10,\"note\":{}}}\n41={{\"total\":20,\"note\":{{\"text\":\"hi\"}}}}\n42={{\"total\":30}}\n\
+         43=\0\0\0\0\x04\0\n44=\0\0\0\0\tlost\n45=\0\0\0\0\tlost\n1700000000000=plain\n",
+        json!(MARKUP)
+    );
+    assert_eq!(printed, expected);
+    let [deep, unknown] = warnings.lines().collect::<Vec<_>>()[..] else { panic!("{warnings}") };
+    assert!(deep.contains("offset 3") && deep.contains("nested more than"), "{deep}");
+    assert!(unknown.contains("schema 9: the registry does not have"), "{unknown}");
+    assert_eq!(paths.try_iter().count(), 6, "each schema and the reference is requested once");
+
+    let lines = text(&broker.address, &format!("{consume} --format json"), "");
+    let rows: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(
+        (&rows[1]["value_decoded"]["total"], &rows[1]["key_decoded"]),
+        (&json!(20), &json!(41))
+    );
+    assert!(rows[4]["value_error"].is_string() && rows[6]["value_error"].is_null());
+    text(&broker.address, "topic create copy -p 1", "");
+    text(&broker.address, "produce copy --format json", &lines);
+    let raw = |topic: &str| bytes(&broker.address, &format!("consume {topic} -K ="), b"");
+    assert_eq!(raw("copy"), raw("t"));
+
+    let absent =
+        format!("consume t --schema-registry http://a:hunter2@127.0.0.1:{} -K =", free_port());
+    let output = Running::start(&broker.address, &absent).finish(b"");
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(warnings.contains("request to the registry failed") && !warnings.contains("hunter2"));
+    assert_eq!(output.stdout, raw("t"));
+}
+
+#[test]
+fn data_at_the_nesting_limit_overflows_the_stack_of_neither_consume_nor_the_console() {
+    let (broker, (url, _)) = (Broker::start(&[]), registry());
+    let value = [&[0, 0, 0, 0, 5][..], &[2; 100_000], b"\n"].concat();
+    text(&broker.address, "topic create t -p 1", "");
+    bytes(&broker.address, "produce t", &value);
+    let consume = format!("consume t --schema-registry {url} --format json");
+    assert!(text(&broker.address, &consume, "").contains("nested more than 64"));
+    let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
+    console.until("/api/records?topic=t", |body| body.to_string().contains("nested more than 64"));
+}
+
+#[test]
+fn console_decodes_records_filters_them_by_field_and_shows_failures_with_their_reason() {
+    let (broker, (url, _)) = (broker_with_records(), registry());
+    let console = Console::start_with(&broker.address, &["--schema-registry", &url]);
+    console.until("/api/records?topic=t", |body| body["records"][6].is_object());
+    let offsets = |query: &str| {
+        let page = console.json(&format!("/api/records?topic=t&{query}"));
+        let offsets = page["records"].as_array().unwrap().iter().map(|one| one["offset"].as_str());
+        (offsets.flatten().collect::<String>(), page["undecoded"]["records"].clone())
+    };
+    assert_eq!(offsets("filter=value.total>=20"), ("12".to_owned(), json!(3)));
+    assert_eq!(offsets("filter=key=40+and+value.note~IMG").0, "0");
+    assert_eq!(offsets("search=%22text%22").0, "1");
+    assert_eq!(offsets("filter=value.total>0&value_deserializer=bytes").0, "");
+    let stopped = |filter: &str| console.get(&format!("/api/export?topic=t&filter={filter}")).1;
+    assert!(stopped("value.total>0").contains("Weir-Stopped: error"));
+    assert!(stopped("key>0").contains("Weir-Stopped: end"));
+    assert_eq!(offsets("filter=key=1700000000000").0, "6");
+    assert_eq!(console.get("/api/records?topic=t&filter=total").0, 400);
+
+    let Some(mut browser) = Browser::start() else {
+        return println!("skipped: chromium is not installed");
+    };
+    browser.call(
+        "Page.navigate",
+        json!({ "url": format!("http://{}/#/records?topic=t", console.address) }),
+    );
+    browser.shows(&[
+        "Partition:offset",
+        r#"{"total":20,"note":{"text":"hi"}}"#,
+        "1700000000000",
+        "raw",
+    ]);
+    browser.run("for (const row of document.querySelectorAll('summary')) row.click()");
+    let markup = &AS_TEXT[..AS_TEXT.find('"').unwrap()];
+    browser.shows(&[
+        "Value · avro · schema 1",
+        "Key · long",
+        markup,
+        "Not deserialized: schema 9",
+        "00 00 00 00 09",
+    ]);
+    assert_eq!(browser.run("!$('main img') && document.title != 'run'"), true);
+    assert_eq!(browser.errors, [""; 0]);
+}
