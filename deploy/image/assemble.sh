@@ -21,7 +21,7 @@ root=$work/root
 packages=(libc6 libgcc-s1 bash libtinfo6 busybox netcat-openbsd libbsd0 libmd0 ca-certificates)
 # User 1000 and every user of group 0 can write these directories.
 writable=(bitnami etc/confluent/docker etc/kafka home/appuser mnt/shared/config var/lib/kafka
-    kafka tmp/kafka-logs tmp/kraft-{broker,combined,controller}-logs)
+    opt/{,bitnami/}kafka/config kafka tmp/kafka-logs tmp/kraft-{broker,combined,controller}-logs)
 
 download_packages() {
     local base
@@ -98,7 +98,8 @@ create_directories() {
         "$root"/opt/kafka/config/{,kraft/}server.properties
     printf '%s\n' root:x:0:0::/:/bin/bash appuser:x:1000:1000::/home/appuser:/bin/bash \
         >"$root/etc/passwd"
-    printf '%s\n' root:x:0: appuser:x:1000: >"$root/etc/group"
+    # Directories that were prepared for Bitnami's image are writable by group 0.
+    printf '%s\n' root:x:0:appuser appuser:x:1000: >"$root/etc/group"
     echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
 }
 

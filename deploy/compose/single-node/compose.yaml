@@ -1,10 +1,10 @@
-# One standalone broker, without authentication. docs/operations/compose.md explains this file.
+# One standalone broker, without authentication. docs/operations/containers.md explains this file.
 # Clients on the host connect to 127.0.0.1:9092, and other services to weir:9092.
 name: weir
 
 services:
   weir:
-    image: ${WEIR_IMAGE:-weir:0.1.0}
+    image: ${WEIR_IMAGE:-weir:0.2.0}
     ports:
       - 127.0.0.1:9092:19092
       - 127.0.0.1:9404:9404

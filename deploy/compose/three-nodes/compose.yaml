@@ -1,10 +1,10 @@
-# Three nodes that are brokers and controllers, with Prometheus and Grafana, without authentication.
-# docs/operations/compose.md explains this file. Clients on the host connect to 127.0.0.1:19092,
-# 29092 and 39092, and other services to weir-1:9092, weir-2:9092 and weir-3:9092.
+# Three nodes that are brokers and controllers, with the console, Prometheus and Grafana, without
+# authentication. docs/operations/containers.md explains this file. Clients on the host connect to
+# 127.0.0.1:19092, 29092 and 39092, and other services to weir-1:9092, weir-2:9092 and weir-3:9092.
 name: weir-cluster
 
 x-node: &node
-  image: ${WEIR_IMAGE:-weir:0.1.0}
+  image: ${WEIR_IMAGE:-weir:0.2.0}
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped
@@ -56,6 +56,17 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://weir-3:9092,HOST://127.0.0.1:39092
     volumes:
       - weir-3:/var/lib/kafka/data
+
+  # `docker compose logs console` shows the token, unless you set WEIR_UI_TOKEN.
+  console:
+    <<: *node
+    command: [weir, ui, --listen, "0.0.0.0:9480", --metrics-address, "weir-1:9404,weir-2:9404,weir-3:9404"]
+    ports:
+      - 127.0.0.1:9480:9480
+    environment:
+      WEIR_BOOTSTRAP_SERVER: weir-1:9092,weir-2:9092,weir-3:9092
+      WEIR_UI_TOKEN: ${WEIR_UI_TOKEN:-}
+      WEIR_SCHEMA_REGISTRY: ${WEIR_SCHEMA_REGISTRY:-}
 
   prometheus:
     image: prom/prometheus:v3.5.0

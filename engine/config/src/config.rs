@@ -111,6 +111,8 @@ pub struct Config {
     pub authorizer: Option<Arc<StandardAuthorizer>>,
     /// The address of the Prometheus metrics endpoint.
     pub metrics_listen: Option<SocketAddr>,
+    /// `metrics_listen` is the default of the container image, so another port will do.
+    pub has_default_metrics_port: bool,
     /// Whether the metrics also appear under the names of Strimzi's dashboards and kafka_exporter.
     pub kafka_metric_names: bool,
     /// The log level at startup. A dynamic config can replace it.
@@ -249,7 +251,11 @@ impl Config {
         let file = sources.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
         let config = Self::clustered_or_standalone(&values);
         let config = config.map_err(|why| file + &values.redact(&why))?;
-        Ok(Self { default_shards_max: sources.default_shards_max.unwrap_or(usize::MAX), ..config })
+        Ok(Self {
+            default_shards_max: sources.default_shards_max.unwrap_or(usize::MAX),
+            has_default_metrics_port: sources.has_default_metrics_port,
+            ..config
+        })
     }
 
     /// Builds the configuration with its `process.roles`. If a single node with both the broker and
@@ -306,6 +312,7 @@ impl Config {
             authorizer: values.guard()?.map(Arc::new),
             listeners,
             metrics_listen: values.metrics_listen()?,
+            has_default_metrics_port: false,
             kafka_metric_names: values.kafka_metric_names()?,
             log_level: values.log_level()?,
             log_format: values.log_format()?,

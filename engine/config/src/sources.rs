@@ -23,6 +23,8 @@ pub struct Sources {
     pub(super) of_environment: std::ops::Range<usize>,
     /// The limit of the default number of shards where no CPU quota applies.
     pub(super) default_shards_max: Option<usize>,
+    /// Whether `weir.metrics.listen` comes from the defaults of the container image.
+    pub(super) has_default_metrics_port: bool,
     /// What the node logs about its sources once it starts.
     pub(super) warnings: Vec<String>,
 }

@@ -278,6 +278,19 @@ fn describe_unknown(name: &str, value: &str) -> String {
     if name.starts_with("config.providers.") {
         return format!("{name} is ignored, because no provider in config.providers uses it.");
     }
+    match nearest_known(name) {
+        Some(known) => format!("The unknown setting {name} is ignored. Did you mean {known}?"),
+        None if is_setting_name(name) && !value.is_empty() => {
+            format!("The unknown setting {name} is ignored.")
+        }
+        None => "This entry is not a setting and is ignored. If it continues a value, end the \
+                 previous line with a backslash."
+            .to_owned(),
+    }
+}
+
+/// The known setting of which `name` is probably a misspelling.
+pub(super) fn nearest_known(name: &str) -> Option<&'static str> {
     let lower = name.to_ascii_lowercase().replace('_', ".");
     let lower = lower.strip_prefix("kafka.").unwrap_or(&lower);
     // A listener's setting is compared without its prefix, whose length is not known.
@@ -287,13 +300,5 @@ fn describe_unknown(name: &str, value: &str) -> String {
         .flat_map(|tail| known_names().map(move |known| (strsim::levenshtein(tail, known), known)))
         .filter(|(distance, known)| *distance <= 1 + known.len() / 4)
         .min();
-    match nearest {
-        Some((_, known)) => format!("The unknown setting {name} is ignored. Did you mean {known}?"),
-        None if is_setting_name(name) && !value.is_empty() => {
-            format!("The unknown setting {name} is ignored.")
-        }
-        None => "This entry is not a setting and is ignored. If it continues a value, end the \
-                 previous line with a backslash."
-            .to_owned(),
-    }
+    nearest.map(|(_, known)| known)
 }

@@ -1,6 +1,6 @@
 //! Defines the `weir` command line and dispatches to its subcommands.
 
-use crate::{doctor, recovery, remote, serve, tools};
+use crate::{doctor, node_label, recovery, remote, serve, tools};
 use admin::output;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
@@ -40,6 +40,7 @@ pub fn command() -> Command {
         .subcommand(repair_command())
         .subcommands(recovery::commands())
         .subcommand(remote::command())
+        .subcommand(node_label::command())
         .subcommand(completion)
         .subcommand(man)
         .subcommand(Command::new("version").about("Print the version and the commit"));
@@ -168,6 +169,7 @@ fn run(args: Vec<OsString>) -> ExitCode {
             tools::repair(&dirs, &only, discard)
         }
         (name @ ("recover-quorum" | "rejoin" | "promote"), args) => recovery::run(name, args),
+        ("node-label", args) => node_label::run(args),
         ("completion", args) => {
             let shell: Shell = *args.get_one("shell").expect("clap requires it");
             let mut script = Vec::new();

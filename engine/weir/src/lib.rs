@@ -6,6 +6,7 @@
 pub mod cli;
 mod doctor;
 pub mod man;
+mod node_label;
 mod readiness;
 mod recovery;
 mod remote;

@@ -13,6 +13,9 @@ pub(crate) fn print(
     metrics: Option<SocketAddr>,
     node_of_image: Option<i32>,
 ) {
+    if node_of_image.is_some() {
+        inform_health_check(metrics);
+    }
     let mut out = io::stdout();
     for address in addresses {
         let _ = writeln!(out, "listening on {address}");
@@ -28,6 +31,14 @@ pub(crate) fn print(
         );
     }
     let _ = out.flush();
+}
+
+/// Writes the metrics address to the file that the image's start script has created. The health
+/// check reads it there, because the address can come from a file, a flag or the choice of a free port.
+fn inform_health_check(metrics: Option<SocketAddr>) {
+    if let Some(path) = std::env::var_os("WEIR_HEALTH_FILE") {
+        let _ = std::fs::write(path, metrics.map_or("none".to_owned(), |at| at.to_string()));
+    }
 }
 
 /// Sends `READY=1` to systemd, if it started the node as a service of `Type=notify`.

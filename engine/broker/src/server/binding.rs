@@ -142,7 +142,16 @@ pub(super) fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> Serv
 
 pub(super) async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
     let Some(address) = config.metrics_listen else { return Ok(None) };
-    bind_alone(address, "weir.metrics.listen", config).await.map(Some)
+    let bound = bind_alone(address, "weir.metrics.listen", config).await;
+    if bound.is_ok() || !config.has_default_metrics_port {
+        return bound.map(Some);
+    }
+    // Containers can share a network, and the operator has not asked for this port.
+    warning!(
+        "The default metrics port is unavailable, so the node uses a free one; set weir.metrics.listen to choose it.",
+        address = address
+    );
+    bind_alone(SocketAddr::new(address.ip(), 0), "weir.metrics.listen", config).await.map(Some)
 }
 
 /// The listening sockets of a broker.

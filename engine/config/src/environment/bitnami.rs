@@ -199,7 +199,8 @@ fn add_sasl(
     if let Some(path) = mounted(environment, "kafka_jaas.conf") {
         sources.fill(JAAS_FILE, &path.display().to_string(), ORIGIN);
     }
-    let has_file = sources.given(JAAS_FILE).is_some() || system_property(JAAS_FILE).is_some();
+    let has_accounts = !clients.is_empty() || broker.is_some() || controller.is_some();
+    let has_file = has_jaas_file(environment, has_accounts, sources);
     let has_users = has_file
         || sources.names().any(|name| name.ends_with("sasl.jaas.config") || name == INITIAL_USERS);
     let text = |name: &str| sources.given(name).unwrap_or_default().to_ascii_uppercase();
@@ -235,6 +236,25 @@ fn add_sasl(
     }
     let of_clients = enabled.iter().flat_map(|one| clients.iter().map(move |user| (*one, user)));
     add_scram_users(of_clients.chain(broker.iter().map(|user| (&*to_brokers, user))), sources)
+}
+
+/// Whether a JAAS file supplies the users. Bitnami's image generates the file that `KAFKA_OPTS`
+/// usually names from its variables, so with those variables the file need not exist.
+fn has_jaas_file(environment: &Environment, has_accounts: bool, sources: &mut Sources) -> bool {
+    if sources.given(JAAS_FILE).is_some() {
+        return true;
+    }
+    let Some(path) = system_property(JAAS_FILE) else { return false };
+    let is_generated = CONFIG_DIRS.iter().any(|dir| path.starts_with(dir));
+    if !has_accounts || !is_generated || environment.path(&path).try_exists().unwrap_or(true) {
+        return true;
+    }
+    sources.warnings.push(format!(
+        "KAFKA_OPTS names the JAAS file {path}, which does not exist. The users come from \
+         Bitnami's variables."
+    ));
+    sources.fill(JAAS_FILE, "/dev/null", ORIGIN);
+    false
 }
 
 /// Builds a listener's `sasl.jaas.config` value with this node's own credentials and, for PLAIN,

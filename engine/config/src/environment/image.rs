@@ -93,6 +93,8 @@ pub(super) fn add_defaults(sources: &mut Sources, is_bitnami: bool) {
         sources.fill("log.dirs", dir, ORIGIN);
         sources.warnings.extend(warning);
     }
+    let is_default = sources.names().all(|name| name != "weir.metrics.listen");
+    sources.has_default_metrics_port = is_default;
     sources.fill(
         "weir.metrics.listen",
         &format!("{}:9404", crate::listeners::all_addresses()),

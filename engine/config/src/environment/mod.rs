@@ -6,9 +6,11 @@
 
 mod bitnami;
 mod image;
+mod leftovers;
 mod listener_view;
 mod names;
 mod secret_files;
+mod security_words;
 #[cfg(test)]
 mod tests;
 mod variables;
@@ -18,7 +20,7 @@ pub use variables::Environment;
 
 use crate::sources::Sources;
 use crate::standalone::STANDALONE;
-use crate::values::OF_LISTENER;
+use crate::values::{OF_LISTENER, SYNONYMS};
 use listener_view::ListenerView;
 use names::Meaning;
 use std::collections::BTreeMap;
@@ -35,8 +37,9 @@ impl Environment {
     /// # Errors
     /// A variable is malformed or unsupported.
     pub fn read(variables: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, String> {
-        let (settings, own) = (BTreeMap::new(), BTreeMap::new());
-        let mut found = Self { settings, own, is_bitnami: false, root: "/".into() };
+        let (settings, own, unknown_security) = Default::default();
+        let mut found =
+            Self { settings, own, unknown_security, is_bitnami: false, root: "/".into() };
         for (name, value) in variables {
             let name = name.to_string_lossy();
             if !names::is_relevant(&name) {
@@ -66,6 +69,10 @@ impl Environment {
             Meaning::Setting(name) => {
                 self.settings.insert(variable.into(), (value.into(), name)).map(|(value, _)| value)
             }
+            Meaning::UnknownSecurity(name) => {
+                self.unknown_security.insert(variable.into(), (value.into(), name));
+                None
+            }
             Meaning::FileOf(target) => {
                 return self.add(target, &secret_files::read(variable, Path::new(value))?);
             }
@@ -92,11 +99,27 @@ impl Environment {
                     .map_err(|why| format!("{variable}: {why}"))?,
                 false => name.clone(),
             };
-            match seen.insert(name.clone(), (variable, value)) {
-                Some((other, before)) if before != value => {
-                    return Err(format!("{other} and {variable} both set {name}; remove one"));
+            if let Some((other, _)) = seen.get(&name).filter(|(_, before)| before != value) {
+                let (obeyed, warning) =
+                    leftovers::resolve_conflict(self, &name, [other, variable])?;
+                sources.warnings.push(warning);
+                if obeyed != variable {
+                    continue;
                 }
-                _ => sources.push(&name, value, format!("{variable}: ")),
+            }
+            sources.push(&name, value, format!("{variable}: "));
+            seen.insert(name, (variable, value));
+        }
+        // Variables have no order in which one could override its synonym. The other order gets
+        // its warning when the settings are read.
+        for (synonym, name, _) in SYNONYMS {
+            if let (Some(ignored), Some(obeyed)) = (seen.get(synonym), seen.get(name))
+                && ignored.0 < obeyed.0
+                && ignored.1 != obeyed.1
+            {
+                sources
+                    .warnings
+                    .push(format!("{} has no effect, because {} is set.", ignored.0, obeyed.0));
             }
         }
         sources.of_environment = start..sources.entries.len();
@@ -127,6 +150,7 @@ impl Environment {
         if self.is_bitnami {
             bitnami::add(self, &listeners, sources)?;
         }
+        leftovers::check_unknown(self, &listeners, sources)?;
         bitnami::check_plaintext(self, &listeners)
     }
 

@@ -2,7 +2,7 @@
 
 use super::listener_view::ListenerView;
 use super::variables::{ALLOW_PLAINTEXT, LOG_LEVEL};
-use super::{bitnami, secret_files};
+use super::{bitnami, secret_files, security_words};
 use crate::values::{OF_LISTENER, is_known};
 
 const CLUSTER_ID: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
@@ -18,10 +18,6 @@ const RENAMED: [(&str, &str); 3] = [
     ("SEGMENT_BYTES", "log.segment.bytes"),
     ("MAX_MESSAGE_BYTES", "message.max.bytes"),
 ];
-/// The words that mark an unknown environment variable as security-related. The broker refuses to
-/// start with such a variable, because it may have been meant to restrict access.
-const SECURITY_WORDS: &str = "acl acls auth authentication authorizer credentials jaas keystore \
-    password passwords sasl secret security ssl super tls truststore user username users";
 /// Settings of clients that compose files often give to a broker, where Kafka ignores them, too.
 const OF_CLIENTS: [&str; 2] = ["security.protocol", "sasl.mechanism"];
 
@@ -38,6 +34,9 @@ pub(super) enum Meaning<'v> {
     /// The environment variable ends in `_FILE`, and names a file that holds the value of the
     /// variable with this name.
     FileOf(&'v str),
+    /// The environment variable has this unknown name, which mentions security. `leftovers`
+    /// decides whether the broker starts.
+    UnknownSecurity(String),
     /// The environment variable is unsupported, so the broker does not start. The text is the error
     /// message that follows the variable's name.
     Refused(&'static str),
@@ -76,21 +75,27 @@ pub(super) fn meaning<'v>(variable: &'v str, value: &str) -> Meaning<'v> {
         }
         _ => {}
     }
-    let is_security = |word: &str| SECURITY_WORDS.split(' ').any(|one| one == word);
+
     match () {
         () if is_no_setting(variable) => Meaning::Nothing,
-        () if variable.ends_with("_COMMAND") => Meaning::Refused(
-            "is not supported, because the broker runs no commands; export the value in the \
-             container's command instead",
-        ),
-        () if name.split('.').any(is_security) && !OF_CLIENTS.contains(&name.as_str()) => {
+        () if variable.strip_suffix("_COMMAND").is_some_and(|of| is_known(&setting_name(of))) => {
             Meaning::Refused(
-                "looks like a security setting, but the broker does not know it; correct its name \
-                 or remove it",
+                "is not supported, because the broker runs no commands; export the value in the \
+             container's command instead",
             )
+        }
+        () if security_words::is_of_security(&name) && !OF_CLIENTS.contains(&name.as_str()) => {
+            Meaning::UnknownSecurity(name)
         }
         () => Meaning::Setting(name),
     }
+}
+
+/// Whether only Bitnami's image reads this variable. Apache's and Confluent's read the others.
+pub(super) fn is_of_bitnami(variable: &str) -> bool {
+    variable.starts_with("KAFKA_CFG_")
+        || CLUSTER_ID[1..].contains(&variable)
+        || RENAMED.iter().any(|(old, _)| *old == without_prefix(variable))
 }
 
 fn without_prefix(variable: &str) -> &str {

@@ -97,6 +97,10 @@ fn invalid_or_unsupported_environment_variable_fails_with_an_error_that_names_it
         "KAFKA_CFG_AUTHORIZER_CLASS=x",
         "KAFKA_LISTENER_NAME_EXTRENAL_SSL_CLIENT_AUTH=required",
         "KAFKA_NODE_ID_COMMAND=hostname",
+        "KAFKA_ENABLE_SASL=true",
+        "KAFKA_TLS_ENABLED=yes",
+        "KAFKA_REQUIRE_AUTH=1",
+        "KAFKA_ALLOW_EVERYONE_IF_NO_ACLS_FOUND=false",
         "KAFKA_CLIENT_PASSWORDS=hunter2",
         "KAFKA_CLIENT_PASSWORDS_FILE=hunter2",
         "KAFKA_TLS_CLIENT_AUTH=required",
@@ -109,13 +113,50 @@ fn invalid_or_unsupported_environment_variable_fails_with_an_error_that_names_it
     refused(&format!("{mapped} KAFKA_CLIENT_PASSWORDS=hunter2"), "no effect");
     refused(&format!("{mapped} KAFKA_SSL_KEYSTORE_FILENAME=k.jks"), "no effect");
     refused("KAFKA_SSL_KEY_PASSWORD:hunter2==", "NAME=VALUE");
-    refused("KAFKA_NODE_ID=1 KAFKA_CFG_NODE_ID=2", "both set node.id");
-    refused("CLUSTER_ID=a KAFKA_CLUSTER_ID=b", "both set weir.cluster.id");
+    refused("KAFKA_SUPER_USERS=User:a KAFKA_CFG_SUPER_USERS=User:b", "both set super.users");
+    refused("KAFKA_KRAFT_CLUSTER_ID=a KAFKA_CLUSTER_ID=b", "both set weir.cluster.id");
     refused("KAFKA_LISTENERS=SSL://:1 KAFKA_SSL_KEY_CREDENTIALS=hunter2", "must name a file");
     refused("KAFKA_CFG_LISTENERS=SSL://:1", "no keystore");
     refused("KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1", "no default password");
     let two_users = "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1 KAFKA_CLIENT_USERS=a,b";
     refused(&format!("{two_users} KAFKA_CLIENT_PASSWORDS=hunter2"), "one password for each");
+}
+
+#[test]
+fn variables_of_two_images_conflict_and_the_image_of_most_variables_decides() {
+    let both = "KAFKA_NUM_PARTITIONS=2 KAFKA_CFG_NUM_PARTITIONS=3";
+    for (other, partitions, ignored) in [
+        ("KAFKA_NODE_ID=1", 2, "KAFKA_CFG_NUM_PARTITIONS is ignored"),
+        ("KAFKA_CFG_NODE_ID=1", 3, "KAFKA_NUM_PARTITIONS is ignored"),
+    ] {
+        let config = config(&format!("{both} {other}"));
+        assert_eq!(config.num_partitions, partitions);
+        assert!(
+            config.warnings.iter().any(|one| one.starts_with(ignored)),
+            "{:?}",
+            config.warnings
+        );
+    }
+    let config = config("KAFKA_MESSAGE_MAX_BYTES=5000 KAFKA_MAX_MESSAGE_BYTES=6000");
+    assert_eq!(config.message_max_bytes, 5000);
+}
+
+#[test]
+fn leftover_that_drops_no_restriction_gives_a_warning_without_its_value() {
+    let sasl = "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1 KAFKA_CLIENT_PASSWORDS=a ";
+    for (others, leftover) in [
+        (sasl, "KAFKA_CLIENT_SASL_MECHANISMS=PLAIN"),
+        (sasl, "KAFKA_ENABLE_SASL=true"),
+        ("KAFKA_NODE_ID=1 ", "KAFKA_BROKER_ID=2"),
+        ("", "KAFKA_PASSWORD=hunter2"),
+        ("", "KAFKA_SASL_USERNAME=hunter2"),
+        ("", "KAFKA_TLS_ENABLED=false"),
+        ("", "KAFKA_HOSTNAME_COMMAND=hunter2"),
+    ] {
+        let warnings = config(&format!("{others}{leftover}")).warnings.join("\n");
+        let name = leftover.split_once('=').unwrap().0;
+        assert!(warnings.contains(name) && !warnings.contains(SECRET), "{leftover}: {warnings}");
+    }
 }
 
 #[test]

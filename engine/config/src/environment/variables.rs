@@ -15,6 +15,8 @@ pub struct Environment {
     /// The values of the variables that name no setting directly, and that the startup scripts of a
     /// Kafka container image would translate into settings.
     pub(super) own: BTreeMap<String, String>,
+    /// The value and the name of each unknown setting that mentions security, by its variable.
+    pub(super) unknown_security: BTreeMap<String, (String, String)>,
     /// The variables are in the form of Bitnami's image, whose defaults then apply.
     pub(super) is_bitnami: bool,
     /// The directory below which the images' fixed paths are. Only tests change it.

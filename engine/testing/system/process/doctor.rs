@@ -241,3 +241,22 @@ fn doctor_support_bundle_has_the_report_settings_and_metrics_but_no_secret() {
     Report::of(&args).expect("fail", "bundle", "exists");
     assert_eq!(unpack(&bundle), files);
 }
+
+#[test]
+fn doctor_without_settings_checks_the_node_that_runs_in_its_directory() {
+    let dir = temporary();
+    let mut command = serve(&[], Path::new("relative"), &["--from-env"]);
+    command.current_dir(dir.path()).env("KAFKA_WEIR_DURABILITY", "os");
+    let _node = Logged::start(command);
+    let args = ["doctor", "--format", "json", "--timeout", "60s"];
+    let output = Command::new(WEIR).args(args).current_dir(dir.path()).output().unwrap();
+    Report { code: output.status.code(), json: serde_json::from_slice(&output.stdout).unwrap() }
+        .expect("ok", "settings.source", "running node")
+        .expect("ok", "dir.contents", "relative")
+        .expect("warn", "settings.unsafe", "weir.durability=os");
+    Report::of(&["--pid", &std::process::id().to_string()]).expect(
+        "fail",
+        "settings.source",
+        "not a node",
+    );
+}

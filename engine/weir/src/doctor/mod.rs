@@ -15,6 +15,7 @@ mod network;
 mod oauth;
 mod procfs;
 mod report;
+mod running;
 mod settings;
 mod store;
 
@@ -68,19 +69,28 @@ pub(crate) fn command() -> Command {
         .help(
             "Also write the report, settings and metrics, without secrets, to a new .tar.gz file",
         );
+    let pid = |id: &'static str| {
+        Arg::new(id).long(id).value_name("PID").value_parser(clap::value_parser!(u32))
+    };
     let command = Where::augment_args(Command::new("doctor"))
         .mut_arg("bootstrap_server", |arg| {
             arg.env(None::<&str>).help("Check the cluster of these brokers").long_help(None::<&str>)
         })
         .mut_arg("profile", |arg| arg.env(None::<&str>).help("Check the cluster of this profile"))
         .mut_arg("timeout", |arg| arg.help("Time limit for all checks together (default: 5s)"))
-        .args([format.value_parser(["table", "json"]).default_value("table"), bundle]);
+        .args([format.value_parser(["table", "json"]).default_value("table"), bundle])
+        .arg(
+            pid(running::PID)
+                .conflicts_with_all(["bootstrap_server", "profile"])
+                .help("Check the running node with this process ID, with its own settings"),
+        )
+        .arg(pid(running::ADOPTED).hide(true));
     serve::with_settings(command)
         .about("Check this machine, a node's directories and settings, and with -b a cluster")
         .long_about(None::<&str>)
         .after_help(
-            "Takes the same settings as `weir serve`, and changes no data. With -b and no settings, \
-             it checks only the cluster. Exits with code 1 if a check fails.",
+            "Takes the same settings as `weir serve`, and changes no data. Without settings, it checks \
+             the running node, or with -b only the cluster. Exits with code 1 if a check fails.",
         )
 }
 
@@ -91,6 +101,19 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
         let _ = writeln!(std::io::stderr(), "weir: --command-config needs -b or --profile");
         return ExitCode::from(2);
     }
+    let has_settings = serve::has_settings(args);
+    if has_settings && is_given(running::PID) {
+        let _ = writeln!(
+            std::io::stderr(),
+            "weir: --pid takes the settings from that process; remove the others"
+        );
+        return ExitCode::from(2);
+    }
+    let source = match args.get_one::<u32>(running::ADOPTED) {
+        Some(pid) => Ok(Some(running::source(*pid))),
+        None if has_cluster || has_settings => Ok(None),
+        None => running::adopt(args).map(Some),
+    };
     let place = Where::from_arg_matches(args).expect("clap has validated the arguments");
     let deadlines = Deadlines::within(place.timeout().unwrap_or(TIME_LIMIT));
     let bundle_path = args.get_one::<PathBuf>("bundle").cloned();
@@ -98,7 +121,9 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
     let cluster = has_cluster.then(|| cluster_job(place, wants_metrics, deadlines));
     let mut report = Report::new(Secrets::of(std::env::args_os()));
     let mut jobs = Vec::new();
-    if !has_cluster || serve::has_settings(args) {
+    let checks_node = source.is_ok() && (!has_cluster || has_settings);
+    source.unwrap_or_else(Some).into_iter().for_each(|check| report.add(Finding::Check(check)));
+    if checks_node {
         match read_settings(args.clone(), deadlines.start) {
             Ok(config) => jobs = node_jobs(&Arc::new(config), wants_metrics, deadlines.requests),
             Err(failure) => report.add(Finding::Check(failure)),

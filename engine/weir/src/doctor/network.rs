@@ -1,6 +1,6 @@
 //! Checks the node's ports, the host names that it advertises or connects to, and its certificates.
 
-use super::check::{Check, Findings, count};
+use super::check::{Check, Findings, Status, count};
 use super::{directories, procfs};
 use broker::server::HostPlan;
 use config::Config;
@@ -32,7 +32,14 @@ pub(super) fn check_ports(config: &Config, findings: &Findings) {
         (first..=last).for_each(|one| findings.add(port(config, (ip, one).into(), &purpose)));
     }
     if let Some(address) = config.metrics_listen {
-        findings.add(port(config, address, "weir.metrics.listen"));
+        let check = port(config, address, "weir.metrics.listen");
+        findings.add(match check.status {
+            Status::Fail if config.has_default_metrics_port => {
+                let value = format!("{}; the node uses a free port instead", check.value);
+                Check::warn("port", value, "set weir.metrics.listen")
+            }
+            _ => check,
+        });
     }
 }
 
@@ -130,7 +137,6 @@ fn certificate(listener: &str, expiry_ms: Option<i64>, now_ms: i64) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::check::Status;
 
     #[test]
     fn certificate_check_warns_30_days_before_expiry_and_fails_after_it() {

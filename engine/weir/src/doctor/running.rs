@@ -1,0 +1,147 @@
+//! Finds a running node, and repeats `weir doctor` with its arguments and environment.
+//!
+//! Settings also come from the environment and from relative paths, so a new process reads them.
+//! Only a node of the same user and in the same container is adopted, because its environment
+//! controls that process.
+
+use super::check::Check;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+
+/// The option that selects a node.
+pub(super) const PID: &str = "pid";
+/// The hidden option with which the new process learns whose settings it has.
+pub(super) const ADOPTED: &str = "settings-of";
+const NAME: &str = "settings.source";
+
+/// A process that runs `weir serve`.
+struct Node {
+    pid: u32,
+    uid: u32,
+    /// The arguments after `serve`.
+    arguments: Vec<OsString>,
+}
+
+fn proc_path(pid: impl std::fmt::Display, file: &str) -> PathBuf {
+    PathBuf::from(format!("/proc/{pid}/{file}"))
+}
+
+fn strings(pid: u32, file: &str) -> std::io::Result<Vec<OsString>> {
+    let bytes = fs::read(proc_path(pid, file))?;
+    let items = bytes.strip_suffix(b"\0").unwrap_or(&bytes).split(|byte| *byte == 0);
+    Ok(items.map(|item| OsStr::from_bytes(item).to_owned()).collect())
+}
+
+impl Node {
+    fn of(pid: u32) -> Option<Self> {
+        let line = strings(pid, "cmdline").ok()?;
+        let [program, verb, arguments @ ..] = &line[..] else { return None };
+        let uid = fs::metadata(proc_path(pid, "")).ok()?.uid();
+        (Path::new(program).file_name()? == "weir" && verb == "serve").then(|| Self {
+            pid,
+            uid,
+            arguments: arguments.to_vec(),
+        })
+    }
+
+    /// Whether a link in /proc is the same as this process's, or `None` if it is unreadable.
+    fn shares(&self, link: &str) -> Option<bool> {
+        let own = fs::read_link(proc_path("self", link)).ok()?;
+        Some(fs::read_link(proc_path(self.pid, link)).ok()? == own)
+    }
+
+    fn is_in_other_container(&self) -> bool {
+        ["ns/pid", "ns/net"].iter().any(|link| self.shares(link) == Some(false))
+    }
+
+    fn is_own(&self) -> bool {
+        fs::metadata(proc_path("self", "")).is_ok_and(|own| own.uid() == self.uid)
+    }
+
+    /// Replaces this process. It returns only after a failure.
+    #[expect(clippy::disallowed_types, reason = "the environment is replaced with the node's")]
+    fn check(&self, args: &ArgMatches) -> std::io::Result<std::convert::Infallible> {
+        let mut command = std::process::Command::new(std::env::current_exe()?);
+        command.args(["doctor", &format!("--{ADOPTED}={}", self.pid)]);
+        for id in ["format", "timeout", "bundle"] {
+            let is_given = args.value_source(id) == Some(ValueSource::CommandLine);
+            for value in args.get_raw(id).into_iter().flatten().filter(|_| is_given) {
+                let value = if id == "bundle" { std::path::absolute(value)? } else { value.into() };
+                command.arg(format!("--{id}")).arg(value);
+            }
+        }
+        command.args(&self.arguments).current_dir(proc_path(self.pid, "cwd")).env_clear();
+        for entry in strings(self.pid, "environ")? {
+            let mut parts = entry.as_bytes().splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
+            command.envs(parts.next().zip(parts.next()));
+        }
+        Err(command.exec())
+    }
+}
+
+fn all() -> Vec<Node> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let nodes = entries.filter_map(|entry| Node::of(entry.file_name().to_str()?.parse().ok()?));
+    nodes.filter(|node| !node.is_in_other_container()).collect()
+}
+
+/// Continues as a check of the node that `--pid` names, or else of the only one that runs.
+///
+/// If it returns, `Ok` means that the default settings are to be checked, with a warning if nodes
+/// run, and `Err` that no node is to be checked.
+pub(super) fn adopt(args: &ArgMatches) -> Result<Check, Check> {
+    let mut nodes = all();
+    let wanted = args.get_one::<u32>(PID);
+    if let Some(pid) = wanted {
+        nodes.retain(|node| node.pid == *pid);
+    } else if nodes.iter().any(|node| node.shares("cwd") == Some(true)) {
+        nodes.retain(|node| node.shares("cwd") == Some(true));
+    }
+    let (cause, remedy) = match (&nodes[..], wanted) {
+        ([], None) => {
+            return Ok(Check::ok(
+                NAME,
+                "no node is running, so this report is of the default settings",
+            ));
+        }
+        ([], Some(pid)) => (
+            format!("process {pid} is not a node on this machine or in this container"),
+            "name a process of `weir serve`".to_owned(),
+        ),
+        ([node], _) if node.is_own() => {
+            let Err(error) = node.check(args);
+            let cause = format!("the settings of process {} are unreadable: {error}", node.pid);
+            return Err(Check::fail(NAME, cause, "pass the node's settings to `weir doctor`"));
+        }
+        ([Node { pid, uid, .. }], _) => (
+            format!("the running node (process {pid}) belongs to user {uid}"),
+            format!("run `sudo -u '#{uid}' weir doctor`, or `docker exec -u {uid}`"),
+        ),
+        (_, _) => {
+            let pids: Vec<String> = nodes.iter().map(|node| node.pid.to_string()).collect();
+            (
+                format!("several nodes run (processes {})", pids.join(", ")),
+                "choose one with --pid".to_owned(),
+            )
+        }
+    };
+    match wanted {
+        Some(_) => Err(Check::fail(NAME, cause, &remedy)),
+        None => Ok(Check::warn(
+            NAME,
+            format!("{cause}, so this report is of the default settings"),
+            &remedy,
+        )),
+    }
+}
+
+/// The line that says whose settings the report is of.
+pub(super) fn source(pid: u32) -> Check {
+    Check::ok(NAME, format!("the arguments and environment of the running node (process {pid})"))
+}
