@@ -35,7 +35,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: loadgen, app.kubernetes.io/component: agent}
       containers:
         - name: agent
-          image: loadgen:0.1.0
+          image: loadgen:0.2.0
           command: [loadgen, agent, --listen, "0.0.0.0:9400", --secret, /secret/secret]
           resources:
             requests: {cpu: "2", memory: 1Gi}
@@ -58,7 +58,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: coordinator
-          image: loadgen:0.1.0
+          image: loadgen:0.2.0
           env:
             - {name: AGENTS, value: "3"}
             - {name: LOADGEN_BOOTSTRAP_SERVER, value: "weir:9092"}

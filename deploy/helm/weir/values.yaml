@@ -20,6 +20,40 @@ image:
 # Broker settings, such as `num.partitions: 6`. They are stored in a ConfigMap, so the chart
 # refuses secrets here, and also the settings that it manages itself.
 settings: {}
+# Broker settings whose values are in Secrets, such as
+# `weir.http.proxy: {name: proxy, key: url}`. A pod reads them when it starts.
+secretSettings: {}
+# The names of Secrets to mount at /etc/weir/secrets/NAME, for settings that name a file.
+secretMounts: []
+# Further variables of the broker, in the form of a container's env, such as HTTPS_PROXY.
+env: []
+
+# A listener for clients outside Kubernetes, with one Service for each broker. It needs TLS and
+# authentication, and the certificate must name the advertised hosts.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # Broker N advertises POD.DOMAIN, such as weir-0.kafka.example.com. Each Service gets ExternalDNS's
+  # annotation for that name. With NodePort and no domain, a broker advertises its node's address.
+  domain: ""
+  # The port of each load balancer.
+  port: 9095
+  # With NodePort, broker N uses this port plus N.
+  firstNodePort: 31090
+  annotations: {}
+  # The networks that a load balancer admits, such as 192.0.2.0/24. The default is all.
+  sourceRanges: []
+  # Allows the listener without TLS or authentication, for a network that you trust.
+  allowInsecure: false
+
+# Sets each broker's broker.rack to a label of its Kubernetes node, and spreads the pods over the
+# values of that label. It needs a service account.
+rack:
+  enabled: false
+  topologyKey: topology.kubernetes.io/zone
+  # Whether the chart lets the service account get nodes. Otherwise, grant that yourself.
+  createClusterRole: true
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt in PEM format. It enables TLS on every listener.
@@ -97,6 +131,14 @@ podAnnotations: {}
 # release's name if that contains "weir".
 fullnameOverride: ""
 clusterDomain: cluster.local
+
+# A pod that runs `weir cluster balance --watch`. It fills new brokers, drains cordoned ones, and
+# replaces the replicas of a broker that has been fenced for replaceAfter.
+balancer:
+  enabled: false
+  replaceAfter: 30m
+  # Bytes per second, such as 100MB. The default is 50MB above the traffic of the moving partitions.
+  throttle: ""
 
 # These two objects need the Prometheus Operator. Its selectors may require labels.
 podMonitor:

@@ -55,6 +55,18 @@ if [ "$id" -lt "$CONTROLLERS" ]; then
   listeners=$listeners,CONTROLLER://$any:9093
   advertised=$advertised,CONTROLLER://$host:9093
 fi
+if [ -n "${EXTERNAL_HOST-}" ]; then
+  case $EXTERNAL_HOST in
+    *:*) EXTERNAL_HOST=[$EXTERNAL_HOST] ;;
+  esac
+  listeners=$listeners,EXTERNAL://$any:9095
+  advertised=$advertised,EXTERNAL://$EXTERNAL_HOST:${EXTERNAL_PORT:-$((EXTERNAL_FIRST_PORT + id))}
+fi
+# The init container leaves the label of the pod's node here.
+if [ -d /etc/weir/rack ]; then
+  rack=$(cat /etc/weir/rack/name)
+  set -- --broker.rack "$rack" "$@"
+fi
 
 exec weir serve --from-env --image /etc/weir/config/server.properties \
   --node.id "$id" --process.roles "$roles" --log.dirs "$log_dir" \

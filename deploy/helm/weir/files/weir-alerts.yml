@@ -111,6 +111,28 @@ groups:
           summary: "Broker {{ $labels.instance }} of {{ $labels.job }} truncated committed records."
           runbook_url: docs/operations/alerts.md#weirrecordstruncated
 
+      - alert: WeirRackViolations
+        expr: sum by (job) (weir_partitions_rack_violations) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partitions of {{ $labels.job }} use fewer racks than they could ({{ $value }})."
+          runbook_url: docs/operations/alerts.md#weirrackviolations
+
+      # The margin is twice the balancer's, and a cluster with little data is ignored.
+      - alert: WeirBrokersImbalanced
+        expr: |
+          abs(weir_replica_bytes / on (job) group_left avg by (job) (weir_replica_bytes) - 1) > 0.3
+          and on (job)
+          avg by (job) (weir_replica_bytes) > 1e9
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The bytes on broker {{ $labels.instance }} of {{ $labels.job }} are {{ $value | humanizePercentage }} from the mean."
+          runbook_url: docs/operations/alerts.md#weirbrokersimbalanced
+
   - name: weir-storage
     rules:
       - alert: WeirLogDirectoryOffline
@@ -227,6 +249,20 @@ groups:
         annotations:
           summary: "Broker {{ $labels.instance }} of {{ $labels.job }} read a corrupt object from the object store."
           runbook_url: docs/operations/alerts.md#weirremoteobjectcorrupt
+
+      # Small amounts travel directly on purpose, so the rule ignores less than 4 MB/s.
+      - alert: WeirBucketReplicationBypassed
+        expr: |
+          sum by (job) (rate(weir_remote_replication_bytes_total{path="direct"}[10m]))
+          / sum by (job) (rate(weir_remote_replication_bytes_total[10m])) > 0.2
+          and
+          sum by (job) (rate(weir_remote_replication_bytes_total{path="direct"}[10m])) > 4e6
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "In {{ $labels.job }}, {{ $value | humanizePercentage }} of the replication that should use the bucket crosses racks directly."
+          runbook_url: docs/operations/alerts.md#weirbucketreplicationbypassed
 
   - name: weir-clients
     rules:

@@ -37,13 +37,20 @@
 {{- /* The test `reference` generates the next line from the table of secret settings. */ -}}
 {{- $secret := `(^|\.)(sasl\.jaas\.config|sasl\.oauthbearer\.client\.credentials\.client\.secret|ssl\.key\.password|ssl\.keystore\.certificate\.chain|ssl\.keystore\.key|ssl\.keystore\.password|ssl\.truststore\.certificates|ssl\.truststore\.password|weir\.initial\.scram\.users|weir\.remote\.storage\.access\.key\.id|weir\.remote\.storage\.secret\.access\.key|weir\.remote\.storage\.session\.token)$` -}}
 {{- $security := `password|jaas|login\.config|scram\.users|ssl\.(key|trust|ca\.|certificate)|sasl\.(enabled\.)?mechanism|^authorizer\.class\.name$|^super\.users$` -}}
+{{- range $name, $_ := .Values.secretSettings -}}
+  {{- if or (regexMatch $managed $name) (and (regexMatch $security $name) (not (regexMatch `^listener\.name\.(client|external)\.` $name))) -}}
+    {{- fail (printf "secretSettings: the chart manages %s; remove it" $name) -}}
+  {{- else if hasKey ($.Values.settings | default dict) $name -}}
+    {{- fail (printf "settings and secretSettings both have %s; remove one" $name) -}}
+  {{- end -}}
+{{- end -}}
 {{- range $name, $value := .Values.settings -}}
   {{- if regexMatch $security (lower $name) -}}
     {{- fail (printf "settings: %s is a secret or a security setting that the chart manages; use the values tls and sasl" $name) -}}
   {{- else if regexMatch $secret (lower $name | replace "_" "." | replace "-" ".") -}}
-    {{- fail (printf "settings: %s is a secret, which a ConfigMap would expose; remove it, and use objectStore.existingSecret for the keys of a store" $name) -}}
+    {{- fail (printf "settings: %s is a secret, which a ConfigMap would expose; move it to secretSettings" $name) -}}
   {{- else if regexMatch `^([a-zA-Z0-9]+://)?[^/@:]+:[^@]+@` (toString $value) -}}
-    {{- fail (printf "settings: %s has a password, which a ConfigMap would expose; remove it from the URL" $name) -}}
+    {{- fail (printf "settings: %s has a password, which a ConfigMap would expose; move it to secretSettings" $name) -}}
   {{- else if and (eq $name "weir.remote.storage.ca.file") ($.Values.objectStore).caSecret -}}
     {{- fail (printf "settings: objectStore.caSecret sets %s; remove it" $name) -}}
   {{- else if regexMatch $managed (lower $name) -}}
@@ -52,6 +59,43 @@
     {{- fail (printf "settings: %s needs TLS; set tls.existingSecret" $name) -}}
   {{- else if and (regexMatch `replication\.factor$|min\.isr$|^min\.insync\.replicas$` $name) (gt (int $value) (int $.Values.replicas)) -}}
     {{- fail (printf "settings: %s exceeds the number of brokers; lower it, or raise replicas" $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The refusals of external, rack and env. */}}
+{{- define "weir.checkAccess" -}}
+{{- $external := include "weir.external" . | fromYaml -}}
+{{- $settings := merge (dict) (.Values.settings | default dict) (.Values.secretSettings | default dict) -}}
+{{- if $external.enabled -}}
+  {{- $clientAuth := get $settings "listener.name.external.ssl.client.auth" | default (get $settings "ssl.client.auth") | toString -}}
+  {{- $authenticates := or .Values.sasl.existingSecret (eq $clientAuth "required") -}}
+  {{- if not (or (and .Values.tls.existingSecret $authenticates) $external.allowInsecure) -}}
+    {{- fail "external exposes the brokers; set tls.existingSecret and sasl.existingSecret, or external.allowInsecure=true" -}}
+  {{- end -}}
+  {{- if and (eq $external.type "LoadBalancer") (not $external.domain) -}}
+    {{- fail "the brokers must advertise the names of their load balancers; set external.domain" -}}
+  {{- end -}}
+  {{- if and (eq $external.type "NodePort") $external.sourceRanges -}}
+    {{- fail "a NodePort cannot enforce external.sourceRanges; use a firewall, and remove the value" -}}
+  {{- end -}}
+{{- end -}}
+{{- if (.Values.rack).enabled -}}
+  {{- if not (include "weir.serviceAccount" .) -}}
+    {{- fail "rack reads the node's labels with a service account; set serviceAccount.create=true or serviceAccount.name" -}}
+  {{- end -}}
+  {{- if hasKey $settings "broker.rack" -}}
+    {{- fail "rack.enabled sets broker.rack; remove that setting" -}}
+  {{- end -}}
+{{- end -}}
+{{- range .Values.env -}}
+  {{- $isOfStore := and ($.Values.objectStore).existingSecret (has .name (list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY")) -}}
+  {{- if or $isOfStore (regexMatch `^(POD_(NAME|IP|DOMAIN)|CONTROLLERS|EXTERNAL_(HOST|PORT|FIRST_PORT)|WEIR_(BOOTSTRAP_SERVER|COMMAND_CONFIG))$` .name) -}}
+    {{- fail (printf "env: the chart manages %s; remove it" .name) -}}
+  {{- else if and (regexMatch `^(KAFKA_|CLUSTER_ID$)` .name) (ne .name "KAFKA_OPTS") -}}
+    {{- fail (printf "env: %s would bypass the chart's checks; use settings or secretSettings" .name) -}}
+  {{- else if and .value (or (regexMatch `(SECRET|PASSWORD|TOKEN)(_ACCESS_KEY)?$` (upper .name)) (regexMatch `(?i)password=|^([a-z0-9]+://)?[^/@:]+:[^@]+@` .value)) -}}
+    {{- fail (printf "env: %s has a secret, which the StatefulSet would expose; use valueFrom.secretKeyRef" .name) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -42,3 +42,19 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- include "weir.name" . -}}
 {{- end -}}
 {{- end -}}
+
+{{/* These two values with their defaults, which `helm upgrade --reuse-values` does not supply. */}}
+{{- define "weir.external" -}}
+{{- $defaults := dict "enabled" false "type" "LoadBalancer" "port" 9095 "firstNodePort" 31090 "annotations" dict -}}
+{{- mergeOverwrite $defaults (.Values.external | default dict) | toYaml -}}
+{{- end -}}
+
+{{- define "weir.rack" -}}
+{{- $defaults := dict "enabled" false "topologyKey" "topology.kubernetes.io/zone" "createClusterRole" true -}}
+{{- range $name, $value := .Values.rack }}{{ $_ := set $defaults $name $value }}{{ end -}}
+{{- toYaml $defaults -}}
+{{- end -}}
+
+{{- define "weir.image" -}}
+{{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- end -}}

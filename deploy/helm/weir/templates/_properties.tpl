@@ -13,9 +13,10 @@ config.providers.secret.param.allowed.paths=/etc/weir/sasl
 
 {{- define "weir.serverProperties" -}}
 {{- $protocol := include "weir.protocol" . -}}
+{{- $isExternal := (.Values.external).enabled -}}
 controller.listener.names=CONTROLLER
 inter.broker.listener.name=INTERNAL
-listener.security.protocol.map=CLIENT:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}
+listener.security.protocol.map=CLIENT:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}{{ if $isExternal }},EXTERNAL:{{ $protocol }}{{ end }}
 weir.tail.shared=/var/lib/kafka/tail
 {{- if .Values.tls.existingSecret }}
 ssl.truststore.location=/etc/weir/tls/ca.crt
@@ -35,9 +36,11 @@ sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule require
 weir.initial.scram.users=SCRAM-SHA-512=[name=admin,password="{{ include "weir.password" "admin" }}"],SCRAM-SHA-512=[name=node,password="{{ include "weir.password" "node" }}"]
 authorizer.class.name=StandardAuthorizer
 super.users=User:node;User:admin{{ range .Values.sasl.superUsers }};User:{{ . }}{{ end }}
-{{- with .Values.sasl.plainUsers }}
-listener.name.client.sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
-listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required{{ range . }} user_{{ . }}="{{ include "weir.password" . }}"{{ end }};
+{{- range $listener := ternary (list "client" "external") (list "client") (not (not $isExternal)) }}
+{{- with $.Values.sasl.plainUsers }}
+listener.name.{{ $listener }}.sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
+listener.name.{{ $listener }}.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required{{ range . }} user_{{ . }}="{{ include "weir.password" . }}"{{ end }};
+{{- end }}
 {{- end }}
 {{- end }}
 {{- if (.Values.objectStore).caSecret }}

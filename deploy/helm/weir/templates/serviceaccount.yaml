@@ -8,6 +8,6 @@ metadata:
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
-# The broker does not use the Kubernetes API. A cloud's webhook mounts its own token.
+# The broker does not use the Kubernetes API. A cloud's webhook and the rack lookup mount their own tokens.
 automountServiceAccountToken: false
 {{- end }}

@@ -1,7 +1,10 @@
 # The nodes of the cluster. The pods meet the "restricted" Pod Security Standard.
 {{- include "weir.checkValues" . }}
 {{- include "weir.checkSettings" . }}
+{{- include "weir.checkAccess" . }}
 {{- include "weir.checkUpgrade" . }}
+{{- $external := include "weir.external" . | fromYaml }}
+{{- $rack := include "weir.rack" . | fromYaml }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -68,9 +71,34 @@ spec:
             - weight: 100
               podAffinityTerm: {{- toYaml $term | nindent 16 }}
           {{- end }}
+      {{- if $rack.enabled }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: {{ $rack.topologyKey }}
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector: {{- toYaml $peers | nindent 12 }}
+      initContainers:
+        - name: rack
+          image: {{ include "weir.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [/bin/sh, -c, 'weir node-label "$NODE_NAME" {{ $rack.topologyKey }} >/etc/weir/rack/name']
+          env:
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: rack, mountPath: /etc/weir/rack}
+            - {name: api-access, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+      {{- end }}
       containers:
         - name: weir
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "weir.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/bin/sh, /etc/weir/config/start.sh]
           args: {{- include "weir.quorumFlags" . | nindent 12 }}
@@ -94,7 +122,29 @@ spec:
             - name: AWS_SECRET_ACCESS_KEY
               valueFrom: {secretKeyRef: {name: {{ quote . }}, key: secret-access-key}}
             {{- end }}
+            {{- if $external.enabled }}
+            {{- if $external.domain }}
+            - name: EXTERNAL_HOST
+              value: $(POD_NAME).{{ $external.domain }}
+            {{- else }}
+            - name: EXTERNAL_HOST
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            {{- end }}
+            {{- if eq $external.type "NodePort" }}
+            - {name: EXTERNAL_FIRST_PORT, value: {{ int $external.firstNodePort | quote }}}
+            {{- else }}
+            - {name: EXTERNAL_PORT, value: {{ int $external.port | quote }}}
+            {{- end }}
+            {{- end }}
+            {{- range $name, $source := .Values.secretSettings }}
+            - name: KAFKA_{{ $name | replace "_" "__" | replace "-" "___" | replace "." "_" | upper }}
+              valueFrom: {secretKeyRef: {{ toJson $source }}}
+            {{- end }}
+            {{- with .Values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
+            {{- if $external.enabled }}
+            - {name: external, containerPort: 9095}
+            {{- end }}
             - {name: client, containerPort: 9092}
             - {name: controller, containerPort: 9093}
             - {name: internal, containerPort: 9094}
@@ -136,7 +186,28 @@ spec:
             {{- if (.Values.objectStore).caSecret }}
             - {name: store, mountPath: /etc/weir/store, readOnly: true}
             {{- end }}
+            {{- if $rack.enabled }}
+            - {name: rack, mountPath: /etc/weir/rack, readOnly: true}
+            {{- end }}
+            {{- range $index, $name := .Values.secretMounts }}
+            - {name: secret-{{ $index }}, mountPath: /etc/weir/secrets/{{ $name }}, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if $rack.enabled }}
+        - name: rack
+          emptyDir: {medium: Memory}
+        - name: api-access
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+        {{- end }}
+        {{- range $index, $name := .Values.secretMounts }}
+        - name: secret-{{ $index }}
+          secret:
+            secretName: {{ quote $name }}
+            defaultMode: 288 # 0440
+        {{- end }}
         {{- with (.Values.objectStore).caSecret }}
         - name: store
           secret:

@@ -1,0 +1,97 @@
+{{- if (.Values.balancer).enabled -}}
+{{- /* Another name keeps the pod out of the brokers' Services, disruption budget and anti-affinity. */ -}}
+{{- $selector := dict "app.kubernetes.io/name" "weir-balancer" "app.kubernetes.io/instance" .Release.Name -}}
+{{- $labels := merge (deepCopy $selector) (include "weir.labels" . | fromYaml) -}}
+# Runs `weir cluster balance --watch`. It keeps no state, and a second pod would stand by.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "weir.name" . }}-balancer
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {{- toYaml $selector | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (deepCopy $labels) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      annotations:
+        weir/config-checksum: {{ include "weir.clientProperties" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: balancer
+          image: {{ include "weir.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [weir, cluster, balance, --watch]
+          args:
+            - --replace-after={{ .Values.balancer.replaceAfter | default "30m" }}
+            {{- with .Values.balancer.throttle }}
+            - --throttle={{ . }}
+            {{- end }}
+          env:
+            - name: WEIR_BOOTSTRAP_SERVER
+              {{- $servers := list }}
+              {{- range until (int (include "weir.controllers" .)) }}
+                {{- $servers = append $servers (printf "%s-%d.%s:9092" (include "weir.name" $) . (include "weir.podDomain" $)) }}
+              {{- end }}
+              value: {{ join "," $servers }}
+            - name: WEIR_COMMAND_CONFIG
+              value: /etc/weir/config/client.properties
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: config, mountPath: /etc/weir/config, readOnly: true}
+            {{- if .Values.tls.existingSecret }}
+            - {name: tls, mountPath: /etc/weir/tls, readOnly: true}
+            {{- end }}
+            {{- if .Values.sasl.existingSecret }}
+            - {name: sasl, mountPath: /etc/weir/sasl, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap:
+            name: {{ include "weir.name" . }}
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            items:
+              {{- range list "tls.crt" "tls.key" "ca.crt" }}
+              - {key: {{ . }}, path: {{ . }}}
+              {{- end }}
+        {{- end }}
+        {{- with .Values.sasl.existingSecret }}
+        - name: sasl
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            items:
+              - {key: admin-password, path: admin-password}
+        {{- end }}
+{{- end }}
