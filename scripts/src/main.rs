@@ -61,6 +61,7 @@ fn run(verb: Verb) -> Done {
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),
         Verb::Procedures { only } => operations::procedures(&only),
         Verb::Configurations { only, kafka } => operations::configurations(&only, kafka),
+        Verb::Balancing { only, kafka } => operations::balancing(&only, kafka),
         Verb::Alerts { only } => compat::alerts::run(&only),
         Verb::Fidelity { java } => compat::fidelity::run(java),
         Verb::Quotas { programs } => compat::quotas::run(programs.as_deref()),

@@ -2,7 +2,7 @@
 //! has only loopback.
 
 use crate::bench::{regressions, tansu};
-use crate::check::{self, python_lint};
+use crate::check::{self, javascript_lint, python_lint};
 use crate::compat::operations::RELEASES;
 use crate::compat::{
     alerts, connect, franz_go, java_suites, mixed_cluster, suite_sources, suites, tiered,
@@ -10,7 +10,7 @@ use crate::compat::{
 use crate::release::{image, install_test};
 use crate::support::kafka;
 use crate::tools::install::{self, Tool, tool};
-use crate::tools::{crates, debian, node, python};
+use crate::tools::{crates, debian, engines, node, python};
 use crate::verbs::{Verb, Xtask};
 use clap::Parser as _;
 
@@ -35,7 +35,8 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         Verb::Fuzz { .. } => vec![tool(check::fuzz::install)],
         Verb::Check(options) => return Some(of_check(options)),
         Verb::ImageTest { .. } => {
-            vec![clients(), tool(image::download_packages), tool(tiered::seaweedfs)]
+            let own = [clients(), tool(image::download_packages), tool(tiered::seaweedfs)];
+            engines::tools().into_iter().chain(own).collect()
         }
         Verb::DebTest { .. } => vec![tool(image::download_packages)],
         Verb::InstallTest => {
@@ -48,7 +49,9 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         }
         Verb::Compat { suite: Some(suite), .. } => of_suite(suite),
         Verb::Procedures { .. } | Verb::ExactlyOnce { .. } => vec![clients()],
-        Verb::Configurations { kafka: is_needed, .. } | Verb::Fidelity { java: is_needed } => {
+        Verb::Configurations { kafka: is_needed, .. }
+        | Verb::Balancing { kafka: is_needed, .. }
+        | Verb::Fidelity { java: is_needed } => {
             kafka_if(*is_needed).into_iter().chain([clients()]).collect()
         }
         Verb::Alerts { .. } => vec![clients(), tool(alerts::install_prometheus)],
@@ -94,7 +97,8 @@ fn of_suite(suite: &str) -> Vec<Tool> {
         }
         "tiered" => vec![clients, tool(mixed_cluster::tiered_classes)],
         "java-groups" => vec![newest_kafka()],
-        "secure" | "java-tools" => vec![tool(kafka::libs)],
+        "secure" => vec![tool(kafka::libs)],
+        "java-tools" => vec![newest_kafka()],
         "streams-smoke" => vec![tool(|| java_suites::classes(kafka::NEWEST))],
         "log-compaction-tester" => vec![tool(|| java_suites::classes(kafka::VERSION))],
         "connect" => vec![tool(connect::fetched), tool(kafka::libs)],
@@ -109,6 +113,7 @@ fn of_suite(suite: &str) -> Vec<Tool> {
 fn of_check(options: &check::Options) -> Vec<Tool> {
     let mut tools = vec![tool(crates::of_checkout)];
     tools.extend(options.lints().then(|| tool(python_lint::install)));
+    tools.extend(options.lints().then(|| tool(javascript_lint::install)));
     for line in options.verbs() {
         let parsed = Xtask::parse_from(["xtask"].iter().chain(line));
         tools.extend(of(&parsed.verb).into_iter().flatten());

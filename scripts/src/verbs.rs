@@ -34,7 +34,7 @@ pub(crate) enum Verb {
     },
     /// Print the third-party licences that the container image includes
     ImageLicences,
-    /// Build the container image and run it as a container engine does (needs root and kcat)
+    /// Build the container image and run it on Docker and Podman, with Compose and Testcontainers (needs root and kcat)
     ImageTest {
         /// Only the scenarios whose names contain this
         #[arg(default_value = "")]
@@ -86,6 +86,15 @@ pub(crate) enum Verb {
         #[arg(default_value = "")]
         only: String,
         /// Also start Apache Kafka from the same files (needs Java and Maven)
+        #[arg(long)]
+        kafka: bool,
+    },
+    /// Run the balancer on real brokers: growth and a lost broker under load, racks and throttles
+    Balancing {
+        /// Only the scenarios whose names contain this
+        #[arg(default_value = "")]
+        only: String,
+        /// Balance Apache Kafka instead of Weir (needs Java and Maven)
         #[arg(long)]
         kafka: bool,
     },

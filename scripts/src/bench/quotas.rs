@@ -201,7 +201,7 @@ fn alternating_phases(plan: &Plan) -> Done {
     let [low, high] = median_interval(&ratios);
     println!(
         "broker CPU per record with quotas over without, in {} cycles on one broker: median {:.3}, \
-         95% interval {low:.3} to {high:.3} (target: at most 1.030)",
+         95% interval {low:.3} to {high:.3}",
         ratios.len(),
         Spread::of(&ratios).median
     );
@@ -255,11 +255,10 @@ fn tenants(plan: &Plan, rounds: usize) -> Done {
             Spread::of(&rows.iter().map(|row| row[column]).collect::<Vec<_>>())
         };
         let p99 = found.each_ref().map(spread);
-        for ((neighbour, name), own) in NEIGHBOURS.into_iter().zip(p99) {
+        for ((_, name), own) in NEIGHBOURS.into_iter().zip(p99) {
             let ratio = own.median / p99[0].median;
-            let target =
-                if neighbour == Neighbour::WithQuota { " (target: at most 1.50)" } else { "" };
-            println!("median {latency} p99 {name}: {own}, ratio {ratio:.2}{target}");
+
+            println!("median {latency} p99 {name}: {own}, ratio {ratio:.2}");
         }
     }
     Ok(())

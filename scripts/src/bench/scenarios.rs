@@ -68,7 +68,7 @@ const LOAD: &[&str] = &[
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
                          failover restart compaction many metrics quotas librdkafka kafka replicas \
-                         tansu tiered scrub latency reads changes limits wide audit";
+                         tansu tiered scrub latency reads changes limits wide audit balance bucket";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -117,6 +117,8 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "metrics" => scrape_cost::run(rounds),
         "scrub" => scrub_cost::run(rounds),
         "latency" => produce_latency::run(rounds),
+        "balance" => steps::run(&steps::program("balance").to_string_lossy(), &[]),
+        "bucket" => tiered::replication::run(),
         "reads" => read_paths(rounds),
         "audit" => audit_cost::run(rounds),
         "quotas" => quotas::run(rounds, options.trial),

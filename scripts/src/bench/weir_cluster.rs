@@ -22,7 +22,7 @@ impl ThreeNodeCluster {
         Self::start_with(&[])
     }
 
-    /// Starts the nodes with these additional flags.
+    /// Starts the nodes with these additional flags, in which `{id}` stands for the node's id.
     pub(crate) fn start_with(flags: &[String]) -> Result<Self, String> {
         let mut addresses = (0..6).map(|_| free_address()).collect::<Vec<_>>();
         let controllers = addresses.split_off(3);
@@ -44,7 +44,7 @@ impl ThreeNodeCluster {
             .arg(format!("--controller.quorum.bootstrap.servers={}", self.controllers.join(",")))
             .arg(format!("--listeners={broker},CONTROLLER://{}", self.controllers[id]))
             .arg(format!("--log.dirs={}/data", dir.display()))
-            .args(flags);
+            .args(flags.iter().map(|flag| flag.replace("{id}", &id.to_string())));
         start(&mut node, &dir, &self.controllers[id])
     }
 

@@ -4,7 +4,7 @@
 use crate::check::jobs::{self, Job, run_all};
 use crate::check::report::{Budgets, Report};
 use crate::check::test_plan::{self, Group, Test};
-use crate::check::{python_lint, tidy};
+use crate::check::{javascript_lint, python_lint, tidy};
 use crate::support::seccomp;
 use crate::support::steps::{self, Done};
 use std::time::Instant;
@@ -16,6 +16,7 @@ const GATE_BUDGETS: Budgets = &[
     ("tidy", 25),
     ("fmt", 10),
     ("ruff and mypy", 10),
+    ("eslint", 10),
     ("build", 570),
     ("derive seeds from the commit", 1),
     (PROCESSES, 270),
@@ -33,6 +34,7 @@ const QUICK_BUDGETS: Budgets = &[
     ("tidy", 25),
     ("fmt", 10),
     ("ruff and mypy", 10),
+    ("eslint", 10),
     ("clippy", 45),
     ("build", 60),
     ("unit tests and main requests", 50),
@@ -162,6 +164,7 @@ fn lint_sources(report: &mut Report) {
     report.step("tidy", |_| tidy::run());
     report.step("fmt", |_| steps::run("cargo", &["fmt", "--all", "--check"]));
     report.step("ruff and mypy", python_lint::run);
+    report.step("eslint", javascript_lint::run);
 }
 
 pub(crate) fn build_unless_failed(report: &mut Report) -> Option<Vec<Test>> {

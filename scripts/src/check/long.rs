@@ -25,6 +25,8 @@ pub(crate) enum Part {
     Releases,
     /// The alert rules and the dashboard, with a real Prometheus
     Alerts,
+    /// The balancer on real brokers under load
+    Balancing,
     /// Tiered storage on a real S3 server, through crashes and a restore
     Tiered,
     /// Instruction counts against the baseline, criterion against the last release, and clippy on the comparators
@@ -72,6 +74,7 @@ impl Part {
             ],
             Self::Releases => vec![Xtask(&["releases"], &["git", "python3"])],
             Self::Alerts => vec![Xtask(&["alerts"], &["python3"])],
+            Self::Balancing => vec![Xtask(&["balancing"], &["python3"])],
             Self::Tiered => vec![Xtask(&["tiered"], &["python3"])],
             Self::Criterion => vec![
                 Xtask(&["bench", "--check"], &["valgrind"]),
@@ -87,6 +90,7 @@ impl Part {
                 Xtask(&["compat", "admission"], JAVA),
                 Xtask(&["configurations", "--kafka"], JAVA),
                 Xtask(&["differential"], JAVA),
+                Xtask(&["balancing", "--kafka"], JAVA),
                 Xtask(&["fidelity", "--java"], JAVA),
                 Xtask(&["quotas"], JAVA),
                 Xtask(&["compat", "controllers"], JAVA),

@@ -4,6 +4,7 @@
 mod documents;
 pub(crate) mod fuzz;
 mod gate;
+pub(crate) mod javascript_lint;
 mod jobs;
 mod long;
 pub(crate) mod mutant_switches;

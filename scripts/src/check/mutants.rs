@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use testkit::Command;
 
 /// The simulations. Each is a test in the package that `package_of` returns.
-pub(crate) const SIMULATIONS: [&str; 9] = [
+pub(crate) const SIMULATIONS: [&str; 10] = [
     "storage",
     "node",
     "groups",
@@ -22,9 +22,10 @@ pub(crate) const SIMULATIONS: [&str; 9] = [
     "replicated",
     "quorum",
     "tiered",
+    "bucket",
 ];
 /// The simulations that run whole brokers.
-const BROKER_SIMULATIONS: [&str; 4] = ["cluster", "replicated", "quorum", "tiered"];
+const BROKER_SIMULATIONS: [&str; 5] = ["cluster", "replicated", "quorum", "tiered", "bucket"];
 
 /// Returns the package of a simulation. Whole-broker simulations have a separate crate, so that the
 /// others do not wait for the broker to compile.

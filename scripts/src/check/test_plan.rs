@@ -54,9 +54,10 @@ const EXCLUSIVE: (&str, &str) = ("loadgen", "program");
 /// The number of additional seeds that each simulation runs in one batch. Each is below the
 /// simulation's default number of seeds; with at least the default, a simulation also asserts how
 /// often every kind of fault occurred.
-const SEEDS: [(&str, u64); 9] = [
+const SEEDS: [(&str, u64); 10] = [
     ("quorum", 2),
     ("tiered", 1),
+    ("bucket", 2),
     ("replicated", 4),
     ("cluster", 4),
     ("compaction", 2),

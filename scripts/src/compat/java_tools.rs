@@ -201,7 +201,7 @@ pub(crate) fn run(
     known: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, bool>, String> {
     let mut cases = cases()?;
-    let libs = kafka::libs()?;
+    let libs = kafka::libs_of(kafka::NEWEST)?;
     let files: PathBuf = home.join("files");
     std::fs::create_dir_all(&files).map_err(|error| format!("{}: {error}", files.display()))?;
     for (name, text) in FILES {

@@ -1,4 +1,5 @@
-//! `cargo xtask procedures`, `configurations` and `releases`: operational tests on real processes.
+//! `cargo xtask procedures`, `configurations`, `balancing` and `releases`: operational tests on real
+//! processes.
 
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top};
@@ -18,10 +19,20 @@ pub(crate) fn procedures(only: &str) -> Done {
 
 /// Runs the configuration tests whose names contain `only`, optionally also on Apache Kafka.
 pub(crate) fn configurations(only: &str, with_kafka: bool) -> Done {
+    run_with_programs("configurations.py", only, with_kafka)
+}
+
+/// Runs the balancer's scenarios whose names contain `only`, on Weir or on Apache Kafka.
+pub(crate) fn balancing(only: &str, on_kafka: bool) -> Done {
+    run_with_programs("balancing.py", only, on_kafka)
+}
+
+fn run_with_programs(script: &str, only: &str, with_kafka: bool) -> Done {
     steps::build_programs(&PROGRAMS)?;
     let libs = with_kafka.then(|| kafka::libs_of(kafka::NEWEST)).transpose()?;
     let env = libs.as_deref().map(|libs| ("KAFKA_LIBS", libs));
-    run_script("configurations.py", only, env.as_slice())
+
+    run_script(script, only, env.as_slice())
 }
 
 /// Builds each release once, and runs the upgrade tests whose names contain `only`.

@@ -392,7 +392,8 @@ fn pytest(python: &str, source: &Path) -> Command {
         .args(["-k", "5", "1200", python, "-B", "-m", "pytest", "-v", "-W", "ignore"])
         .args(["--timeout=90", "--timeout-method=signal", "--tb=short", "-p", "no:cacheprovider"])
         .current_dir(source)
-        .env("KAFKA_VERSION", "4.1.0")
+        // The newest version that this client can infer.
+        .env("KAFKA_VERSION", "4.3.0")
         .env("PYTHONPATH", format!(".:{}", top().join("scripts/tests").display()))
         .stdin(Stdio::null());
     command

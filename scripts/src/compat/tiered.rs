@@ -1,11 +1,11 @@
-//! `cargo xtask tiered`: three brokers and real clients on a real S3 server, through crashes and a
-//! restore (`engine/testing/system/operations/tiered_storage.py`).
+//! `cargo xtask tiered`: three brokers and real clients on a real S3 server. They tier through
+//! crashes and a restore, and replicate through the bucket while the store stops.
 
-use crate::support::steps::{self, Done, top, works};
-use crate::tools::{install, python};
+use crate::support::steps::{self, Done, top};
+use crate::tools::{conda, python};
 use std::path::{Path, PathBuf};
 
-const SCRIPT: &str = "engine/testing/system/operations/tiered_storage.py";
+const SCRIPTS: [&str; 2] = ["tiered_storage.py", "bucket_replication.py"];
 /// The conda-forge package of SeaweedFS, the S3 server of the test. In the older version 4.16,
 /// conditional writes were not atomic.
 const PACKAGE: &str = "seaweedfs=4.18";
@@ -25,23 +25,13 @@ pub(crate) fn run(programs: Option<&Path>) -> Done {
         steps::build_programs(&["weir"])?;
     }
     let weir = programs.map_or_else(|| top().join("target/debug"), Path::to_owned).join("weir");
-    steps::run_with_env(&python, &["-B", SCRIPT], &[("WEIR", &weir), ("WEED", &weed)])
+    SCRIPTS.iter().try_for_each(|script| {
+        let script = format!("engine/testing/system/operations/{script}");
+        steps::run_with_env(&python, &["-B", &script], &[("WEIR", &weir), ("WEED", &weed)])
+    })
 }
 
 /// Finds SeaweedFS on the `PATH`, or installs it from conda-forge.
 pub(crate) fn seaweedfs() -> Result<PathBuf, String> {
-    if let Ok(path) = steps::output("sh", &["-c", "command -v weed"]) {
-        return Ok(path.into());
-    }
-    let home = top().join("target/compat/seaweedfs");
-    let prefix = home.join("env").display().to_string();
-    install::once(&home, PACKAGE, || {
-        if !works("micromamba", &["--version"]) {
-            return Err("put SeaweedFS's weed or micromamba on the PATH".to_owned());
-        }
-        let channel = ["--override-channels", "--channel", "conda-forge"];
-        let create = ["create", "--yes", "--quiet", "--prefix", &prefix, PACKAGE];
-        install::download(&home, "micromamba", &[&create[..], &channel].concat())
-    })?;
-    Ok(home.join("env/bin/weed"))
+    conda::program("weed", PACKAGE)
 }

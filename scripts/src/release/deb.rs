@@ -6,9 +6,11 @@ use std::process::Stdio;
 use testkit::Command;
 
 /// Each file of `deploy/debian` that is copied unchanged, and its place in the package.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 9] = [
     ("server.properties", "etc/weir/server.properties"),
     ("weir.service", "usr/lib/systemd/system/weir.service"),
+    ("balancer.env", "etc/weir/balancer.env"),
+    ("weir-balancer.service", "usr/lib/systemd/system/weir-balancer.service"),
     ("copyright", "usr/share/doc/weir/copyright"),
     ("conffiles", "DEBIAN/conffiles"),
     ("postinst", "DEBIAN/postinst"),

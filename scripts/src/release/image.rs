@@ -6,7 +6,7 @@
 use crate::release::licences;
 use crate::support::isolation;
 use crate::support::steps::{self, Done, top};
-use crate::tools::{install, python};
+use crate::tools::{engines, install, python};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -220,11 +220,14 @@ fn run_script(
     programs: Option<&Path>,
     build_profile: impl Fn() -> Result<&'static str, String>,
 ) -> Done {
-    let python = match steps::output("id", &["-u"])? == "0" && has_debian_packages() {
-        true => python::CLIENTS.interpreter(),
+    let tools = match steps::output("id", &["-u"])? == "0" && has_debian_packages() {
+        true => {
+            python::CLIENTS.interpreter().and_then(|python| Ok((python, engines::variables()?)))
+        }
         false => Err("containers need root, and the image needs Debian's packages".to_owned()),
     };
-    let Ok(python) = python.inspect_err(|why| println!("    skipped: {script}: {why}")) else {
+    let Ok((python, variables)) = tools.inspect_err(|why| println!("    skipped: {script}: {why}"))
+    else {
         return Ok(());
     };
     let programs = match programs {
@@ -236,6 +239,7 @@ fn run_script(
         (format!("engine/testing/system/operations/{script}"), programs.join("weir"));
     let weed = crate::compat::tiered::seaweedfs().ok().filter(|_| script.ends_with("images.py"));
     let mut env = vec![("WEIR_IMAGE", &*archive), ("WEIR", &*weir)];
+    env.extend(variables.iter().map(|(name, value)| (*name, value.as_path())));
     env.extend(weed.as_deref().map(|weed| ("WEED", weed)));
     let done = build(&programs, &archive)
         .and_then(|()| steps::run_with_env(&python, &["-B", &script, argument], &env));

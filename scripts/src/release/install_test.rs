@@ -34,7 +34,7 @@ fn install_and_run(home: &Path) -> Done {
     }
     deb_test::test_built(Path::new(&archive), &unpacked.join("bin"), "")?;
     let commit = steps::output("git", &["rev-parse", "HEAD"])?;
-    install_as_the_readme_says(&installed)?;
+    install_from_the_clone(&installed)?;
     install_from_git()?;
     for prefix in [unpacked, installed, top().join(FROM_GIT)] {
         for program in PROGRAMS {
@@ -58,16 +58,16 @@ fn install_and_run(home: &Path) -> Done {
     Ok(())
 }
 
-/// The README's install command, without its comment.
-fn readme_command() -> Result<String, String> {
-    let readme = steps::read(&top().join("README.md"))?;
-    let line = readme.lines().find(|line| line.starts_with("cargo install "));
-    let line = line.ok_or("README.md has no line that starts with `cargo install`")?;
+/// The manual's install command, without its comment.
+fn documented_command() -> Result<String, String> {
+    let page = steps::read(&top().join("docs/operations/install.md"))?;
+    let line = page.lines().find(|line| line.starts_with("cargo install "));
+    let line = line.ok_or("install.md has no line that starts with `cargo install`")?;
     Ok(line.split(" #").next().unwrap_or(line).trim().to_owned())
 }
 
-fn install_as_the_readme_says(prefix: &Path) -> Done {
-    steps::run_with_env("sh", &["-c", &readme_command()?], &[("CARGO_INSTALL_ROOT", prefix)])
+fn install_from_the_clone(prefix: &Path) -> Done {
+    steps::run_with_env("sh", &["-c", &documented_command()?], &[("CARGO_INSTALL_ROOT", prefix)])
 }
 
 /// Installs HEAD with `cargo install --git`, which does not work offline.

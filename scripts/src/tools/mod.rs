@@ -2,8 +2,10 @@
 //!
 //! In: the package registries. Out: tools in `target/compat`, and Debian packages. Never: a test.
 
+pub(crate) mod conda;
 pub(crate) mod crates;
 pub(crate) mod debian;
+pub(crate) mod engines;
 pub(crate) mod install;
 pub(crate) mod node;
 pub(crate) mod python;

@@ -1,12 +1,18 @@
-//! The Node clients, at the versions of `scripts/pins/node/package-lock.json`.
+//! Node packages, at the versions of the lock files in `scripts/pins`.
 
 use crate::support::steps::{self, top};
 use crate::tools::install;
 use std::path::PathBuf;
 
-/// The `node_modules` directory. The first call installs it.
+/// The `node_modules` directory of the Kafka clients. The first call installs it.
 pub(crate) fn modules() -> Result<PathBuf, String> {
-    let (pins, home) = (top().join("scripts/pins/node"), top().join("target/compat/node"));
+    modules_of("node")
+}
+
+/// The `node_modules` directory of a folder of `scripts/pins`. The first call installs it.
+pub(crate) fn modules_of(name: &str) -> Result<PathBuf, String> {
+    let (pins, home) =
+        (top().join("scripts/pins").join(name), top().join("target/compat").join(name));
     install::once(&home, &steps::read(&pins.join("package-lock.json"))?, || {
         for file in ["package.json", "package-lock.json"] {
             steps::write(&home.join(file), &steps::read(&pins.join(file))?)?;

@@ -35,6 +35,14 @@ pub(crate) const PYTEST: Python = Python {
         CODECS,
     ],
 };
+pub(crate) const TESTCONTAINERS: Python = Python {
+    name: "testcontainers-python",
+    pins: &[
+        "testcontainers==4.15.0 docker==7.2.0 python-dotenv==1.2.5 wrapt==2.5.2 requests==2.34.2",
+        "certifi==2026.10.19.post1 charset-normalizer==3.5.3 idna==3.22 urllib3==2.8.1",
+        "packaging==26.4 typing_extensions==4.16.0",
+    ],
+};
 pub(crate) const RUFF: Python = Python { name: "ruff", pins: &["ruff==0.17.8"] };
 pub(crate) const MYPY: Python = Python {
     name: "mypy",

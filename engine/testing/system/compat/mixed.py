@@ -237,9 +237,9 @@ def check_settings():
             assert refused(port, (brokers, *change), (topic, "retention.ms", "9")) == {4: True, 2: False}, (port, change)
         assert refused(port, (topic, "retention.ms", None)) == {2: True}, port
         assert refused(port, (brokers, "log.retention.ms", "9")) == {4: False}, port
-        # Beyond the bounds of Weir: its controllers refuse them.
+        # Kafka accepts these values, so Weir accepts them too.
         for change in [("message.max.bytes", "104857600"), ("log.segment.bytes", "2000000000")]:
-            assert refused(port, (brokers, *change)) == {4: bool(CONTROLLERS)}, (port, change)
+            assert refused(port, (brokers, *change)) == {4: False}, (port, change)
 
 
 def placed(topic):

@@ -64,6 +64,8 @@ def write(address, count):
         producer.begin_transaction()
         for part in range(30):
             producer.produce("in-transactions", value=f"{number}-{part}")
+        # An abort that overtakes AddPartitionsToTxn gets INVALID_TXN_STATE, also from Kafka.
+        producer.flush()
         if number % 3 == 0:
             producer.abort_transaction(60)
         else:

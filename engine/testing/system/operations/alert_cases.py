@@ -62,6 +62,16 @@ def uploads(failed):
     }
 
 
+def held(*gigabytes):
+    pairs = zip([A, B], gigabytes, strict=True)
+    return {f"weir_replica_bytes{{{at}}}": f"{size * 1e9:.0f}x{MINUTES}" for at, size in pairs}
+
+
+def replicated(**megabytes_per_second):
+    name = f'weir_remote_replication_bytes_total{{{A},path="%s"}}'
+    return {name % path: rising(rate * 60_000_000) for path, rate in megabytes_per_second.items()}
+
+
 def stalled(reason, values):
     return {f'weir_remote_partitions_stalled{{{A},reason="{reason}"}}': values}
 
@@ -91,6 +101,10 @@ CASES = {
         None,
     ),
     "a broker restarts": ({f"weir_partitions_under_replicated{{{A}}}": "0x114 9x5"}, None),
+    "one rack": ({f"weir_partitions_rack_violations{{{A}}}": ONE}, "WeirRackViolations"),
+    "an almost empty broker": (held(100, 1), "WeirBrokersImbalanced"),
+    "similar brokers": (held(100, 80), None),
+    "an almost empty cluster": (held(0.1, 0), None),
     "a repair": (STARTED_LONG_AGO | repaired("0x99 4096x20"), "WeirCorruptData"),
     "a repair before the first scrape": (
         {f"process_start_time_seconds{{{A}}}": "_x100 6000x20"} | repaired("_x100 4096x20"),
@@ -128,6 +142,9 @@ CASES = {
     "the object store is down": (uploads(rising(100)), "WeirRemoteRequestsFailing"),
     "the object store rejects 2% of uploads": (uploads(rising(2)), None),
     "the object store restarts": (uploads("0x115 200x4"), None),
+    "followers bypass the bucket": (replicated(direct=40), "WeirBucketReplicationBypassed"),
+    "followers mostly use the bucket": (replicated(direct=5, bucket=95), None),
+    "little traffic travels directly": (replicated(direct=1, bucket=0), None),
     "a fenced cluster": (stalled("fenced", ONE), "WeirRemotePartitionsStalled"),
     "a transaction of 15 minutes": (stalled("transaction", "0x104 1x15"), None),
     "uploads fall behind": ({UPLOAD_LAG: rising(30)}, "WeirRemoteUploadLag"),
@@ -149,7 +166,7 @@ CASES = {
 
 
 def promtool_test(name, series, alert):
-    query = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    query = 'group by (alertname) (ALERTS{alertstate="firing"})'
     samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
     return {
         "name": name,

@@ -1,114 +1,94 @@
-"""Runs the Kafka services of a compose file with Weir's image, as `docker compose up` would.
+"""Runs the Kafka services of a compose file with Docker Compose, and with Weir's image.
 
-Services with other images, such as ZooKeeper, are not started. An unknown key fails the test.
+The image gets the tags that the file names. Services with other images, such as ZooKeeper, are left
+out, because nothing can be pulled.
 """
 
+import os
 import re
-import shlex
+import subprocess
 from pathlib import Path
 
 import yaml
-from container import Container
+from container_network import run_with_hosts
 from nodes import until
 
-KAFKA_IMAGE = re.compile(r"(docker\.io/)?(apache/kafka|confluentinc/cp-kafka|bitnami/kafka|weir):")
-APPLIED = {"image", "hostname", "container_name", "environment", "ports", "volumes", "user"}
-APPLIED |= {"entrypoint", "command", "working_dir", "healthcheck", "depends_on", "read_only"}
-# The runner drops all capabilities, and the tests stop and start containers themselves.
-WITHOUT_EFFECT = {"cap_drop", "restart", "stop_grace_period"}
-
-
-def load(file):
-    """Reads a compose file as if no variable were set."""
-
-    def substitute(match):
-        return "$" if match[0] == "$$" else match[1]
-
-    return yaml.safe_load(re.sub(r"\$\$|\$\{\w+:-([^}]*)\}", substitute, Path(file).read_text()))
-
-
-def words(command):
-    return shlex.split(command) if isinstance(command, str) else list(command)
+KAFKA_IMAGE = re.compile(r"(docker\.io/)?(apache/kafka|confluentinc/cp-kafka|bitnami/kafka):")
 
 
 class Project:
-    """`nodes` are the containers that run a node, and `jobs` those with a command of their own."""
+    """`jobs` are the services that end. Leaving the context prints the logs after a failure."""
 
-    def __init__(self, file, image, network, scratch):
-        self.directory, self.document = Path(file).parent, load(file)
-        self.image, self.network, self.scratch = image, network, scratch
-        services = self.document["services"].items()
-        self.services = {name: keys for name, keys in services if KAFKA_IMAGE.match(keys["image"])}
-        self.nodes, self.jobs = {}, {}
-
-    def mount(self, text):
-        source, target = text.split(":", 1)
-        if source.startswith("."):
-            assert (self.directory / source).exists(), source
-            return target, self.directory / source
-        assert source in self.document["volumes"], source
-        return target, self.scratch / "volumes" / source
-
-    def create(self, name, service):
-        assert not (unknown := set(service) - APPLIED - WITHOUT_EFFECT), unknown
-        environment = service.get("environment", {})
-        if isinstance(environment, list):
-            environment = dict(text.split("=", 1) for text in environment)
-        ports = [text.split(":")[-2:] for text in service.get("ports", [])]
-        container = Container(
-            self.image,
-            self.network,
-            name,
-            environment,
-            words(service.get("entrypoint", [])) + words(service.get("command", [])),
-            volumes=dict(map(self.mount, service.get("volumes", []))),
-            read_only=service.get("read_only", False),
-            user=service.get("user", self.image.config["User"]),
-            aliases=[service.get("container_name", name)],
-            # An engine's default host name is the container's id, which other containers resolve.
-            hostname=service.get("hostname", f"c0ffee{list(self.services).index(name):06}"),
-            ports={int(outer): int(inner) for outer, inner in ports},
+    def __init__(self, file, image, scratch):
+        self.directory, self.document = Path(file).parent, yaml.safe_load(Path(file).read_text())
+        self.engine, self.hosts, self.services = image.engine, scratch / "hosts", {}
+        for name, service in self.document["services"].items():
+            if KAFKA_IMAGE.match(service["image"]):
+                self.engine("tag", image.name, service["image"])
+            elif not service["image"].startswith("${WEIR_IMAGE"):
+                continue
+            self.services[name] = service
+        for service in self.services.values():
+            needed = service.get("depends_on", [])
+            kept = [name for name in needed if name in self.services]
+            is_list = isinstance(needed, list)
+            service["depends_on"] = kept if is_list else {name: needed[name] for name in kept}
+        (pruned := scratch / "compose.yaml").write_text(
+            yaml.safe_dump(self.document | {"services": self.services})
         )
-        container.spec["directory"] = service.get("working_dir", container.spec["directory"])
-        return container
+        self.line = ["docker-compose", "--project-directory", self.directory, "--file", pruned]
+        self.jobs = self.document.get("x-test", {}).get("jobs", [])
+        self.nodes = [name for name in self.services if name not in self.jobs]
 
-    def start(self, name):
-        """Starts a service after those that it depends on."""
-        if name not in self.services or name in self.nodes | self.jobs:
-            return
-        service = self.services[name]
-        needed = service.get("depends_on", {})
-        for other in needed:
-            self.start(other)
-            if isinstance(needed, dict) and needed[other]["condition"] == "service_healthy":
-                until(f"{other} is healthy", lambda other=other: self.is_healthy(other))
-        kind = self.jobs if {"entrypoint", "command"} & set(service) else self.nodes
-        kind[name] = self.create(name, service).start()
+    def __enter__(self):
+        return self
 
-    def is_healthy(self, name):
-        """Runs the service's health check, or else the image's."""
-        test = self.services[name].get("healthcheck", {}).get("test")
-        if test is None:
-            return self.nodes[name].is_healthy()
-        kind, *argv = ["CMD-SHELL", test] if isinstance(test, str) else test
-        argv = argv if kind == "CMD" else ["/bin/sh", "-c", *argv]
-        return self.nodes[name].exec(argv).returncode == 0
+    def __exit__(self, failure, *_):
+        if failure:
+            print(self.run("logs", "--tail", "25").stdout)
 
-    def start_all(self):
-        for name in self.services:
-            self.start(name)
+    def run(self, *args):
+        line = [*self.line, *args]
+        # In the compose files, this variable names an image and not an archive.
+        env = {name: value for name, value in os.environ.items() if name != "WEIR_IMAGE"}
+        return subprocess.run(line, env=env, input="", capture_output=True, text=True, check=False)
 
-    def up(self):
-        """Returns once every node is ready and healthy, and every job has succeeded."""
-        self.start_all()
-        for name, node in self.nodes.items():
-            until(f"{name} is ready", node.is_healthy)
-            until(f"{name} is healthy", lambda name=name: self.is_healthy(name))
-        for name, job in self.jobs.items():
-            assert job.wait() == 0, f"the job {name} failed"
+    def __call__(self, *args):
+        """Returns the output of a `docker compose` command that must succeed."""
+        done = self.run(*args)
+        assert done.returncode == 0, f"compose {args}: {done.stdout}{done.stderr}"
+        return done.stdout
 
-    def down(self):
-        """Discards the containers. Only named volumes remain."""
-        for name, node in self.nodes.items():
-            assert node.stop() == 0, f"{name} did not stop cleanly"
-        self.nodes, self.jobs = {}, {}
+    def inspect(self, name):
+        return self.engine.inspect(self("ps", "--all", "--quiet", name).strip())
+
+    def logs(self, name):
+        return self("logs", "--no-log-prefix", name)
+
+    def wait(self, name):
+        """Returns the exit code of a service."""
+        until(f"{name} exits", lambda: self.inspect(name)["State"]["Status"] == "exited")
+        return self.inspect(name)["State"]["ExitCode"]
+
+    def up(self, with_jobs=True):
+        """Returns once every node is healthy, and every job has succeeded."""
+        self("up", "--pull", "never", "--wait", "--wait-timeout", "180", *self.nodes)
+        for name in self.jobs * with_jobs:
+            self("up", "--pull", "never", "--detach", name)
+            assert self.wait(name) == 0, f"the job {name} failed"
+        lines = ["127.0.0.1 localhost"]
+        for name in self.nodes:
+            found = self.inspect(name)
+            (network,) = found["NetworkSettings"]["Networks"].values()
+            names = [name, found["Config"]["Hostname"], found["Name"].lstrip("/")]
+            lines.append(f"{network['IPAddress']} {' '.join(names)}")
+        self.hosts.write_text("\n".join(lines) + "\n")
+
+    def stop(self, *names):
+        self("stop", "--timeout", "90", *names)
+        for name in names:
+            assert self.wait(name) == 0, f"{name} did not stop cleanly"
+
+    def client(self, argv, input=None):
+        """Runs a program of this machine, which resolves the names of the services."""
+        return run_with_hosts(self.hosts, argv, input)

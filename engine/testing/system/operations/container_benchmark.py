@@ -1,7 +1,7 @@
 """Reports how soon the image that WEIR_IMAGE names is ready, and its resident memory when idle.
 
-The argument is the number of rounds. The time runs from the start of the image's command on a new
-volume to its ready line, and so excludes what a container engine adds.
+The argument is the number of rounds. The time runs from `docker start` on a new volume to the
+ready line.
 """
 
 import os
@@ -9,8 +9,10 @@ import statistics
 import sys
 import tempfile
 import time
+from pathlib import Path
 
 from container import Image, Network
+from container_engine import Engine, enter_namespaces
 from image_basics import KRAFT, READY, status
 
 IDLE_SECONDS = 3
@@ -22,7 +24,7 @@ CASES = {
 
 
 def measure(image, variables):
-    with Network() as network:
+    with Network(image) as network:
         node = image.run(network, "kafka", variables, memory=None)
         node.wait_for_log(READY)
         seconds = time.monotonic() - node.started
@@ -32,11 +34,13 @@ def measure(image, variables):
 
 
 def main(rounds):
-    with tempfile.TemporaryDirectory(prefix="weir-benchmark-") as scratch:
-        image = Image(os.environ["WEIR_IMAGE"], scratch)
+    with (
+        tempfile.TemporaryDirectory(prefix="weir-benchmark-") as scratch,
+        Engine("docker", Path(scratch)) as engine,
+    ):
+        image = Image(engine, os.environ["WEIR_IMAGE"], scratch)
         results = [[measure(image, case) for case in CASES.values()] for _ in range(rounds)]
     print(f"Median and maximum of {rounds} rounds on {os.cpu_count()} CPUs, with no memory limit.")
-    print("The targets for the defaults are 0.5 s and 40 MB.")
     for name, runs in zip(CASES, zip(*results, strict=True), strict=True):
         seconds, megabytes = zip(*runs, strict=True)
         print(
@@ -46,4 +50,5 @@ def main(rounds):
 
 
 if __name__ == "__main__":
+    enter_namespaces()
     main(int(sys.argv[1]))

@@ -216,8 +216,9 @@ def life_cycle(host, service):
 def sandbox(host, service):
     """The sandbox is in force, and takes nothing from the broker that it has outside."""
     install(host)
-    assert host.run(f"systemd-analyze verify --man=no {UNIT}") == ""
-    host.run(f"systemd-analyze security --offline=yes --threshold={EXPOSURE_MAX} {UNIT}")
+    for unit in [UNIT, UNIT.replace("weir.", "weir-balancer.")]:
+        assert host.run(f"systemd-analyze verify --man=no {unit}") == ""
+        host.run(f"systemd-analyze security --offline=yes --threshold={EXPOSURE_MAX} {unit}")
     host.run(f"echo weir.pin.threads=true >>{CONFIG}")
     outside = WithoutSystemd(host)
     outside.start()

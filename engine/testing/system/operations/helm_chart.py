@@ -31,12 +31,14 @@ def helm(*args, values):
 
 
 def render(values, release="orders", chart=CHART):
-    """Returns the objects by kind. The headless Service has the key `Headless`."""
+    """Returns the objects by kind. The headless Service has the key `Headless`, and an external one
+    has its name."""
     done = helm("template", release, chart, values=values)
     assert done.returncode == 0, f"{values}: {done.stderr}"
     objects = {}
     for one in filter(None, yaml.safe_load_all(done.stdout)):
         kind = "Headless" if one.get("spec", {}).get("clusterIP") == "None" else one["kind"]
+        kind = one["metadata"]["name"] if "externalTrafficPolicy" in one.get("spec", {}) else kind
         assert objects.setdefault(kind, one) is one, f"the chart has a second {kind}"
     return objects
 

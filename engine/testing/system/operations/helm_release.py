@@ -1,8 +1,9 @@
-"""Runs the objects that the Helm chart renders, as the kubelet and the cluster's DNS would.
+"""Runs the objects that the Helm chart renders on Docker, as the kubelet and the cluster's DNS would.
 
 Each command, variable, volume, probe and name comes from the rendered objects.
 """
 
+import functools
 import itertools
 import json
 import os
@@ -22,10 +23,10 @@ SMALL = {"weir.shards": 1, "offsets.topic.num.partitions": 3, "group.initial.reb
 
 
 def tls_secret(directory, names):
-    """Returns the content of a TLS Secret for these DNS names, and leaves its files there."""
+    """Returns the content of a TLS Secret for these hosts, and leaves its files there."""
     directory.mkdir()
     new_key = "openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
-    alternatives = ",".join(f"DNS:{name}" for name in names)
+    alternatives = ",".join(f"IP:{name}" if name[0].isdigit() else f"DNS:{name}" for name in names)
     for line in [
         f"{new_key} -x509 -subj /CN=ca -keyout ca.key -out ca.crt",
         f"{new_key} -subj /CN=weir -addext subjectAltName={alternatives} -keyout tls.key -out csr",
@@ -41,10 +42,12 @@ class Release:
     def __init__(self, image, site, values, secrets=None):
         self.image, self.secrets, self.pods = image, secrets or {}, {}
         self.top = Path(tempfile.mkdtemp(dir=site.top))
-        self.serial, self.network = itertools.count(), Network()
+        self.serial, self.network = itertools.count(), Network(image)
         # What DNS returns for an ordinal instead of its pod's address. None is an unknown name.
         self.cached = {}
         self.secret_volumes = {}
+        # The files of a projected volume, and the variables that Kubernetes gives every container.
+        self.account, self.injected = {}, {}
         self.upgrade(values)
 
     def __enter__(self):
@@ -102,7 +105,7 @@ class Release:
 
     def project_secret(self, source, path=None):
         data = self.secrets[source["secretName"]]
-        files = {item["path"]: data[item["key"]] for item in source["items"]}
+        files = {item["path"]: data[item["key"]] for item in source.get("items", [])} or data
         path = self.project(files, source["defaultMode"], path)
         self.secret_volumes[path] = source
         return path
@@ -118,16 +121,21 @@ class Release:
         (volume,) = (volume for volume in self.spec["volumes"] if volume["name"] == name)
         if "secret" in volume:
             return self.project_secret(volume["secret"])
+        if "projected" in volume:
+            return self.project(self.account, 0o644)
         if "configMap" in volume:
             assert volume["configMap"]["name"] == self.objects["ConfigMap"]["metadata"]["name"]
             return self.project(self.objects["ConfigMap"]["data"], 0o644)
         assert volume["emptyDir"] == {"medium": "Memory"}
         return self.directory(self.memory / str(next(self.serial)), 0o3777)
 
-    def environment(self, fields):
-        variables = {}
-        for entry in self.container["env"]:
-            if source := entry.get("valueFrom"):
+    def environment(self, container, fields):
+        variables = dict(self.injected)
+        for entry in container["env"]:
+            source = entry.get("valueFrom", {})
+            if key := source.get("secretKeyRef"):
+                value = self.secrets[key["name"]][key["key"]]
+            elif source:
                 value = fields[source["fieldRef"]["fieldPath"]]
             else:
                 value = re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], entry["value"])
@@ -135,39 +143,52 @@ class Release:
         return variables
 
     def create(self, ordinal):
-        """Starts a new pod, which has a new address and new volumes except for its claim."""
+        """Starts a new pod, which has a new address and new volumes except for its claim.
+
+        It returns the first init container that fails instead, if there is one.
+        """
         assert ordinal < self.set["replicas"] and ordinal not in self.pods
+        volume = functools.cache(lambda name: self.volume(name, ordinal))
+        for container in self.spec.get("initContainers", []):
+            if (init := self.instantiate(container, ordinal, volume).start()).wait():
+                return init
+        self.pods[ordinal] = pod = self.instantiate(self.container, ordinal, volume)
+        self.update_dns()
+        return pod.start()
+
+    def instantiate(self, container, ordinal, volume):
         name, context = self.name(ordinal), self.spec["securityContext"]
         sandbox = f"sandbox{next(self.serial)}"
-        _, address = self.network.attach(sandbox)
+        fields = {"metadata.name": name, "status.podIP": self.network.attach(sandbox)}
+        fields |= {"spec.nodeName": f"node-{ordinal}", "status.hostIP": "127.0.0.1"}
         volumes = {
-            mount["mountPath"] + ":ro" * mount.get("readOnly", False): self.volume(
-                mount["name"], ordinal
-            )
-            for mount in self.container["volumeMounts"]
+            mount["mountPath"] + ":ro" * mount.get("readOnly", False): volume(mount["name"])
+            for mount in container["volumeMounts"]
         }
-        self.pods[ordinal] = pod = Container(
+        service = self.objects.get(f"{name}-ext") if container is self.container else None
+        ports = {port["name"]: port["containerPort"] for port in container.get("ports", [])}
+        published = service["spec"]["ports"] if service else []
+        return Container(
             self.image,
             self.network,
             sandbox,
-            self.environment({"metadata.name": name, "status.podIP": address}),
-            self.container["command"] + self.container["args"],
-            volumes=volumes,
-            read_only=self.container["securityContext"]["readOnlyRootFilesystem"],
+            self.environment(container, fields),
+            container["command"] + container.get("args", []),
+            volumes=volumes | {"/etc/hosts:ro": self.network.hosts},
+            read_only=container["securityContext"]["readOnlyRootFilesystem"],
             user=f"{context['runAsUser']}:{context['runAsGroup']}",
             groups=[self.group],
-            memory=int(self.container["resources"]["limits"]["memory"].removesuffix("Gi")) << 30,
+            memory=int(container["resources"]["limits"]["memory"].removesuffix("Gi")) << 30,
             hostname=name,
+            ports={port["nodePort"]: ports[port["targetPort"]] for port in published},
         )
-        self.update_dns()
-        return pod.start()
 
     def delete(self, ordinal, is_graceful=True):
         """Ends a pod. Its address stops responding, and its name stops resolving."""
         pod = self.pods.pop(ordinal)
         if is_graceful and pod.is_running():
             assert pod.stop() == 0, f"{self.name(ordinal)} did not stop cleanly"
-        pod.namespace.ip("link set eth0 down")
+        pod.engine.run("network", "disconnect", "--force", self.network.name, pod.name)
         pod.kill()
         self.update_dns()
 

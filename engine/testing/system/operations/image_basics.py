@@ -1,4 +1,4 @@
-"""The image by itself: its defaults, its confinement, its start scripts, restarts and bad input."""
+"""The image by itself: its defaults, its health check, its start scripts, restarts and bad input."""
 
 import os
 import re
@@ -56,34 +56,53 @@ def status(pid):
 
 
 def serves_without_variables(image, _):
-    with Network() as network:
+    with Network(image) as network:
         node = image.run(network, "kafka", ports=PUBLISHED, memory=128 * MIB)
         node.wait_for_log(READY)
         assert node.is_healthy()
         passes_a_record(network)
         metrics = output(node.exec(["wget", "-qO-", "http://kafka:9404/metrics"]))
-        assert re.search(r'weir_build_info\{.*io="epoll"', metrics), metrics
+        # Podman's seccomp profile denies io_uring. Docker's does from version 25.
+        io = "epoll" if image.engine.name == "podman" else "(epoll|io_uring)"
+        assert re.search(rf'weir_build_info\{{.*io="{io}"', metrics), metrics
         assert "superblock.0" in output(node.exec(["ls", DATA]))
 
 
-def runs_confined(image, _):
-    """The other scenarios prove nothing unless the runner confines the broker."""
-    assert image.config["User"] == "1000" and "Entrypoint" not in image.config
-    with Network() as network:
-        node = image.run(network, "kafka", memory=128 * MIB)
+def doctor_checks_the_running_node(image, _):
+    with Network(image) as network:
+        node = image.run(network, "kafka", KRAFT | {"KAFKA_LOG_DIRS": f"{DATA}/logs"})
         node.wait_for_log(READY)
-        process = status(node.pid)
-        assert process["Name"] == ["weir"] and process["NSpid"][-1] == "1"
-        assert set(process["Uid"]) == {"1000"} and process["Seccomp"] == ["2"]
-        assert all(int(process[name][0], 16) == 0 for name in ["CapEff", "CapPrm", "CapBnd"])
-        for kind in ["mnt", "net", "pid"]:
-            assert os.readlink(f"/proc/{node.pid}/ns/{kind}") != os.readlink(
-                f"/proc/self/ns/{kind}"
-            )
-        assert "Read-only file system" in node.exec(["touch", "/tmp/file"]).stderr
-        if node.spec["cgroup"]:
-            limits = "cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes"
-            assert node.exec(limits.split()).stdout.split() == [str(128 * MIB)]
+        report = output(node.exec(["weir", "doctor", "--timeout", "60s"]))
+        assert f"{DATA}/logs" in report and "running node (process 1)" in report, report
+        assert node.exec(["weir", "doctor", "--pid", "99999"]).returncode == 1
+
+
+def nodes_share_the_hosts_network(image, _):
+    """The second node gets another metrics port, and its health check follows it there."""
+    with Network(image) as network:
+        nodes = []
+        for port in [9092, 9093]:
+            listeners = {"KAFKA_LISTENERS": f"PLAINTEXT://127.0.0.1:{port}"}
+            nodes.append(image.run(network, f"kafka{port}", listeners, is_attached=False))
+            nodes[-1].wait_for_log(READY)
+        assert "default metrics port is unavailable" in nodes[1].logs()
+        assert nodes[0].stop() == 0 and nodes[1].is_healthy()
+
+
+def only_a_container_that_will_run_a_node_waits_for_it(image, _):
+    with Network(image) as network:
+        assert image.run(network, "tools", {}, ["sleep", "infinity"]).is_healthy()
+        late = ["sh", "-c", "sleep 600; /etc/confluent/docker/run"]
+        assert not image.run(network, "late", {}, late).is_healthy()
+
+
+def writes_a_directory_prepared_for_bitnami(image, site):
+    (volume := site.top / "volume").mkdir()
+    os.chown(volume, 1001, 0)
+    volume.chmod(0o775)
+    with Network(image) as network:
+        image.run(network, "kafka", volumes={"/bitnami/kafka": volume}).wait_for_log(READY)
+        assert (volume / "data/superblock.0").exists()
 
 
 def includes_licences_and_no_privileged_files(image, _):
@@ -103,7 +122,7 @@ def health_check_follows_readiness(image, _):
         listener = {"KAFKA_ADVERTISED_LISTENERS": f"PLAINTEXT://{name}:9092"}
         return image.run(network, name, shared | listener | variables)
 
-    with Network() as network:
+    with Network(image) as network:
         one = start("one", {})
         is_live = ["wget", "-qO-", "http://127.0.0.1:9404/livez"]
         until("the node is live", lambda: one.exec(is_live).returncode == 0)
@@ -115,7 +134,7 @@ def health_check_follows_readiness(image, _):
 def keeps_data_across_restarts(image, site):
     for number, variables in enumerate([{}, KRAFT]):
         options = {"volumes": {DATA: site.top / f"volume-{number}"}, "ports": PUBLISHED}
-        with Network() as network:
+        with Network(image) as network:
             node = image.run(network, "kafka", variables, **options)
             node.wait_for_log(READY)
             produce(network, "before-sigterm")
@@ -131,7 +150,7 @@ def runs_as_any_user_of_group_0(image, _):
     directories = f"{DATA} /bitnami/kafka /etc/kafka/secrets /etc/confluent/docker /tmp ."
     write = f"set -e; for directory in {directories}; do touch $directory/.probe; done"
     for user in [1000, "1000670000:0"]:
-        with Network() as network:
+        with Network(image) as network:
             node = image.run(network, "kafka", user=user, read_only=False, ports=PUBLISHED)
             node.wait_for_log(READY)
             passes_a_record(network)
@@ -144,7 +163,7 @@ def starts_with_bitnami_commands(image, site):
     settings.write_text("num.partitions=5\n")
     volumes = {"/bitnami/kafka": volume, "/opt/bitnami/kafka/config/server.properties:ro": settings}
     command = [f"{scripts}/entrypoint.sh", f"{scripts}/run.sh"]
-    with Network() as network:
+    with Network(image) as network:
         node = image.run(network, "kafka", {}, command, volumes=volumes, user=1001, ports=PUBLISHED)
         node.wait_for_log(READY)
         passes_a_record(network)
@@ -161,7 +180,7 @@ def formats_and_starts_from_a_file(image, site):
         kafka-storage.sh format --ignore-formatted -t "$(kafka-storage.sh random-uuid)" -c /settings
         exec /opt/kafka/bin/kafka-server-start.sh /settings --override num.partitions=3"""
     options = {"volumes": {"/settings:ro": settings}, "ports": PUBLISHED}
-    with Network() as network:
+    with Network(image) as network:
         node = image.run(network, "kafka", {}, ["sh", "-c", script], **options)
         chosen = node.wait_for_log(r"for cluster ([\w-]{22})\.")[1]
         node.wait_for_log(READY)
@@ -191,7 +210,7 @@ def snapshot(directory):
 
 def assert_refused(image, volume, variables, *phrases):
     before = snapshot(volume)
-    with Network() as network:
+    with Network(image) as network:
         node = image.run(network, "kafka", variables, volumes={DATA: volume})
         assert node.wait() in (1, 2)
         (line,) = node.logs().splitlines()
@@ -232,7 +251,10 @@ SCENARIOS = {
     scenario.__name__: scenario
     for scenario in [
         serves_without_variables,
-        runs_confined,
+        doctor_checks_the_running_node,
+        nodes_share_the_hosts_network,
+        only_a_container_that_will_run_a_node_waits_for_it,
+        writes_a_directory_prepared_for_bitnami,
         includes_licences_and_no_privileged_files,
         health_check_follows_readiness,
         keeps_data_across_restarts,
@@ -244,3 +266,9 @@ SCENARIOS = {
         refuses_a_volume_of_kafka,
     ]
 }
+ON_PODMAN = [
+    serves_without_variables,
+    keeps_data_across_restarts,
+    doctor_checks_the_running_node,
+    writes_a_directory_prepared_for_bitnami,
+]

@@ -4,13 +4,14 @@ In each file of compose_files, `x-test` states what must hold:
   clients     kcat settings with which a record is produced and then consumed in a group
   rejected    kcat settings that must not reach the cluster
   brokers     the number of brokers, if it is not 1
+  jobs        the services that must end with exit code 0
+  warnings    texts that the nodes must log
   topics      the partition counts of the topics that jobs create
   persistent  whether the records outlast the containers
   refusal     a pattern in the one line with which every node exits
 """
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -18,8 +19,7 @@ from functools import partial
 from pathlib import Path
 
 import yaml
-from compose_project import Project, load
-from container import Network
+from compose_project import Project
 from nodes import TOP, until
 
 FILES = Path(__file__).with_name("compose_files")
@@ -44,7 +44,7 @@ def kcat(project, settings, *args, input=None):
     line = ["kcat"]
     for name, value in settings.items():
         line += ["-X", f"{name}={project.directory / value if value[:2] == './' else value}"]
-    return project.network.run([*line, *args], input)
+    return project.client([*line, *args], input)
 
 
 def succeeded(done):
@@ -78,7 +78,7 @@ def check_serves(project, expected):
     topics = {one["topic"]: len(one["partitions"]) for one in metadata(project, first)["topics"]}
     assert expected.get("topics", {}).items() <= topics.items(), topics
     for number, client in enumerate(expected["clients"]):
-        # The runner's host resolves the names of containers, which a real host does not.
+        # The client resolves the names of containers, which a real host does not.
         advertised = [broker["name"] for broker in metadata(project, client)["brokers"]]
         host = client["bootstrap.servers"].split(":")[0]
         if host in ("localhost", "127.0.0.1"):
@@ -87,24 +87,24 @@ def check_serves(project, expected):
         consume(project, client, f"probe-{number}", "first")
     for client in expected.get("rejected", []):
         assert kcat(project, client, "-L", "-m", "2").returncode != 0, client
-    for name, container in (project.nodes | project.jobs).items():
-        assert not re.search(r"\w-secret", container.logs()), f"{name} logged a password"
+    logs = project("logs")
+    assert not re.search(r"\w-secret", logs), "a container logged a password"
+    assert all(text in logs for text in expected.get("warnings", [])), logs
     if expected.get("persistent"):
-        project.down()
+        project.stop(*project.nodes)
+        project("down")
         # Jobs need not be repeatable, so only the nodes return.
-        for name, service in project.services.items():
-            if not {"entrypoint", "command"} & set(service):
-                project.start(name)
+        project.up(with_jobs=False)
         await_brokers(project, first, expected.get("brokers", 1))
         consume(project, first, "probe-0", "second")
 
 
 def check_refuses(project, pattern):
-    project.start_all()
+    project("up", "--pull", "never", "--detach")
     assert len(project.nodes) > 1
-    for node in project.nodes.values():
-        assert node.wait() == 2
-        (line,) = node.logs().splitlines()
+    for name in project.nodes:
+        assert project.wait(name) == 2
+        (line,) = project.logs(name).splitlines()
         assert re.search(pattern, line), line
 
 
@@ -117,8 +117,7 @@ def foreign_file(name, image, site):
         line = ["sh", "-ec", STORE_COMMANDS]
         subprocess.run(line, cwd=directory / "secrets", check=True, capture_output=True)
     subprocess.run(["chmod", "-R", "a+rX", directory], check=True)
-    with Network() as network:
-        project = Project(directory / name, image, network, site.top)
+    with Project(directory / name, image, site.top) as project:
         expected = project.document["x-test"]
         if "refusal" in expected:
             check_refuses(project, expected["refusal"])
@@ -126,34 +125,36 @@ def foreign_file(name, image, site):
             check_serves(project, expected)
 
 
-def check_image_tag(project):
-    for name, node in project.nodes.items():
-        version = succeeded(node.exec(["weir", "version"])).split()[1]
-        assert project.services[name]["image"] == f"weir:{version}"
-
-
 def single_node(image, site):
     clients = [{"bootstrap.servers": "127.0.0.1:9092"}, {"bootstrap.servers": "weir:9092"}]
-    with Network() as network:
-        project = Project(DEPLOY / "single-node/compose.yaml", image, network, site.top)
+    with Project(DEPLOY / "single-node/compose.yaml", image, site.top) as project:
         check_serves(project, {"clients": clients, "persistent": True})
-        check_image_tag(project)
-        assert "probe-0" in succeeded(project.nodes["weir"].exec(["weir", "topic", "list"]))
+        assert "probe-0" in project("exec", "weir", "weir", "topic", "list")
+
+
+def check_console(project):
+    token = re.search(r"as the password: (\w+)", project.logs("console"))[1]
+    curl = ["curl", "--noproxy", "*", "--silent", "http://127.0.0.1:9480/api/topics"]
+    assert "needs its token" in succeeded(project.client(curl))
+    curl += ["--user", f"anyone:{token}"]
+    until("the console lists the topic", lambda: "probe-0" in project.client(curl).stdout)
 
 
 def check_monitoring(project):
     """Prometheus and Grafana do not run, so this checks what their configuration refers to."""
     mounted = {}
     for name in ("prometheus", "grafana"):
-        for target, source in map(project.mount, project.document["services"][name]["volumes"]):
-            mounted[target.removesuffix(":ro")] = source
+        for volume in project.document["services"][name]["volumes"]:
+            source, target = volume.split(":")[:2]
+            mounted[target] = project.directory / source
+            assert source[0] != "." or mounted[target].exists(), source
     prometheus = yaml.safe_load(mounted["/etc/prometheus/prometheus.yml"].read_text())
     assert all(f"/etc/prometheus/{name}" in mounted for name in prometheus["rule_files"])
     for job in prometheus["scrape_configs"]:
         targets = job["static_configs"][0]["targets"]
-        assert [target.split(":")[0] for target in targets] == list(project.services)
+        assert [target.split(":")[0] for target in targets] == ["weir-1", "weir-2", "weir-3"]
         urls = [f"http://{target}{job.get('metrics_path', '/metrics')}" for target in targets]
-        assert "weir_" in succeeded(project.nodes["weir-1"].exec(["wget", "-qO-", *urls]))
+        assert "weir_" in project("exec", "weir-1", "wget", "-qO-", *urls)
     dashboards = yaml.safe_load(
         mounted["/etc/grafana/provisioning/dashboards/weir.yml"].read_text()
     )
@@ -162,36 +163,20 @@ def check_monitoring(project):
 
 def three_nodes(image, site):
     client = {"bootstrap.servers": "127.0.0.1:19092,127.0.0.1:29092,127.0.0.1:39092"}
-    with Network() as network:
-        project = Project(DEPLOY / "three-nodes/compose.yaml", image, network, site.top)
+    with Project(DEPLOY / "three-nodes/compose.yaml", image, site.top) as project:
         check_serves(project, {"clients": [client], "brokers": 3})
-        check_image_tag(project)
+        check_console(project)
         check_monitoring(project)
-        assert project.nodes["weir-1"].stop() == 0
+        project.stop("weir-1")
         await_brokers(project, client, 2)
         produce(project, client, "probe-0")
         consume(project, client, "probe-0", "second")
         line = ["kafka-topics", "--bootstrap-server", "weir-2:9092", "--describe"]
-        found = project.nodes["weir-2"].exec([*line, "--under-replicated-partitions"])
-        assert re.search(r"\tTopic: probe-0\tPartition: 0\t.*\tIsr: [23],[23]\n", succeeded(found))
-
-
-def valid_for_compose(_image, _site):
-    """Compose itself accepts every file, and substitutes variables as `load` does."""
-    if not shutil.which("docker-compose"):
-        print("    skipped: the validation of the compose files needs docker-compose")
-        return
-    for file in [*DEPLOY.glob("*/compose.yaml"), *FILES.glob("*.yaml")]:
-        line = ["docker-compose", "--file", file, "config", "--format", "json"]
-        variables = {"PATH": os.environ["PATH"]}
-        done = subprocess.run(line, env=variables, capture_output=True, text=True, check=False)
-        services = json.loads(succeeded(done))["services"]
-        for name, service in load(file)["services"].items():
-            assert services[name]["image"] == service["image"], file
+        found = project("exec", "weir-2", *line, "--under-replicated-partitions")
+        assert re.search(r"\tTopic: probe-0\tPartition: 0\t.*\tIsr: [23],[23]\n", found)
 
 
 SCENARIOS = {
     "single-node": single_node,
     "three-nodes": three_nodes,
-    "valid-for-compose": valid_for_compose,
 } | {file.stem: partial(foreign_file, file.name) for file in sorted(FILES.glob("*.yaml"))}

@@ -20,6 +20,8 @@ TIERED = {
     "objectStore": {"existingSecret": "keys", "caSecret": "store-ca"},
     "serviceAccount": {"create": True, "annotations": {"eks.amazonaws.com/role-arn": "role"}},
 }
+EXTERNAL = {"external": {"enabled": True, "type": "NodePort"}}
+RACKS = {"rack": {"enabled": True}, "serviceAccount": {"create": True}}
 CERTIFIED_NAMES = [f"*.weir-headless.{DOMAIN}", f"weir.{DOMAIN}"]
 NODE_PORTS = [9093, 9094]
 PASSWORDS = {
@@ -35,6 +37,7 @@ VALUE_SETS = [
     SASL,
     SECURE | MONITORED,
     TIERED,
+    RACKS,
     {"podSecurityContext": dict.fromkeys(["runAsUser", "runAsGroup", "fsGroup"])},
     {
         "fullnameOverride": "kafka",
@@ -84,6 +87,18 @@ REFUSED = [
     ({"settings": {"sasl.oauthbearer.client.credentials.client.secret": "hunter2"}}, "is a secret"),
     ({"settings": {"weir.http.proxy": "http://user:hunter2@proxy:3128"}}, "has a password"),
     ({"objectStore": {"existingSecret": "keys"}}, "needs a bucket"),
+    (EXTERNAL | TLS, "exposes the brokers"),
+    (EXTERNAL | SASL, "exposes the brokers"),
+    (SECURE | {"external": {"enabled": True}}, "set external.domain"),
+    (SECURE | {"external": EXTERNAL["external"] | {"sourceRanges": ["::/0"]}}, "cannot enforce"),
+    ({"rack": {"enabled": True}}, "serviceAccount.create"),
+    (RACKS | {"settings": {"broker.rack": "a"}}, "remove that setting"),
+    ({"secretSettings": {"log.dirs": {"name": "a", "key": "b"}}}, "the chart manages"),
+    ({"secretSettings": {"super.users": {"name": "a", "key": "b"}}}, "the chart manages"),
+    ({"env": [{"name": "KAFKA_SUPER_USERS", "value": "User:a"}]}, "would bypass"),
+    ({"env": [{"name": "POD_NAME", "value": "a"}]}, "the chart manages"),
+    ({"env": [{"name": "AWS_SECRET_ACCESS_KEY", "value": "hunter2"}]}, "secretKeyRef"),
+    ({"env": [{"name": "HTTPS_PROXY", "value": "http://a:hunter2@b"}]}, "secretKeyRef"),
     ({"serviceAccount": {"annotations": {"role": "a"}}}, "serviceAccount.create"),
     ({"settings": {"ssl.key.password": "hunter2"}}, "is a secret"),
     ({"settings": {"listener.name.client.plain.sasl.jaas.config": "hunter2"}}, "is a secret"),
@@ -173,6 +188,16 @@ def the_store_gets_a_secret_and_a_service_account(_image, _site):
     existing = render({"serviceAccount": {"name": "brokers"}})
     assert "ServiceAccount" not in existing
     assert existing["StatefulSet"]["spec"]["template"]["spec"]["serviceAccountName"] == "brokers"
+
+
+def the_balancer_is_restricted_and_is_no_broker(_image, _site):
+    assert "Deployment" not in render({})
+    secrets = {"tls": {"existingSecret": "tls"}, "sasl": {"existingSecret": "sasl"}}
+    objects = render({"balancer": {"enabled": True, "throttle": "80MB"}} | secrets)
+    pod = objects["Deployment"]["spec"]["template"]
+    assert not broken_controls(pod)
+    assert container_of(pod)["args"] == ["--replace-after=30m", "--throttle=80MB"]
+    assert not objects["Service"]["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
 
 
 def an_upgrade_cannot_change_the_quorum(_image, site):
@@ -450,19 +475,8 @@ def a_pod_refuses_a_wrong_volume_or_password(image, site):
         assert_refuses(release, "belongs to a cluster with controllers=1")
 
 
-def needing_helm(scenario):
-    @functools.wraps(scenario)
-    def run(image, site):
-        if missing := [one for one in ["helm", "kcat", "openssl", "curl"] if not shutil.which(one)]:
-            print(f"    skipped: {scenario.__name__}: install {', '.join(missing)}")
-        else:
-            scenario(image, site)
-
-    return run
-
-
-SCENARIOS = {"the_rules_are_the_shipped_rules": the_rules_are_the_shipped_rules} | {
-    scenario.__name__: needing_helm(scenario)
+SCENARIOS = {
+    scenario.__name__: scenario
     for scenario in [
         three_pods_with_tls_and_sasl,
         pods_start_before_any_name_resolves_and_change_address,
@@ -472,11 +486,15 @@ SCENARIOS = {"the_rules_are_the_shipped_rules": the_rules_are_the_shipped_rules}
         brokers_are_added_and_drained,
         one_pod_obeys_settings_and_keeps_its_tail,
         a_pod_refuses_a_wrong_volume_or_password,
-        every_value_set_renders_a_restricted_pod,
-        the_restricted_check_finds_each_violation,
-        unknown_and_unsafe_values_are_refused,
-        the_store_gets_a_secret_and_a_service_account,
-        an_upgrade_cannot_change_the_quorum,
-        monitoring_has_the_rules_and_their_labels,
     ]
 }
+WITHOUT_ENGINE = [
+    the_rules_are_the_shipped_rules,
+    every_value_set_renders_a_restricted_pod,
+    the_restricted_check_finds_each_violation,
+    unknown_and_unsafe_values_are_refused,
+    the_store_gets_a_secret_and_a_service_account,
+    the_balancer_is_restricted_and_is_no_broker,
+    an_upgrade_cannot_change_the_quorum,
+    monitoring_has_the_rules_and_their_labels,
+]

@@ -9,8 +9,7 @@ import threading
 from contextlib import suppress
 
 from container import Network
-from container_init import enter
-from container_network import relay
+from container_network import GATEWAY
 from image_basics import PUBLISHED, READY, consume, output, produce
 from nodes import until
 from seaweedfs import SeaweedFs
@@ -20,10 +19,10 @@ PORT = 9443
 
 
 def issue_certificate(directory):
-    """Returns the CA's certificate, and the TLS context of a server for 127.0.0.1."""
+    """Returns the CA's certificate, and the TLS context of a server at the gateway."""
     common = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     signed = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE"
-    names = "-addext subjectAltName=IP:127.0.0.1"
+    names = f"-addext subjectAltName=IP:{GATEWAY}"
     for line in [
         f"{common} -subj /CN=ca -keyout ca.key -out ca.crt",
         f"{common} -subj /CN=s3 -keyout s3.key -out s3.crt {signed} {names}",
@@ -34,13 +33,17 @@ def issue_certificate(directory):
     return (directory / "ca.crt").read_text(), context
 
 
-def terminate_tls(namespace, context, port):
-    """Listens on loopback in the container's namespace, and forwards to the store in ours."""
-    listeners = []
+def relay(source, target):
+    with suppress(OSError):
+        while data := source.recv(1 << 16):
+            target.sendall(data)
+    with suppress(OSError):
+        target.shutdown(socket.SHUT_WR)
 
-    def listen():
-        enter(namespace.pid, "net")
-        listeners.append(socket.create_server(("127.0.0.1", PORT)))
+
+def terminate_tls(context, port):
+    """Listens where containers reach it, and forwards to a server on loopback."""
+    listener = socket.create_server((GATEWAY, PORT))
 
     def serve(client):
         with (
@@ -53,14 +56,11 @@ def terminate_tls(namespace, context, port):
 
     def accept():
         with suppress(OSError):
-            while client := listeners[0].accept()[0]:
+            while client := listener.accept()[0]:
                 threading.Thread(target=serve, args=[client], daemon=True).start()
 
-    binding = threading.Thread(target=listen)
-    binding.start()
-    binding.join()
     threading.Thread(target=accept, daemon=True).start()
-    return listeners[0]
+    return listener
 
 
 def tiers_over_tls(image, site):
@@ -73,16 +73,16 @@ def tiers_over_tls(image, site):
         return
     ca, context = issue_certificate(site.top)
     (site.top / "bundle.crt").write_text(bundle + ca)
-    with SeaweedFs(site.top) as store, Network() as network:
+    with SeaweedFs(site.top) as store, Network(image) as network:
         variables = {
             "KAFKA_WEIR_REMOTE_STORAGE_URL": "s3://history/image",
-            "KAFKA_WEIR_REMOTE_STORAGE_ENDPOINT": f"https://127.0.0.1:{PORT}",
+            "KAFKA_WEIR_REMOTE_STORAGE_ENDPOINT": f"https://{GATEWAY}:{PORT}",
             "KAFKA_REMOTE_LOG_MANAGER_TASK_INTERVAL_MS": "200",
             "AWS_ACCESS_KEY_ID": store.key,
             "AWS_SECRET_ACCESS_KEY": store.secret,
         }
         volumes = {f"/{BUNDLE}:ro": site.top / "bundle.crt"}
-        with terminate_tls(network.attach("kafka")[0], context, store.ports["s3.port"]):
+        with terminate_tls(context, store.ports["s3.port"]):
             node = image.run(network, "kafka", variables, ports=PUBLISHED, volumes=volumes)
             node.wait_for_log(READY)
             tiered = ["--config", "remote.storage.enable=true", "--config", "local.retention.ms=1"]

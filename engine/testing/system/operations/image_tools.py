@@ -1,5 +1,6 @@
 """Runs the image's versions of Kafka's tools, and compares their output with Kafka's formats."""
 
+import base64
 import json
 import re
 import shlex
@@ -24,13 +25,17 @@ class Shell:
         assert done.returncode == code, f"{line}: {done.returncode}\n{done.stdout}{done.stderr}"
         return done
 
+    def write(self, path, content):
+        data = content if isinstance(content, bytes) else content.encode()
+        self.run(f"base64 -d > {path}", input=base64.b64encode(data).decode())
+
     def __call__(self, line, code=0, input=None):
         return self.run(line, code, input).stdout
 
 
 @contextmanager
 def broker(image, settings=None):
-    with Network() as network:
+    with Network(image) as network:
         container = image.run(network, "kafka", SETTINGS | (settings or {}))
         until("the broker is ready", container.is_healthy)
         yield Shell(container)
@@ -137,16 +142,16 @@ def exact_bytes(image, _site):
     values = [text.encode(), bytes(range(256)), b"\xff", b"\xff\xfe", b"null", b"x" * 200_000]
     with broker(image) as sh:
         for number, value in enumerate(values):
-            sh.container.copy_in(f"/value-{number}", value)
-            sh(f"weir produce t --whole --file /value-{number}")
+            sh.write(f"/dev/shm/value-{number}", value)
+            sh(f"weir produce t --whole --file /dev/shm/value-{number}")
         printed = f"{FROM_START} --max-messages {len(values)} --property line.separator="
-        assert sh(f"{printed} | sha256sum") == sh("cat /value-* | sha256sum")
+        assert sh(f"{printed} | sha256sum") == sh("cat /dev/shm/value-* | sha256sum")
 
 
 def waiting(image, _site):
     """The tools start before the broker, and the consumer follows a topic that appears later."""
     server = "--bootstrap-server kafka:9092"
-    with Network() as network:
+    with Network(image) as network:
 
         def job(name, line):
             return image.run(network, name, command=shlex.split(line))
@@ -220,12 +225,12 @@ def configs(image, _site):
         sh(f"{tool} --alter {user} --add-config '{scram}'")
         module = "org.apache.kafka.common.security.scram.ScramLoginModule required"
         for password, code in (("ann-secret", 0), ("other-secret", 1)):
-            sh.container.copy_in(
-                "/client.properties",
+            sh.write(
+                "/dev/shm/client.properties",
                 "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n"
                 f'sasl.jaas.config={module} \\\n username="ann" password="{password}";\n',
             )
-            secure, file = "--bootstrap-server localhost:9094", "/client.properties"
+            secure, file = "--bootstrap-server localhost:9094", "/dev/shm/client.properties"
             produce = f"echo k | kafka-console-producer {secure} --topic u --producer.config {file}"
             for line in (
                 f"kafka-topics {secure} --list --command-config {file}",
@@ -252,7 +257,9 @@ def refusals(image, _site):
         f"{consume} --value-deserializer hidden": "`weir consume`",
         f"{consume} --timeout-ms hidden": "whole number",
         f"kafka-console-producer {SERVER} --topic t --batch-size 1": "`weir produce`",
-        f"kafka-consumer-groups {SERVER} --reset-offsets": "`weir group`",
+        f"kafka-consumer-groups {SERVER} --delete-offsets": "`weir group`",
+        f"kafka-acls {SERVER} --remove --topic t": "`weir acl`",
+        "kafka-configs --zookeeper z:2181 --alter --user u --add-config hidden": "--bootstrap-server",
         f"kafka-configs {SERVER} --alter --user u --add-config rate=hidden": "`weir user`",
         f"kafka-configs {SERVER} --describe --entity-type brokers": "`weir config`",
         f"kafka-cluster unregister {SERVER}": "`weir cluster`",
@@ -267,7 +274,51 @@ def refusals(image, _site):
         assert sh(f"kafka-topics {SERVER} --list") == ""
 
 
+def acls(image, _site):
+    secured = {"KAFKA_AUTHORIZER_CLASS_NAME": "StandardAuthorizer"}
+    with broker(image, secured | {"KAFKA_SUPER_USERS": "User:ANONYMOUS"}) as sh:
+        add = f"kafka-acls.sh {SERVER} --add"
+        sh(f"{add} --allow-principal User:a --consumer --topic t --group g")
+        sh(f"{add} --allow-principal User:b --producer --topic p --resource-pattern-type prefixed")
+        denial = "--deny-principal User:c --deny-host 127.0.0.9 --operation DescribeConfigs"
+        sh(f"{add} {denial} --cluster")
+        rows = json.loads(sh("weir acl list --format json"))
+        fields = ["principal", "permission", "operation", "name", "pattern", "host"]
+        assert sorted(" ".join(row[field] for field in fields) for row in rows) == [
+            "User:a allow describe t name *",
+            "User:a allow read g name *",
+            "User:a allow read t name *",
+            "User:b allow create p prefix *",
+            "User:b allow describe p prefix *",
+            "User:b allow write p prefix *",
+            "User:c deny describe-configs kafka-cluster name 127.0.0.9",
+        ]
+        listing = f"kafka-acls {SERVER} --list --topic pay"
+        assert sh(listing) == "" and "User:b" in sh(f"{listing} --resource-pattern-type match")
+        assert sh(f"kafka-acls {SERVER} --list --group g") == (
+            "Current ACLs for resource `ResourcePattern(resourceType=GROUP, name=g, "
+            "patternType=LITERAL)`:\n"
+            "\t(principal=User:a, host=*, operation=READ, permissionType=ALLOW)\n"
+        )
+
+
+def reset_offsets(image, _site):
+    with broker(image) as sh:
+        sh("seq 5 | weir produce t && weir consume t --group g")
+        reset = f"kafka-consumer-groups {SERVER} --reset-offsets --group g"
+        for flags, unread in [
+            ("--topic t --to-earliest --dry-run", ""),
+            ("--topic t:0 --shift-by -2 --execute", "4\n5\n"),
+            ("--all-topics --by-duration PT1H --execute", "1\n2\n3\n4\n5\n"),
+            ("--topic t --to-datetime 2020-01-01T00:00:00.000 --execute", "1\n2\n3\n4\n5\n"),
+        ]:
+            sh(f"{reset} {flags}")
+            assert sh("weir consume t --group g") == unread, flags
+
+
 SCENARIOS = {
+    "acls": acls,
+    "reset-offsets": reset_offsets,
     "topics": topics,
     "health-checks": health_checks,
     "records": records,

@@ -26,6 +26,8 @@ RESULTS = {
     "sweep.json": ["sweep", "--vary", "acks=1,all", "--rate", "500", *SHORT],
     "plan.json": ["plan", "--rate", "250", "--objective", "300ms", *SHORT],
 }
+OVERLOAD = ["--rate", "100000000", "--record-size", "100", "--duration", "2s", "--warmup", "0s"]
+OVERLOAD += ["--consume-rate", "100", "--drain-timeout", "1s"]
 
 
 def visible_aliases(text):
@@ -79,11 +81,19 @@ def admin_fields(site, program):
     return names
 
 
+def overload_fields(loadgen, out):
+    """Some fields have content only if a run falls behind, which a release's run may have done."""
+    line = [loadgen, *OVERLOAD, "--output", out]
+    subprocess.run(line, check=False, capture_output=True, timeout=300)
+    return fields(json.loads((out / "result.json").read_text()), "result.json")
+
+
 def result_fields(loadgen, out):
     names = set()
     for file, line in RESULTS.items():
         has_limit = file == "plan.json" and "plan --max-rate" in flags(loadgen, ("plan",))
-        line = [loadgen, *line, *["--max-rate", "2000"] * has_limit, "--output", out / file]
+        # At a lower rate, no run has the 1,000 samples that a p99 needs.
+        line = [loadgen, *line, *["--max-rate", "8000"] * has_limit, "--output", out / file]
         done = subprocess.run(line, check=False, capture_output=True, text=True, timeout=300)
         assert (out / file / file).exists(), f"{line}: {done.stderr}"
         names |= fields(json.loads((out / file / file).read_text()), file)

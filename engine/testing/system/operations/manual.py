@@ -1,4 +1,4 @@
-"""Runs the shell blocks of the manual on a Site."""
+"""Follows the manual on a Site, with node processes in the place of the systemd service."""
 
 import os
 import re
@@ -10,16 +10,18 @@ from pathlib import Path
 
 from nodes import TOP, WEIR
 
+DATA = "/var/lib/weir/data"
 
-def blocks(title):
-    """The shell blocks between the heading `title` and the next heading."""
+
+def blocks(title, languages=("sh",)):
+    """The code blocks between the heading `title` and the next heading."""
     pages = [TOP / "docs/getting-started.md", *(TOP / "docs/operations").glob("*.md")]
     found, heading = [], None
     for page in pages:
         pattern = r"^#+ ([^\n]+)|^ *```(\w*)\n(.*?)^ *```"
         for name, language, body in re.findall(pattern, page.read_text(), re.DOTALL | re.MULTILINE):
             heading = name or heading
-            if heading == title and language == "sh":
+            if heading == title and language in languages:
                 found.append(textwrap.dedent(body).replace("\\\n", ""))
     assert found, f"the manual has no commands under the heading: {title}"
     return found
@@ -27,10 +29,44 @@ def blocks(title):
 
 def follow(site, title, before_start=lambda node: None, wait=True):
     """Runs each command of a cluster procedure once, as an operator would."""
-    if not site.variables:
-        run_block(site, blocks("Start three nodes")[0], before_start, wait)
-    for block in blocks(title):
-        run_block(site, block, before_start, wait)
+    for block in blocks(title, ("sh", "properties")):
+        if block.startswith("# server.properties"):
+            edit_files(site, block)
+        else:
+            run_block(site, block, before_start, wait)
+
+
+def machines(site, line):
+    """The nodes that a comment names: with `on weir-N` and further names, or `on every node`."""
+    comment = line.partition("#")[2]
+    numbers = "123" if "every node" in comment else re.findall(r"weir-(\d)", comment)
+    return [site.nodes[int(number)] for number in numbers]
+
+
+def settings_in(block):
+    """The nodes of a site share one machine, so they cannot share a metrics port."""
+    settings = dict(re.findall(r"^([\w.]+)=(.*)", block, re.MULTILINE))
+    return {name: value for name, value in settings.items() if name != "weir.metrics.listen"}
+
+
+def usual_settings(node):
+    """The file of cluster setup, with the node's own number and name."""
+    (block,) = blocks("Start three nodes", ["properties"])
+    settings = settings_in(block)
+    listeners = settings["listeners"].replace("weir-1", f"weir-{node.id}")
+    return settings | {"node.id": str(node.id), "listeners": listeners}
+
+
+def edit_files(site, block):
+    for node in machines(site, block.splitlines()[0].split(". ")[0]):
+        node.settings = (node.settings or usual_settings(node)) | settings_in(block)
+
+
+def start_service(site, node, before_start):
+    before_start(node)
+    settings = (node.settings or usual_settings(node)).items()
+    words = [site.localize(word) for name, value in settings for word in [f"--{name}", value]]
+    node.start(*(str(node.data) if word == DATA else word for word in words))
 
 
 def follow_in_shell(site, title):
@@ -44,7 +80,7 @@ def follow_in_shell(site, title):
     programs = {"weir": str(Path(WEIR).absolute()), "python3": sys.executable}
     prelude = "".join(f'{name}() {{ {shlex.quote(at)} "$@"; }}\n' for name, at in programs.items())
     for written in blocks(title):
-        assert "pkill" not in written, "only `follow` can stop a node"
+        assert "systemctl" not in written, "only `follow` can stop a node"
         block = site.localize(written).replace("127.0.0.1:9092", first.address)
         block = block.replace("/etc/weir", str(site.top)).replace("DNS:$host", "IP:127.0.0.1")
         if block == "weir serve\n":
@@ -73,23 +109,43 @@ def start_three(site):
 
 def run_block(site, block, before_start, wait):
     for line in block.splitlines():
-        machine = re.search(r"#.* on weir-(\d)", line) or re.search(r"--node\.id (\d)", line)
-        node = machine and site.nodes[int(machine[1])]
-        line = re.sub(r"\$(\w+)", lambda name: site.variables[name[1]], line)
-        if assignment := re.fullmatch(r"(?:export )?([A-Z_]+)=\"?(.*?)\"?", line):
-            site.variables[assignment[1]] = assignment[2]
-            continue
         words = shlex.split(site.localize(line), comments=True)
-        words = [str(node.data) if word == "/data" else word for word in words]
         if line.startswith("# Mount an empty disk"):
-            node.wipe()
-        elif words == ["pkill", "-TERM", "-x", "weir"]:
-            node.stop()
-        elif words[:2] == ["weir", "serve"]:
-            before_start(node)
-            node.start(*words[2:])
-            if wait:
+            machines(site, line)[0].wipe()
+        elif words[:2] == ["sudo", "systemctl"]:
+            run_systemctl(site, words[2], machines(site, line), before_start)
+            for node in (
+                machines(site, line) if wait and words[2] not in ("stop", "disable") else []
+            ):
                 node.ready()
-        else:
+        elif words[:2] == ["weir", "serve"]:
+            node = site.nodes[int(words[words.index("--node.id") + 1])]
+            node.start(*(str(node.data) if word == "/data" else word for word in words[2:]))
+        elif words[0] == "sudo":
+            for node in machines(site, line):
+                run_on_machine(site, node, words[3:] if words[1] == "-u" else words[1:])
+        elif words[0] != "export":
             assert words[0] == "weir", f"the test cannot run: {line}"
-            site.weir(*words[1:], servers=site.localize(site.variables["WEIR_BOOTSTRAP_SERVER"]))
+            site.weir(*words[1:])
+
+
+def run_systemctl(site, verb, nodes, before_start):
+    assert nodes and verb in ("start", "stop", "restart", "enable", "disable"), verb
+    for node in nodes:
+        if verb in ("stop", "restart", "disable"):
+            node.stop()
+        if verb in ("start", "restart", "enable"):
+            start_service(site, node, before_start)
+
+
+def run_on_machine(site, node, words):
+    """Runs a command with the node's own log directory, and its own backup file."""
+    paths = {DATA: node.data, "/backup/weir.tar": site.top / f"backup-{node.id}.tar"}
+    paths[f"{DATA}.old"] = f"{node.data}.old"
+    words = [str(paths.get(word, word)) for word in words]
+    if words[0] == "weir":
+        site.weir(*words[1:])
+    else:
+        assert words[0] in ("tar", "mv", "install"), f"the test cannot run: {words}"
+        words = [word for word in words if not word.startswith(("--owner=", "--group="))]
+        subprocess.run(words, check=True)

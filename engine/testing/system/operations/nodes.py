@@ -52,6 +52,8 @@ class Node:
         self.memory_setting = str(self.memory)
         self.log.touch()
         self.program, self.launcher, self.extra, self.log_start = WEIR, [], [], 0
+        # The content of server.properties, once it differs from that of cluster setup.
+        self.settings = None
         self.move()
 
     def move(self):
@@ -70,6 +72,7 @@ class Node:
         return self
 
     def standalone(self):
+        self.settings = {"log.dirs": str(self.data)}
         return self.start("--listen", self.address, "--log.dirs", str(self.data)).ready()
 
     def output(self):
@@ -106,7 +109,6 @@ class Site:
     def __enter__(self):
         self.top = Path(tempfile.mkdtemp(prefix="weir-operations-"))
         self.nodes = {node_id: Node(node_id, self.top) for node_id in range(1, 5)}
-        self.variables = {}
         return self
 
     def __exit__(self, failure, *_):

@@ -124,6 +124,16 @@ def restore_a_snapshot(site):
     lose_a_disk(site, data, 1)
 
 
+def restore_a_backup(site):
+    data = three_with_data(site)
+    follow(site, "Back up the volumes")
+    site.until_replicated()
+    assert produce(site.servers(), "orders", [(0, None, b"after the backup")]) == []
+    follow(site, "Restore the volumes")
+    data.check(site.servers())
+    lose_a_disk(site, data, 1)
+
+
 def lost_majority(site):
     """Node 1 returns with records of several leader epochs that the survivor never saw."""
     data, nodes = three_with_data(site), site.nodes
@@ -280,6 +290,7 @@ SCENARIOS = [
     replace_a_disk,
     replace_a_machine,
     restore_a_snapshot,
+    restore_a_backup,
     all_addresses_change,
     one_name_for_three_controllers,
     an_overridden_setting_is_reported,

@@ -5,10 +5,12 @@ The release's own binary decides whether it accepted an input, so one list serve
 
 import io
 import itertools
+import os
 import re
 import shlex
 import subprocess
 import tarfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from dataset import Dataset
@@ -16,6 +18,7 @@ from nodes import TOP, WEIR, until
 
 INPUTS = Path(__file__).with_name("released_inputs")
 LOADGEN = Path(WEIR).with_name("loadgen")
+UNREACHABLE = 5
 AUTHORIZER = ["--authorizer.class.name", "StandardAuthorizer", "--super.users", "User:ANONYMOUS"]
 
 
@@ -39,17 +42,30 @@ def loadgen_lines(release, site):
         scenarios.extractall(site.top)
     (site.top / "replay.csv").write_text("at_ms,key,key_bytes,value_bytes\n0,,,100\n")
     options = lines("loadgen_options.txt")
-    candidates = options + [" ".join(pair) for pair in itertools.combinations(options, 2)]
-    candidates += [f"--scenario {file}" for file in site.top.glob("benches/scenarios/*.toml")]
+    pairs = [" ".join(pair) for pair in itertools.combinations(options, 2)]
+    options += [f"--scenario {file}" for file in site.top.glob("benches/scenarios/*.toml")]
+    old = release / "loadgen"
+    has_dry_run = "--dry-run" in subprocess.check_output([old, "--help"], text=True)
+    env = os.environ | ({} if has_dry_run else {"LOADGEN_BOOTSTRAP_SERVER": "127.0.0.1:1"})
 
-    def run(program, line):
-        words = [program, *shlex.split(line), "--dry-run"]
-        return subprocess.run(words, cwd=site.top, check=False, capture_output=True, text=True)
+    def run(program, line, flags=("--dry-run",), env=env):
+        words = [program, *shlex.split(line), *flags]
+        return subprocess.run(
+            words, cwd=site.top, env=env, check=False, capture_output=True, text=True
+        )
 
-    accepted = [line for line in candidates if run(release / "loadgen", line).returncode == 0]
+    def is_accepted(line):
+        if has_dry_run:
+            return run(old, line).returncode == 0
+        # The release accepted a line if it got as far as connecting.
+        return run(old, line, ()).returncode == UNREACHABLE
+
+    candidates = options + pairs
+    with ThreadPoolExecutor(4) as pool:
+        accepted = list(itertools.compress(candidates, pool.map(is_accepted, candidates)))
+    runs = [(line, run(LOADGEN, line)) for line in accepted]
     # The first releases start their experiments despite --dry-run, so these are not tried on them.
-    accepted += lines("loadgen_experiments.txt")
-    runs = ((line, run(LOADGEN, line)) for line in accepted)
+    runs += [(line, run(LOADGEN, line, env=None)) for line in lines("loadgen_experiments.txt")]
     refusals = [(line, done.stderr) for line, done in runs if done.returncode]
     assert_no_break(refusals, len(accepted), 1000)
 

@@ -131,7 +131,8 @@ def names_remain(release, site):
         return re.match("loadgen .*--", name) and interfaces.accepts(LOADGEN, name.split()[1:])
 
     assert not is_hidden_flag("loadgen compare --no-such-flag")
-    missing = [name for name in old - names(LOADGEN, "new") if not is_hidden_flag(name)]
+    new = names(LOADGEN, "new") | interfaces.overload_fields(LOADGEN, site.top / "overload")
+    missing = [name for name in old - new if not is_hidden_flag(name)]
     assert not missing, sorted(missing)
 
 

@@ -170,8 +170,22 @@ impl Comparison {
         }
     }
 
+    /// The two lists of differences, for the README.
+    pub(crate) fn overview(&self) -> String {
+        let [better, worse] = [0, 1].map(|side| self.advantages(side).join("\n- "));
+        format!(
+            "On one node beside a warmed-up {}, which does not fsync before it acknowledges, Weir is **worse** in:\n\n- {worse}\n\nIt is **better** in:\n\n- {better}",
+            self.sides[1]
+        )
+    }
+
     /// Renders the comparison with headings at the level of `heading`, such as `##`.
     pub(crate) fn markdown(&self, heading: &str) -> String {
+        self.markdown_of(heading, |_| true)
+    }
+
+    /// As `markdown`, with tables only for the metrics that `has_table` selects.
+    pub(crate) fn markdown_of(&self, heading: &str, has_table: fn(Metric) -> bool) -> String {
         let mut text = String::new();
         let list = |text: &mut String, title: &str, items: &[String]| {
             if !items.is_empty() {
@@ -183,7 +197,9 @@ impl Comparison {
         list(&mut text, "Where Weir is better", &self.advantages(0));
         list(&mut text, "Setup", &self.notes);
         let [weir, other] = &self.sides;
-        for (Metric { name, unit }, rows) in self.by_metric() {
+        for (Metric { name, unit }, rows) in
+            self.by_metric().into_iter().filter(|one| has_table(one.0))
+        {
             let _ = writeln!(text, "{heading} {name} ({unit})\n");
             let _ = writeln!(text, "| Load | Driver | {weir} | {other} | {weir} is |");
             let _ = writeln!(text, "|---|---|---|---|---|");

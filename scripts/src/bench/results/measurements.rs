@@ -1,11 +1,12 @@
 //! Measures and stores each published scenario other than the capacity plans.
 
 use crate::bench::comparison::suites::{Extent, Suite};
-use crate::bench::results::pages::update_performance;
+use crate::bench::comparison::table::CPU;
+use crate::bench::results::pages::{update_page, update_performance};
 use crate::bench::results::store::Store;
 use crate::bench::spread::{Spread, figure, thousands};
 use crate::bench::{loadgen_runs, replication, restart};
-use crate::support::steps::{Done, write};
+use crate::support::steps::{self, Done, write};
 use serde_json::Value;
 
 const FAILOVER_KILLS: usize = 20;
@@ -39,6 +40,7 @@ pub(crate) fn headline(store: &Store) -> Done {
     for reason in run["invalid"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         result += &format!(" **loadgen marked the run as invalid: {reason}.**");
     }
+    update_page(store, "README.md", "default", &result)?;
     keep_paragraph(store, "default", &result, "The full report is [report.html](report.html).")
 }
 
@@ -55,9 +57,13 @@ pub(crate) fn comparison(store: &Store, name: &str, suite: &Suite) -> Done {
         &format!("{}\n\n{}", comparison.summary(), comparison.markdown("##")),
     )?;
     let link = format!("[`results/{name}`](../results/{name}/README.md)");
+    let figures = comparison.markdown_of("###", |metric| metric == CPU);
     let figures =
-        format!("{}\n\nThe value of every round is in {link}.", comparison.markdown("###"));
+        format!("{figures}\n\nThe tables of the other metrics, and every round, are in {link}.");
     update_performance(store, name, &figures)?;
+    if name == "kafka" {
+        update_page(store, "README.md", name, &comparison.overview())?;
+    }
     comparison.require_every_load()
 }
 
@@ -90,4 +96,29 @@ pub(crate) fn selftest(store: &Store) -> Done {
         number(&test, "/stall/p99_ms")?
     );
     keep_paragraph(store, "selftest", &result, "The full report is [report.txt](report.txt).")
+}
+
+/// Runs `cargo xtask bench NAME`, and stores its output. The page gets its table, or else its lines
+/// other than those of single rounds.
+pub(crate) fn printed(store: &Store, name: &str) -> Done {
+    let has_trial = ["quotas", "tiered"].contains(&name);
+    let rounds = store.rounds.to_string();
+    let trial = (store.is_trial && has_trial).then_some("--trial");
+    let line: Vec<&str> = ["bench", name, "--rounds", &rounds].into_iter().chain(trial).collect();
+    let xtask = std::env::current_exe().map_err(|error| error.to_string())?;
+    let output = steps::output(&xtask.to_string_lossy(), &line)?;
+    let is_step_time = |line: &str| {
+        let seconds = line.strip_prefix("    ").and_then(|rest| rest.strip_suffix(" s"));
+        seconds.is_some_and(|seconds| seconds.parse::<f64>().is_ok())
+    };
+    let lines = || output.lines().filter(|line| !line.starts_with("==>") && !is_step_time(line));
+    let block = |lines: Vec<&str>| format!("```text\n{}\n```", lines.join("\n"));
+    let summary = format!("This is the output of `cargo xtask bench {name}`.");
+    store.keep(name, name, &format!("{summary}\n\n{}", block(lines().collect())))?;
+    let figures = match lines().filter(|line| line.starts_with('|')).collect::<Vec<_>>() {
+        table if !table.is_empty() => table.join("\n"),
+        _ => block(lines().filter(|line| !line.starts_with("  round ")).collect()),
+    };
+    let link = format!("[`results/{name}`](../results/{name}/README.md)");
+    update_performance(store, name, &format!("{figures}\n\nThe whole output is in {link}."))
 }

@@ -1,4 +1,4 @@
-//! Writes stored figures into `docs/performance.md`, and lists the folders in `results/README.md`.
+//! Writes stored figures into `docs/performance.md` and the README, and lists the folders in `results/README.md`.
 
 use crate::bench::results::store::Store;
 use crate::support::steps::{self, Done, write};
@@ -16,11 +16,16 @@ scenario again, overwrites the folders, and regenerates this page and [index.htm
 
 /// Replaces the text between the markers of a scenario in `docs/performance.md`.
 pub(crate) fn update_performance(store: &Store, scenario: &str, figures: &str) -> Done {
-    let path = store.root.join("docs/performance.md");
     let (command, Store { commit, machine, .. }) = (store.command(scenario), store);
     let block = format!("{figures}\n\nMeasured by `{command}` at commit {commit} on {machine}.");
-    let page = replace_block(&steps::read(&path)?, scenario, &block);
-    write(&path, &page.ok_or_else(|| format!("docs/performance.md has no markers for {scenario}"))?)
+    update_page(store, "docs/performance.md", scenario, &block)
+}
+
+/// Replaces the text between the markers of a scenario in a page.
+pub(crate) fn update_page(store: &Store, page: &str, scenario: &str, block: &str) -> Done {
+    let path = store.root.join(page);
+    let text = replace_block(&steps::read(&path)?, scenario, block);
+    write(&path, &text.ok_or_else(|| format!("{page} has no markers for {scenario}"))?)
 }
 
 fn replace_block(page: &str, scenario: &str, block: &str) -> Option<String> {

@@ -69,6 +69,7 @@ pub(crate) fn run(store: &Store, scenario: &str, software: Software) -> Done {
     }
     if software == Software::Weir {
         tiered(store, scenario)?;
+        bucket(store, scenario)?;
     }
     update_performance(store, scenario, &table)
 }
@@ -88,6 +89,23 @@ fn tiered(store: &Store, scenario: &str) -> Done {
          are assumed, and so are the CPU time of uploads, the share of cold reads and the length \
          of a store outage.",
         text(&plan["tiering"]["summary"])
+    );
+    store.keep(&folder, scenario, &text)
+}
+
+/// Derives from the stored capacity plan of the medium workload a plan whose latency objective allows
+/// replication through the bucket, and stores it.
+fn bucket(store: &Store, scenario: &str) -> Done {
+    let folder = format!("{scenario}-bucket");
+    let derive = format!("plan --from results/{scenario}-medium/plan.json --objective 2s");
+    let plan = store.loadgen(&derive, &format!("results/{folder}"), "plan.json")?;
+    let text = format!(
+        "{}\n\nThe comparison is in [report.md](report.md) and [report.html](report.html). This \
+         command derives it from the [medium plan](../{scenario}-medium/README.md), whose \
+         measurements replicated directly. The commit and the machine below are those of these \
+         measurements.\n\n```sh\nloadgen {derive}\n```\n\n\
+         All prices and the latency of the store are assumed.",
+        text(&plan["bucket_replication"]["summary"])
     );
     store.keep(&folder, scenario, &text)
 }

@@ -11,7 +11,7 @@ use std::time::Instant;
 /// The name and function of each published benchmark scenario, in the order in which `cargo xtask
 /// results all` runs them. Marker comments in `docs/performance.md` delimit each scenario's
 /// figures.
-const SCENARIOS: [(&str, fn(&Store) -> Done); 8] = [
+const SCENARIOS: [(&str, fn(&Store) -> Done); 13] = [
     ("default", measurements::headline),
     ("kafka", |store| measurements::comparison(store, "kafka", &ONE_NODE)),
     ("replicas", |store| measurements::comparison(store, "replicas", &THREE_NODES)),
@@ -20,6 +20,11 @@ const SCENARIOS: [(&str, fn(&Store) -> Done); 8] = [
     ("failover", measurements::failover),
     ("restart", measurements::restart),
     ("selftest", measurements::selftest),
+    ("latency", |store| measurements::printed(store, "latency")),
+    ("reads", |store| measurements::printed(store, "reads")),
+    ("bucket", |store| measurements::printed(store, "bucket")),
+    ("tiered", |store| measurements::printed(store, "tiered")),
+    ("quotas", |store| measurements::printed(store, "quotas")),
 ];
 
 #[derive(clap::Args)]
@@ -27,7 +32,7 @@ pub(crate) struct Options {
     /// The scenarios to measure; `cargo xtask bench` runs those that are not published
     #[arg(required = true, value_parser = names())]
     names: Vec<String>,
-    /// The number of rounds of kafka, replicas, restart and selftest; at least 3
+    /// The number of rounds of the scenarios that have rounds; at least 3
     #[arg(long, default_value_t = ROUNDS_DEFAULT)]
     rounds: usize,
     /// Check the procedure at low rates, and write to target/results-trial instead

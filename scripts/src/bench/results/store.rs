@@ -22,8 +22,9 @@ impl Store {
     pub(crate) fn open(rounds: usize, is_trial: bool) -> Result<Self, String> {
         let root = if is_trial { top().join("target/results-trial") } else { top() };
         if is_trial {
-            let page = "docs/performance.md";
-            write(&root.join(page), &steps::read(&top().join(page))?)?;
+            for page in ["docs/performance.md", "README.md"] {
+                write(&root.join(page), &steps::read(&top().join(page))?)?;
+            }
         } else {
             require_committed_sources()?;
         }

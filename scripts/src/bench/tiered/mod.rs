@@ -1,5 +1,7 @@
-//! `cargo xtask bench tiered`: the speed targets of tiered storage, against a store on loopback.
+//! `cargo xtask bench tiered` and `bucket`: the speed of the features that use an object store,
+//! against a store on loopback.
 
 mod raw_consumer;
+pub(crate) mod replication;
 pub(crate) mod scenario;
 mod store;

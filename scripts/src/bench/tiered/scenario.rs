@@ -141,9 +141,8 @@ fn small_objects(plan: &Plan, store: &Store) -> Done {
         ["--remote.log.manager.task.interval.ms=1", "--weir.remote.upload.interval.ms=1"]
             .map(str::to_owned),
     );
-    let done = with_weir(
-        &Vec::from_iter(flags.iter().map(String::as_str)),
-        |address, pid, home| {
+    let done =
+        with_weir(&Vec::from_iter(flags.iter().map(String::as_str)), |address, pid, home| {
             let result = Broker { address, pid, home, metrics: metrics.clone() }.load(&format!(
             "--topic {COLD_TOPIC} --keep-topic --partitions 1 --consumers 0 --rate 40 --warmup 0s \
              --duration {}s {TIERED} --topic-config local.retention.ms=1000",
@@ -162,12 +161,9 @@ fn small_objects(plan: &Plan, store: &Store) -> Done {
             };
             read().map_err(|error| format!("the reader of small objects failed: {error}"))?;
             let per_s = figure(objects as f64 / started.elapsed().as_secs_f64());
-            println!(
-                "one consumer read {objects} small objects at {per_s} a second (target: at least 160)"
-            );
+            println!("one consumer read {objects} small objects at {per_s} a second");
             Ok(())
-        },
-    );
+        });
     store.clear();
     done
 }
@@ -200,7 +196,7 @@ fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
     println!("median without uploads: {without}");
     for (name, with) in [("CRC-32C", crc32c), ("MD5", md5)] {
         let ratio = with.median / without.median;
-        println!("median with {name}: {with}, ratio {ratio:.2} (target: at most 1.20)");
+        println!("median with {name}: {with}, ratio {ratio:.2}");
     }
     Ok(())
 }
@@ -230,10 +226,10 @@ fn cold_consumer(plan: &Plan, store: &Store, broker: &Broker<'_>) -> Result<i64,
     }
     let megabytes = figure(number(&result, "/cold_reads/bytes")? / 1e6);
     println!("one cold consumer read {megabytes} MB at {} MB/s", figure(cold / 1e6));
-    for (connections, target) in [(4, " (target: at least 0.70)"), (10, "")] {
+    for connections in [4, 10] {
         let parallel = store.download(connections, 8 * MIB as usize)?;
         println!(
-            "  {connections} parallel GETs of 8 MiB: {} MB/s, ratio {:.2}{target}",
+            "  {connections} parallel GETs of 8 MiB: {} MB/s, ratio {:.2}",
             figure(parallel / 1e6),
             cold / parallel
         );
@@ -292,7 +288,7 @@ fn tail_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64, rounds: usize) 
     }
     let [alone, beside] = p99.map(|p99| Spread::of(&p99));
     let ratio = beside.median / alone.median;
-    println!("median: {alone}, {beside}, ratio {ratio:.2} (target: at most 1.50)");
+    println!("median: {alone}, {beside}, ratio {ratio:.2}");
     Ok(())
 }
 
@@ -325,7 +321,7 @@ fn many_cold_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64) -> Done {
     let mib = |bytes: f64| figure(bytes / MIB as f64);
     println!(
         "{} cold readers read {} MiB in {} s, and {} of them read nothing\n  cache: {} MiB before, \
-         at most {} MiB (target: at most {} MiB)\n  resident memory: {} MiB before, at most {} MiB",
+         at most {} MiB (the limit is {} MiB)\n  resident memory: {} MiB before, at most {} MiB",
         plan.cold_readers,
         mib(bytes.iter().sum::<usize>() as f64),
         2 * plan.run_s,
@@ -367,8 +363,8 @@ fn replaced_broker(plan: &Plan, store: &Store) -> Done {
     let [copied, history, retention] =
         [size()?, history, retention as f64].map(|bytes| figure(bytes / MIB as f64));
     println!(
-        "a replaced broker copied {copied} MiB of a history of {history} MiB (target: at most the \
-         local retention, {retention} MiB)"
+        "a replaced broker copied {copied} MiB of a history of {history} MiB with a local retention \
+         of {retention} MiB"
     );
     let home = three.home.clone();
     drop(three);

@@ -1,7 +1,7 @@
 //! The fake S3 server of the tiered storage benchmarks, and a plain parallel download from it,
 //! which is the baseline for the broker's read rate.
 
-use object_store::fake::{BUCKET, FakeThread, Fault};
+use object_store::fake::{BUCKET, FakeThread, Fault, Operation};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -38,6 +38,16 @@ impl Store {
     /// Makes the store ignore CRC-32C, so that brokers that start later fall back to MD5.
     pub(super) fn set_ignores_crc32c(&self, ignores: bool) {
         self.0.with(move |store| store.set_faults(move |_| ignores.then_some(Fault::IgnoreCrc32c)));
+    }
+
+    /// The PUTs and the GETs so far.
+    pub(super) fn requests(&self) -> [f64; 2] {
+        self.0.with(|store| [Operation::Put, Operation::Get].map(|kind| store.count(kind) as f64))
+    }
+
+    /// Makes the store stop responding.
+    pub(super) fn hang(&self) {
+        self.0.with(|store| store.set_faults(|_| Some(Fault::Delay(Duration::from_secs(3600)))));
     }
 
     /// Deletes all objects from the fake S3 server to free their memory, after the brokers of a

@@ -15,6 +15,7 @@ services:
     command: /opt/kafka/bin/kafka-topics.sh --bootstrap-server broker:19092 --create --topic events
 
 x-test:
+  jobs: [topics]
   topics: {events: 4}
   clients:
     - bootstrap.servers: localhost:9092

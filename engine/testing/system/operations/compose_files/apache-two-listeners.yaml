@@ -41,6 +41,7 @@ services:
         done
 
 x-test:
+  jobs: [topics]
   topics: {orders: 3, payments: 3}
   clients:
     - bootstrap.servers: localhost:9092

@@ -29,6 +29,7 @@ volumes:
   kafka_data: {driver: local}
 
 x-test:
+  jobs: [topics]
   topics: {jobs: 6}
   persistent: true
   clients:

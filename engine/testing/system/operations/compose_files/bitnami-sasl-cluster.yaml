@@ -51,6 +51,7 @@ services:
           --create --topic audit --partitions 2 --replication-factor 1
 
 x-test:
+  jobs: [topics]
   topics: {audit: 2}
   brokers: 3
   clients:

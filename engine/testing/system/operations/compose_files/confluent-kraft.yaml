@@ -42,6 +42,7 @@ volumes:
   broker-data:
 
 x-test:
+  jobs: [topics]
   topics: {users: 4}
   clients:
     - bootstrap.servers: localhost:9092

@@ -33,6 +33,7 @@ services:
       test: [CMD, kafka-topics, --bootstrap-server, "kafka:29092", --list]
 
 x-test:
+  jobs: [topics]
   topics: {clicks: 2}
   clients:
     - bootstrap.servers: localhost:9092
