@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: ["backends,install,criterion", "loadgen,releases,alerts,tiered", java, suites, "audit,fuzz", mutants, seeds]
+        parts: ["backends,install,criterion", "loadgen,releases,alerts,balancing,tiered", java, suites, "audit,fuzz", mutants, seeds]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -46,12 +46,10 @@ jobs:
           cargo install --locked cargo-audit
           git clone --depth 1 https://github.com/RustSec/advisory-db "$RUNNER_TEMP/advisory-db"
           echo "WEIR_ADVISORY_DB=$RUNNER_TEMP/advisory-db" >> "$GITHUB_ENV"
-      - name: Install SeaweedFS
-        if: contains(matrix.parts, 'tiered')
-        run: |
-          "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/seaweedfs" \
-            --override-channels --channel conda-forge 'seaweedfs>=4.18'
-          echo "$RUNNER_TEMP/seaweedfs/bin" >> "$GITHUB_PATH"
+      # The tests install SeaweedFS, Compose and Helm with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/run --long --budget 2h --parts "${{ matrix.parts }}"
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -1,4 +1,5 @@
-# A tag vVERSION builds, tests and publishes the archive, the Debian package and the container image.
+# A tag vVERSION builds, tests and publishes the archive, the Debian package and the container image,
+# for amd64 and arm64.
 name: release
 
 on:
@@ -14,7 +15,12 @@ defaults:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - {architecture: amd64, runner: ubuntu-24.04}
+          - {architecture: arm64, runner: ubuntu-24.04-arm}
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     container:
       # The programs need the glibc that they were built with, and the image takes its libraries from here.
@@ -39,6 +45,11 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends \
             curl default-jre-headless dpkg-dev iproute2 kcat openssl procps python3-venv systemd
+      # The tests install Compose and Helm with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - name: Build and test
         env:
           DEBEMAIL: ${{ vars.MAINTAINER_EMAIL }}
@@ -57,10 +68,10 @@ jobs:
           mkdir ../publish
           cp ./*.tar.gz ./*.deb ./*.oci.tar ../publish
           cd ../publish
-          sha256sum weir* >SHA256SUMS
+          sha256sum weir* >SHA256SUMS.${{ matrix.architecture }}
       - uses: actions/upload-artifact@v4
         with:
-          name: release
+          name: release-${{ matrix.architecture }}
           path: target/publish
           if-no-files-found: error
 
@@ -74,12 +85,14 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: release
+          pattern: release-*
+          merge-multiple: true
       - name: Publish the release
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: |
+          cat SHA256SUMS.* >SHA256SUMS
           sha256sum --check SHA256SUMS
           options=(--verify-tag --generate-notes --title "Weir ${GITHUB_REF_NAME#v}")
           if [[ $GITHUB_REF_NAME == *-* ]]; then
