@@ -139,7 +139,18 @@ impl Runtime {
         assert!(before.is_none(), "runtimes do not nest");
         let output = self.run(future);
         replace_core(None);
+        self.send_wake_ups();
         output
+    }
+
+    /// Wakes the threads to which the last turn sent messages. A turn only queues its wake-ups, and
+    /// no other sender repeats them, because the receivers no longer appear to be asleep.
+    fn send_wake_ups(&self) {
+        match &mut *self.core.backend.borrow_mut() {
+            Backend::Ring(ring) => ring.submit_all(),
+            Backend::Epoll(epoll) => epoll.send_wake_ups(),
+            Backend::Simulated(_) => {}
+        }
     }
 
     fn run<F: Future>(&self, future: F) -> Result<F::Output, Stopped> {
@@ -318,6 +329,7 @@ impl Drop for Runtime {
         drop(tasks);
         replace_core(None);
         *self.core.mesh.borrow_mut() = None;
+        self.send_wake_ups();
         match &mut *self.core.backend.borrow_mut() {
             Backend::Ring(ring) => ring.drain(&mut self.core.slots.borrow_mut()),
             Backend::Epoll(epoll) => epoll.drain(&mut self.core.slots.borrow_mut()),

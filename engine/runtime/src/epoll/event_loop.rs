@@ -64,6 +64,11 @@ impl Epoll {
         self.to_wake.push(Arc::clone(event));
     }
 
+    /// Wakes the event loops that `wake` has named since the last call.
+    pub(crate) fn send_wake_ups(&mut self) {
+        self.to_wake.drain(..).for_each(|event| event.signal());
+    }
+
     /// Queues the I/O operation that `slot` holds. The slot keeps `descriptor` open until the
     /// operation has completed.
     pub(crate) fn push(
@@ -119,7 +124,7 @@ impl Epoll {
         slots: &mut Slots,
         wake: &mut Vec<Waker>,
     ) -> io::Result<()> {
-        self.to_wake.drain(..).for_each(|event| event.signal());
+        self.send_wake_ups();
         self.start_queued(slots);
         // If an operation has just completed, this iteration skips epoll_wait, which saves a syscall
         // per response. Two iterations in a row never skip it, so no socket starves.

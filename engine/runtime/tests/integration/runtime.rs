@@ -123,7 +123,7 @@ fn messages_wake_a_sleeping_shard_and_none_is_lost() {
                     let message = mailbox.receive().await;
                     mailbox.send(0, message + 1);
                 }
-                timer::sleep(Duration::from_millis(5)).await;
+                mailbox.until_room().await;
             })
             .unwrap();
     })
@@ -207,14 +207,59 @@ fn message_sent_while_a_shard_is_going_to_sleep_wakes_the_shard() {
                         mailbox.send(0, round);
                     }
                 }
-                // Keep this shard's event loop running until its last message has been delivered.
-                timer::sleep(Duration::from_millis(5)).await;
             };
             ring().block_on(rounds).unwrap();
         };
         runtime::thread::spawn("ping", None, run).unwrap()
     });
     until_finished::<2>(shards.collect::<Vec<_>>().try_into().unwrap());
+}
+
+/// Runs `send` with the first shard's endpoint once the second shard sleeps, and keeps what `send`
+/// returns until the second shard has received a message.
+fn wakes_sleeping_shard<T>(send: impl FnOnce(mailbox::MeshSeat<u64>) -> T + Send + 'static) {
+    let mut seats = mailbox::mesh::<u64>(2);
+    let (second, first) = (seats.pop().unwrap(), seats.pop().unwrap());
+    let (received, on_received) = std::sync::mpsc::channel();
+    let receiver = runtime::thread::spawn("receiver", None, move || {
+        let message = ring().block_on(async { second.attach().receive().await });
+        received.send(message.unwrap()).unwrap();
+    });
+    let sender = runtime::thread::spawn("sender", None, move || {
+        runtime::thread::pause(Duration::from_millis(100));
+        let _kept = send(first);
+        assert_eq!(on_received.recv(), Ok(7));
+    });
+    until_finished([sender.unwrap(), receiver.unwrap()]);
+}
+
+#[test]
+fn message_sent_as_the_main_future_completes_wakes_the_receiver() {
+    wakes_sleeping_shard(|seat| {
+        let runtime = ring();
+        runtime.block_on(async { seat.attach().send(1, 7) }).unwrap();
+        runtime
+    });
+}
+
+#[test]
+fn message_sent_by_a_task_that_is_dropped_with_its_runtime_wakes_the_receiver() {
+    struct SendsOnDrop(Rc<mailbox::Mailbox<u64>>);
+    impl Drop for SendsOnDrop {
+        fn drop(&mut self) {
+            self.0.send(1, 7);
+        }
+    }
+    wakes_sleeping_shard(|seat| {
+        let main = async {
+            let guard = SendsOnDrop(seat.attach());
+            spawn(async move {
+                let _guard = guard;
+                std::future::pending::<()>().await;
+            });
+        };
+        ring().block_on(main).unwrap();
+    });
 }
 
 /// Joins the threads with a timeout, because a lost wake-up would block them forever.
