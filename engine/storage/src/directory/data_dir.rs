@@ -42,7 +42,8 @@ impl DataDir {
     ///
     /// # Errors
     /// A directory is in use by another process, belongs to another node or cluster, or has an
-    /// unsupported format version. The error message has the remedy.
+    /// unsupported format version, or the only directories that open are new. The error message has
+    /// the remedy.
     pub async fn open_all(
         paths: &[PathBuf],
         node_id: BrokerId,
@@ -57,6 +58,9 @@ impl DataDir {
             }
         }
         let known = || locked.iter().filter_map(|(_, (_, stored, _))| stored.as_ref());
+        if !locked.is_empty() && known().next().is_none() {
+            Self::check_failed_are_new(&failed)?;
+        }
         let cluster_id = known().next().map_or_else(random_id, |superblock| superblock.cluster_id);
         if let Some((path, _)) = locked.iter().find(|(_, (_, stored, _))| {
             stored.as_ref().is_some_and(|stored| stored.cluster_id != cluster_id)
@@ -102,6 +106,29 @@ impl DataDir {
             "all directories have the same incarnation"
         );
         Ok((opened, failed))
+    }
+
+    /// Checks that no directory in `failed` can have a superblock. Otherwise the new directories
+    /// would start an empty cluster with another id, which the failed directory could never rejoin.
+    fn check_failed_are_new(failed: &[(PathBuf, StorageError)]) -> Result<(), StorageError> {
+        let is_refusal =
+            |(_, error): &(_, StorageError)| matches!(error, StorageError::Unusable(_));
+        assert!(!failed.iter().any(is_refusal), "a refusal has already ended the start");
+        let is_new = |path: &Path| match fs::list(path) {
+            Ok(names) => {
+                !names.iter().any(|name| name.starts_with("superblock."))
+                    && Self::check_new(path).is_ok()
+            }
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        let Some((path, error)) = failed.iter().find(|(path, _)| !is_new(path)) else {
+            return Ok(());
+        };
+        Err(StorageError::Unusable(format!(
+            "{}: the directory has failed, and every usable log directory is new ({error}); repair \
+             the directory, or remove it from log.dirs to start without its data",
+            path.display()
+        )))
     }
 
     /// Locks an existing directory for an offline tool, without recording a start.

@@ -101,6 +101,32 @@ fn empty_duplicate_of_a_partition_is_not_served_once_the_real_log_directory_is_m
 }
 
 #[test]
+fn new_log_directory_starts_no_second_cluster_while_the_used_one_has_failed() {
+    let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
+    let start = |disk: &Disk, failures: &[(Verb, &str)]| {
+        for (verb, path) in failures {
+            let (verb, path) = (*verb, (*path).to_owned());
+            disk.add_fault(Fault { verb, path, after: 0, times: 1_000_000, errno: 5 });
+        }
+        let opened = simulate(disk, async {
+            let (dirs, _) = DataDir::open_all(&paths, BrokerId(1)).await?;
+            let ids = dirs.iter().map(|dir| dir.superblock().cluster_id);
+            Ok::<Vec<_>, storage::StorageError>(ids.collect())
+        });
+        disk.clear_faults();
+        opened
+    };
+    for failures in [&[(Verb::Open, "/a")][..], &[(Verb::Read, "/a"), (Verb::List, "/a")]] {
+        let disk = Disk::default();
+        let first = start(&disk, &[(Verb::Open, "/b")]).unwrap();
+        assert_eq!(first.len(), 1, "a failed directory that is new does not stop the first start");
+        let refusal = start(&disk, failures).unwrap_err().to_string();
+        assert!(refusal.contains("/a: the directory has failed"), "{refusal}");
+        assert_eq!(start(&disk, &[]).unwrap(), [first[0]; 2]);
+    }
+}
+
+#[test]
 fn catalog_keeps_its_list_of_deleted_topics_while_a_log_directory_is_missing() {
     let disk = Disk::default();
     simulate(&disk, async {
