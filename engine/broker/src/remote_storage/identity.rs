@@ -3,7 +3,8 @@
 //!
 //! The broker takes the id from another broker, or from a store that has one of its topics. Only
 //! the broker with the lowest id creates a store id in an empty location, and only if no broker
-//! knows of another store id.
+//! knows of another store id. It first proposes the id to the other brokers, so that the cluster
+//! still recognizes the id if that broker loses its disk.
 
 use crate::cluster::peers;
 use crate::shard::shard::Shard;
@@ -14,7 +15,8 @@ use remote_storage::objects::Archive;
 use remote_storage::snapshot_format::MetadataEntry;
 use remote_storage::snapshot_slot::{metadata_key, read_entries};
 use remote_storage::{Fenced, Identity, PartitionKey};
-use runtime::{clock, timer};
+use runtime::clock::{self, Nanos};
+use runtime::timer;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,6 +28,9 @@ use wire::messages::{ASKS_FOR_STORE_ID, ApiVersionsRequest, ApiVersionsResponse}
 const RETRY: Duration = Duration::from_millis(200);
 /// A broker that still waits for the object store's id after this time reports a failure.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A broker waits at most this long for another broker to record its proposal, because the others
+/// may be unable to reach the store.
+const PROPOSAL_WAIT: Duration = Duration::from_secs(2);
 
 /// The paths of the online log directories, in which the broker can record the object store's id.
 pub(super) fn directories(shard: &Shard) -> Vec<&Path> {
@@ -52,11 +57,11 @@ pub(super) async fn establish(shard: Rc<Shard>) {
         }
         return;
     }
-    let (mut refused_at, started) = (None, clock::now());
+    let (mut refused_at, mut proposed_at, started) = (None, None, clock::now());
     while !shard.is_stopping() {
         let as_of = shard.node.cluster.metadata_as_of_ns.load(Relaxed);
         let mut pause = RETRY.min(interval);
-        match Box::pin(attempt(&shard)).await {
+        match Box::pin(attempt(&shard, &mut proposed_at)).await {
             Ok(true) => return,
             Ok(false) if clock::now() < started + PATIENCE => {}
             Ok(false) => {
@@ -86,10 +91,30 @@ async fn record(shard: &Shard, claim: Claim) -> Result<(), Failure> {
 /// The object store ids, proposed or confirmed, that this broker and the other unfenced brokers
 /// with an object store report.
 struct Claims {
+    /// This broker's claim comes first.
     all: Vec<Claim>,
     /// Whether this broker may create the object store's id: it is unfenced, every other broker has
     /// responded, and none of them has a lower broker id.
     may_create: bool,
+}
+
+impl Claims {
+    /// Records another broker's proposal, if this broker has none.
+    async fn adopt_proposal(&mut self, shard: &Shard) -> Result<(), Failure> {
+        if let (Claim::None, Some(&proposed @ Claim::Proposed(_))) =
+            (self.all[0], self.all.iter().max())
+        {
+            record(shard, proposed).await?;
+            self.all[0] = proposed;
+        }
+        Ok(())
+    }
+
+    /// Whether no other broker has recorded the proposal of `id`, and one of them still can.
+    fn awaits_adoption(&self, id: TopicId) -> bool {
+        let others = &self.all[1..];
+        others.contains(&Claim::None) && !others.contains(&Claim::Proposed(id))
+    }
 }
 
 async fn claims(shard: &Shard) -> Result<Claims, Failure> {
@@ -126,8 +151,9 @@ async fn claims(shard: &Shard) -> Result<Claims, Failure> {
 }
 
 /// Tries once to determine and record the object store's id, and returns whether that id is
-/// confirmed. False means that the broker waits for the metadata or for other brokers.
-async fn attempt(shard: &Shard) -> Result<bool, Failure> {
+/// confirmed. False means that the broker waits for the metadata or for other brokers. `proposed_at`
+/// is when an attempt first waited for another broker to record the proposal.
+async fn attempt(shard: &Shard, proposed_at: &mut Option<Nanos>) -> Result<bool, Failure> {
     let (node, bucket) = (&shard.node, shard.remote.bucket()?);
     if node.is_in_cluster() && node.cluster.metadata_as_of_ns.load(Relaxed) == 0 {
         return Ok(false);
@@ -139,10 +165,11 @@ async fn attempt(shard: &Shard) -> Result<bool, Failure> {
         Ok(Some(archive)) => archive.identity().await?,
         _ => None,
     };
-    let claims = claims(shard).await?;
+    let mut claims = claims(shard).await?;
     if let Some(confirmed @ Claim::Confirmed(_)) = claims.all.iter().max() {
         return record(shard, *confirmed).await.map(|()| true);
     }
+    claims.adopt_proposal(shard).await?;
     let archive = archive?;
     let content = match &archive {
         Some(archive) if archive.is_fenced => return Err(Failure::Fenced(Fenced::Restored)),
@@ -165,6 +192,13 @@ async fn attempt(shard: &Shard) -> Result<bool, Failure> {
             }
             if content == Content::Nothing && has_evicted {
                 return Err(missing(&location, cluster_id, id));
+            }
+            // A store with this cluster's topics is recognized by them.
+            if content == Content::Nothing
+                && claims.awaits_adoption(id)
+                && clock::now() < *proposed_at.get_or_insert_with(clock::now) + PROPOSAL_WAIT
+            {
+                return Ok(false);
             }
             node.remote.probe(bucket).await?;
             let archive = Archive::create(Rc::clone(bucket), cluster_id).await?;

@@ -1,5 +1,6 @@
 //! Scenarios in which an operator turns tiering off, loses a file, or names the wrong store.
 
+use crate::scenarios::replicated::Run;
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data};
 use model::{BatchBuilder, Compression};
 use object_store::fake::{self, FakeStore, Fault, Operation};
@@ -52,6 +53,31 @@ fn wiped_broker_with_a_wrong_bucket_prefix_reports_a_mismatch_and_writes_nothing
     stage.kill(1);
     stage.restart_with_prefix(1, "");
     stage.until_uploaded();
+    stage.check_records(0);
+}
+
+#[test]
+fn cluster_recognizes_the_store_id_whose_creator_loses_its_disk_at_once() {
+    let mut stage = Stage::new(0, 3, FakeStore::new(), &[]);
+    // Start again from nothing, and delay the store id until all brokers are unfenced.
+    (1..=3).for_each(|broker| stage.wipe(broker));
+    stage.store.keys().iter().for_each(|key| _ = stage.store.remove(key));
+    stage.set_faults(|_| Some(Fault::Denied));
+    (1..=3).for_each(|broker| stage.start(broker));
+    stage.run.wait("all brokers", Run::all_brokers_active);
+    stage.heal_store();
+    for _ in 0..100_000 {
+        if !stage.keys_ending("/identity").is_empty() {
+            break;
+        }
+        stage.run.world.run_for(Duration::from_micros(50));
+    }
+    assert_eq!(stage.keys_ending("/identity").len(), 1);
+    stage.wipe(1);
+    stage.start(1);
+    stage.run.wait("all brokers", Run::all_brokers_active);
+    let mut stage = stage.with_topic(1);
+    stage.write_and_upload(9);
     stage.check_records(0);
 }
 

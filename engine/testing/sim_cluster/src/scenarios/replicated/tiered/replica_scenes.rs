@@ -56,7 +56,9 @@ fn a_wiped_replica_copies_only_what_the_bucket_lacks() {
     let mut stage = Stage::replicated();
     stage.set("local.retention.bytes", "-1");
     stage.write_and_upload(30);
-    stage.set_faults(|request| is_data(request, Operation::Put).then_some(Fault::Denied));
+    // The upload hangs, because the leader would read from the bucket to retry a rejected one.
+    let hang = Fault::Delay(Duration::from_secs(60));
+    stage.set_faults(move |request| is_data(request, Operation::Put).then_some(hang));
     stage.write(3);
     stage.wipe(3);
     stage.store.take_requests();
