@@ -330,6 +330,12 @@ impl DataDir {
         if names.iter().any(|name| name.starts_with("superblock.")) {
             return None;
         }
+        // A log directory that has lost only its superblocks goes offline as corrupt.
+        let has = |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
+        if has("catalog.") && has("lock") && !has(RESTORE_STAGING) && Self::check_new(path).is_err()
+        {
+            return None;
+        }
         // `lost+found` and hidden files do not count as data.
         let is_nothing = |name: &str| name == "lost+found" || name.starts_with('.');
         names.into_iter().find(|name| !is_ours(name) && !is_nothing(name))

@@ -23,6 +23,7 @@ mod deleted_users;
 mod differential;
 mod doctor;
 mod environment;
+mod failed_directories;
 mod fetch;
 mod full_disk;
 mod groups;

@@ -70,11 +70,25 @@ pub(crate) async fn handle(
             is_full: body.with_health && dir.reserve.is_disk_full(),
         });
     }
+    results.extend(failed_at_startup(held.node()));
     let mut response = DescribeLogDirsResponse { results, ..Default::default() };
     if body.with_health {
         add_scrub_status(held.node(), &image, &mut response);
     }
     Ok(response)
+}
+
+/// The results of the configured log directories that could not be opened, which `node.dirs` omits.
+fn failed_at_startup(node: &Node) -> impl Iterator<Item = DescribeLogDirsResult> {
+    let configured = node.config.data_dirs.iter();
+    let failed = configured.filter(|path| node.dirs.iter().all(|dir| dir.path != **path));
+    failed.map(|path| DescribeLogDirsResult {
+        error_code: ErrorCode::KafkaStorageError.code(),
+        log_dir: absolute(path),
+        total_bytes: -1,
+        usable_bytes: -1,
+        ..Default::default()
+    })
 }
 
 fn add_scrub_status(node: &Node, image: &MetadataImage, response: &mut DescribeLogDirsResponse) {
