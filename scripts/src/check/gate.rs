@@ -103,7 +103,8 @@ pub(crate) fn run(without_compat: bool) -> Done {
     // The tests that start processes mostly wait, so the other jobs get the idle processor time.
     std::thread::scope(|scope| {
         let started = Instant::now();
-        let linted = scope.spawn(move || (clippy_job().at_low_priority().run(), started.elapsed()));
+        let linted =
+            scope.spawn(move || (clippy_job().behind_all_tests().run(), started.elapsed()));
         let computed = scope.spawn(move || (run_all(&computing, cores()), started.elapsed()));
         run_step(&mut report, PROCESSES, &processes, 2 * cores() + 1);
         let (jobs, elapsed) = computed.join().expect("jobs do not panic");
