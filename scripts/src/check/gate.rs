@@ -21,7 +21,7 @@ const GATE_BUDGETS: Budgets = &[
     ("derive seeds from the commit", 1),
     (PROCESSES, 270),
     (COMPUTING, 420),
-    (BACKGROUND_CLIPPY, 570),
+    ("clippy", 570),
     ("timing-sensitive tests", 150),
     ("loadgen against librdkafka", 30),
     ("work counts", 20),
@@ -42,7 +42,6 @@ const QUICK_BUDGETS: Budgets = &[
 ];
 const PROCESSES: &str = "real clients and process-level tests";
 const COMPUTING: &str = "simulations, unit tests and criterion benches (in the background)";
-const BACKGROUND_CLIPPY: &str = "clippy (in the background)";
 
 /// The xtask subcommands with which the default `cargo xtask check` tests real Kafka clients.
 pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
@@ -103,16 +102,14 @@ pub(crate) fn run(without_compat: bool) -> Done {
     // The tests that start processes mostly wait, so the other jobs get the idle processor time.
     std::thread::scope(|scope| {
         let started = Instant::now();
-        let linted =
-            scope.spawn(move || (clippy_job().behind_all_tests().run(), started.elapsed()));
         let computed = scope.spawn(move || (run_all(&computing, cores()), started.elapsed()));
         run_step(&mut report, PROCESSES, &processes, 2 * cores() + 1);
         let (jobs, elapsed) = computed.join().expect("jobs do not panic");
         report.background_step(COMPUTING, elapsed, jobs);
         run_step(&mut report, "timing-sensitive tests", &sensitive, cores() + 2);
-        let (job, elapsed) = linted.join().expect("jobs do not panic");
-        report.background_step(BACKGROUND_CLIPPY, elapsed, vec![job]);
     });
+    // Beside the tests, clippy would get so little processor time that it would appear hung.
+    run_step(&mut report, "clippy", &[clippy_job()], 1);
     if !without_compat {
         run_step(&mut report, "loadgen against librdkafka", &[prebuilt(&["fidelity"])], 1);
     }

@@ -25,7 +25,6 @@ pub(crate) struct Job {
     dir: PathBuf,
     denies_io_uring: bool,
     deadline: Option<Instant>,
-    hung_after: Duration,
 }
 
 /// How a job ended.
@@ -69,7 +68,6 @@ impl Job {
             dir: top(),
             denies_io_uring: false,
             deadline: None,
-            hung_after: HUNG_AFTER,
         }
     }
 
@@ -103,12 +101,6 @@ impl Job {
         let program = std::mem::replace(&mut self.program, "nice".into());
         self.args.splice(..0, ["-n".to_owned(), "19".to_owned(), program.display().to_string()]);
         self
-    }
-
-    /// Runs the job at low priority beside a whole test run. It gets little processor time until
-    /// the tests end, so it is considered hung only after their time limit and its own.
-    pub(crate) fn behind_all_tests(self) -> Self {
-        Self { hung_after: 2 * HUNG_AFTER, ..self.at_low_priority() }
     }
 
     /// Stops the job at `deadline` without failing it. It does not start after the deadline.
@@ -156,7 +148,7 @@ impl Job {
 
     fn wait(&self, mut child: Child) -> Status {
         let started = Instant::now();
-        while Instant::now() < self.deadline.unwrap_or(started + self.hung_after) {
+        while Instant::now() < self.deadline.unwrap_or(started + HUNG_AFTER) {
             match child.try_wait() {
                 Ok(Some(status)) if status.success() => return Status::Passed,
                 Ok(Some(status)) => return Status::Failed(status.to_string()),
@@ -171,7 +163,7 @@ impl Job {
         let _ = child.wait();
         match self.deadline {
             Some(_) => Status::OutOfBudget,
-            None => Status::Failed(format!("still running after {:?}", self.hung_after)),
+            None => Status::Failed(format!("still running after {HUNG_AFTER:?}")),
         }
     }
 }
