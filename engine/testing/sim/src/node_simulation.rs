@@ -14,7 +14,7 @@ use model::{
 use runtime::notify::Notify;
 use runtime::random::Random;
 use runtime::simulated::{Disk, Simulation};
-use runtime::{Io, Runtime, clock, random, timer};
+use runtime::{Io, Runtime, random, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -198,9 +198,7 @@ impl Machine {
         let runtime =
             Runtime::new(Io::Simulated(simulation)).expect("the simulated runtime always starts");
         let result = runtime.block_on(life.run());
-        let now = runtime.block_on(async { clock::now() }).expect("the future does not wait");
         drop(runtime);
-        self.oracle.borrow_mut().partitions.values_mut().for_each(|expected| expected.on_stop(now));
         if result.is_err() && !begun.get() {
             self.outcome.borrow_mut().stopped_starts += 1;
         }
@@ -439,7 +437,13 @@ impl Life {
         };
         assert!(epoch.is_none_or(|epoch| epoch.0 < i32::MAX));
         let (start, end) = (log.log_start(), log.flushed().written);
-        let least = if self.is_corrupt { self.kept_through_corruption(id, end) } else { promised };
+        // Corruption may lose records that were only written, because nothing recorded them as
+        // durable.
+        let least = if self.is_corrupt {
+            self.machine.oracle.borrow().partitions[&id].durable
+        } else {
+            promised
+        };
         assert!(least <= end.0, "{id}: acknowledged up to {least}, found {}..{}", start.0, end.0);
         if is_start && !self.is_corrupt {
             // Unacknowledged batches may be lost. (After corruption, they may return once the file
@@ -489,26 +493,8 @@ impl Life {
         self.machine.outcome.borrow_mut().verified += found.len() as u64;
         if is_start && !self.has_faults && !self.is_corrupt {
             // Recovery makes everything that it found durable.
-            (expected.written, expected.durable, expected.unrecorded_from) = (end.0, end.0, None);
-        }
-    }
-
-    /// The offset below which an online log must have every record although a file is corrupt.
-    /// Recovery has found the log to end at `end`. Corruption may lose the records that no journal
-    /// has recorded as durable: those that were only written, or synced just before a crash.
-    fn kept_through_corruption(&self, id: TopicPartition, end: Offset) -> i64 {
-        let mut oracle = self.machine.oracle.borrow_mut();
-        let expected = oracle.partitions.entry(id).or_default();
-        let name = id.to_string();
-        let holds_records = self
-            .corrupted_file
-            .as_ref()
-            .is_some_and(|path| path.iter().any(|part| part == "journal" || part == name.as_str()));
-        let is_excused = expected.unrecorded_from.is_some_and(|from| from <= end.0);
-        if holds_records && is_excused && end.0 < expected.durable {
             (expected.written, expected.durable) = (end.0, end.0);
         }
-        expected.durable
     }
 
     async fn run(self) {
@@ -610,7 +596,6 @@ impl Life {
             let mut oracle = self.machine.oracle.borrow_mut();
             if let Some(expected) = oracle.partitions.get_mut(&id) {
                 expected.durable = log.log_end().0;
-                expected.syncs.clear();
             }
         }
         node.logs.borrow_mut().clear();
@@ -837,9 +822,6 @@ impl Life {
                         expected.written <= flushed.written.0 || log.is_offline(),
                         "the written offset never decreases"
                     );
-                    if expected.durable < flushed.durable.0 {
-                        expected.syncs.push((clock::now(), expected.durable));
-                    }
                     (expected.written, expected.durable) = (flushed.written.0, flushed.durable.0);
                 }),
                 Err(error) if error.is_transient() => self.with(id, |expected| {

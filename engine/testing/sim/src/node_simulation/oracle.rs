@@ -3,16 +3,10 @@
 
 use model::record_batch::BatchBuilder;
 use model::{Compression, Offset, RecordBatch, TopicId, TopicPartition};
-use runtime::clock::Nanos;
 use runtime::random::Random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
 use storage::{Log, Read, StorageError};
-
-/// The journal records a sync up to this long after its acknowledgement. Until then, recovery cannot
-/// tell corruption from a torn write, as docs/limitations.md states.
-const UNRECORDED: Duration = Duration::from_millis(20);
 
 /// The event counts of a run, which show that it exercised each case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,11 +78,6 @@ pub(super) struct Expected {
     pub(super) dropped: Vec<Batch>,
     pub(super) written: i64,
     pub(super) durable: i64,
-    /// When `durable` rose in this run of the simulated process, and its value before.
-    pub(super) syncs: Vec<(Nanos, i64)>,
-    /// The first offset that became durable within `UNRECORDED` before a crash. It is set until a
-    /// start without faults has recovered the partition.
-    pub(super) unrecorded_from: Option<i64>,
     pub(super) deleted: i64,
     pub(super) deleting: i64,
     /// The directory in which the partition was last seen.
@@ -104,13 +93,6 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// Notes that the simulated process has stopped at the time `now`.
-    pub(super) fn on_stop(&mut self, now: Nanos) {
-        let syncs = std::mem::take(&mut self.syncs);
-        let recent = syncs.into_iter().find(|(at, _)| now < *at + UNRECORDED);
-        self.unrecorded_from = self.unrecorded_from.or(recent.map(|(_, before)| before));
-    }
-
     pub(super) fn sure_home(&self) -> Option<PathBuf> {
         self.home.clone().filter(|_| !self.moves)
     }
