@@ -10,5 +10,4 @@ mod coordinator_host;
 pub mod group_simulation;
 pub mod history;
 pub mod node_simulation;
-pub mod seeds;
 pub mod storage_simulation;

@@ -10,6 +10,7 @@ pub mod environment;
 mod ports;
 pub mod reference_page;
 pub mod seccomp;
+pub mod seeds;
 
 pub use command::Command;
 pub use ports::{free_address, free_port};

@@ -2,7 +2,7 @@
 //! more.
 
 use sim::compaction_simulation::{Outcome, run};
-use sim::seeds::run_seeds;
+use testkit::seeds::run_seeds;
 
 #[test]
 fn compaction_guarantees_hold() {

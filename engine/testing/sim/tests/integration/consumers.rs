@@ -2,7 +2,7 @@
 //! protocols, under faults.
 
 use sim::consumer_simulation::{Outcome, run};
-use sim::seeds::run_seeds;
+use testkit::seeds::run_seeds;
 
 #[test]
 fn consumers_guarantees_hold() {

@@ -1,7 +1,7 @@
 //! Runs a few seeds of the group simulation; `cargo xtask sim --simulation groups` runs more.
 
 use sim::group_simulation::{Outcome, run};
-use sim::seeds::run_seeds;
+use testkit::seeds::run_seeds;
 
 #[test]
 fn groups_guarantees_hold() {

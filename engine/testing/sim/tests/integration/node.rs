@@ -1,7 +1,7 @@
 //! Runs a few seeds of the node simulation; `cargo xtask sim --simulation node` runs more.
 
 use sim::node_simulation::{Outcome, run};
-use sim::seeds::run_seeds;
+use testkit::seeds::run_seeds;
 
 #[test]
 fn node_guarantees_hold() {

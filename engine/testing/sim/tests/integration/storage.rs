@@ -1,7 +1,7 @@
 //! Runs a few seeds of the storage simulation. `cargo xtask sim` runs more.
 
-use sim::seeds::run_seeds;
 use sim::storage_simulation::{Outcome, run};
+use testkit::seeds::run_seeds;
 
 #[test]
 fn storage_guarantees_hold() {

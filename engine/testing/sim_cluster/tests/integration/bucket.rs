@@ -1,7 +1,7 @@
 //! A few clusters that replicate through the bucket; `cargo xtask sim --simulation bucket` runs more.
 
-use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run_bucket};
+use testkit::seeds::run_seeds;
 
 #[test]
 fn bucket_guarantees_hold() {

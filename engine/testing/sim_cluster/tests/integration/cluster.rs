@@ -1,8 +1,8 @@
 //! Runs a few seeds of the simulation of a whole standalone broker and its clients; `cargo xtask
 //! sim --simulation cluster` runs more.
 
-use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run};
+use testkit::seeds::run_seeds;
 
 #[test]
 fn cluster_guarantees_hold() {

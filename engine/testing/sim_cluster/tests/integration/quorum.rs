@@ -1,8 +1,8 @@
 //! Runs a few seeds of the simulation of a cluster whose nodes are both broker and controller;
 //! `cargo xtask sim --simulation quorum` runs more.
 
-use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run_quorum};
+use testkit::seeds::run_seeds;
 
 #[test]
 fn quorum_guarantees_hold() {

@@ -1,8 +1,8 @@
 //! Runs a few seeds of the simulation of a replicated cluster under a model of Kafka's controller;
 //! `cargo xtask sim --simulation replicated` runs more.
 
-use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, USUAL_SEEDS, run_replicated};
+use testkit::seeds::run_seeds;
 
 #[test]
 fn replicated_guarantees_hold() {

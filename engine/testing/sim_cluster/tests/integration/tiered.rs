@@ -1,7 +1,7 @@
 //! A few clusters with tiered storage; `cargo xtask sim --simulation tiered` runs more.
 
-use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run_tiered};
+use testkit::seeds::run_seeds;
 
 #[test]
 fn tiered_guarantees_hold() {

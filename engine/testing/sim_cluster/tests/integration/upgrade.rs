@@ -12,12 +12,12 @@ use runtime::fs::{self, TemporaryDir};
 use runtime::simulated::Disk;
 use runtime::timer;
 use runtime::world::{MachineNumber, World};
-use sim::seeds::run_seeds;
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use testkit::seeds::run_seeds;
 use wire::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, EndTxnRequest, EndTxnResponse,
     ListGroupsRequest, ListGroupsResponse,

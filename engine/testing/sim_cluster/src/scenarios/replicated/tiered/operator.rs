@@ -15,9 +15,9 @@ use model::{BatchBuilder, BrokerId, Compression, ErrorCode, Producer};
 use object_store::fake::{self, FakeStore, Fault};
 use runtime::random::Random;
 use runtime::simulated::Disk;
-use sim::seeds::run_seeds;
 use std::cell::Cell;
 use std::rc::Rc;
+use testkit::seeds::run_seeds;
 use wire::messages::{
     TxnOffsetCommitPartition, TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitTopic,
 };

@@ -38,7 +38,6 @@ pub fn run_seeds<O: Default + std::fmt::Debug + Send>(
         total
     };
     let threads = thread::available_parallelism().map_or(1, usize::from).min(wanted as usize);
-    #[expect(clippy::disallowed_methods, reason = "each thread runs its own simulations")]
     let total = thread::scope(|scope| {
         let others: Vec<_> = (1..threads).map(|_| scope.spawn(work)).collect();
         let mut total = work();
