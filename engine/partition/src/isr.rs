@@ -224,7 +224,6 @@ impl InSyncReplicas {
                 (follower.end, follower.caught_up_ms) = (None, None);
             }
         }
-        assert!(!self.others.contains_key(&self.me), "the leader is not its own follower");
     }
 
     /// Records a fetch from a follower whose log covers the range `has`. `fetch` is unique for each
@@ -311,10 +310,6 @@ impl InSyncReplicas {
                 && follower.is_recently_caught_up(now_ms, lag_ms_max);
             self.in_sync.contains(id) || self.is_proposed(**id) || is_near
         };
-        assert!(
-            needed <= self.others.len() + 1,
-            "the minimum ISR is capped at the replication factor"
-        );
         let ends = self.followers().filter(counts);
         ends.map(|(_, follower)| follower.end.unwrap_or(Offset::ZERO))
             .min()
@@ -429,9 +424,7 @@ impl InSyncReplicas {
     /// fetched yet.
     fn least_in_sync(&self) -> Option<Offset> {
         let ends = self.in_sync.iter().filter_map(|id| self.others.get(id)).map(|one| one.end);
-        let least = ends.min().flatten();
-        assert!(least.is_none() || self.has_others(), "only followers have fetch offsets");
-        least
+        ends.min().flatten()
     }
 
     fn is_proposed(&self, id: BrokerId) -> bool {

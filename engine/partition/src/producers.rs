@@ -104,7 +104,6 @@ impl Entry {
             self.epoch = epoch;
             (self.batches, self.batch_count) = ([KnownBatch::default(); BATCHES_KEPT], 0);
         }
-        assert!(self.epoch >= epoch, "epochs go forward");
     }
 
     fn push(&mut self, batch: KnownBatch) {
@@ -112,10 +111,8 @@ impl Entry {
             self.batches.copy_within(1.., 0);
             self.batch_count -= 1;
         }
-        assert!(usize::from(self.batch_count) < BATCHES_KEPT, "the batch array has a free slot");
         self.batches[usize::from(self.batch_count)] = batch;
         self.batch_count += 1;
-        assert!(self.batch_count > 0, "the entry holds the new batch");
     }
 
     /// Whether `sequence` is the next expected sequence number. A new epoch starts at 0.
@@ -264,7 +261,6 @@ impl Producers {
         let next = VerificationGuard(self.next_guard);
         let (guard, _) = *self.verifications.entry(id).or_insert((next, now_ms));
         self.next_guard += u64::from(guard == next);
-        assert!(self.verifications.len() <= VERIFICATIONS_MAX, "verifications are bounded");
         assert!(guard.0 < self.next_guard, "a guard value is never reused");
         guard
     }
@@ -385,10 +381,6 @@ impl Producers {
         self.ending.retain(|_, marker| *marker < end);
         let kept = self.aborted.partition_point(|aborted| aborted.last < end);
         self.aborted.truncate(kept);
-        assert!(
-            self.undo.back().is_none_or(|undo| undo.at < end),
-            "no undo entry remains beyond the log end offset"
-        );
         assert!(
             self.open.keys().next_back().is_none_or(|first| *first < end),
             "open transactions start below the log end"

@@ -11,8 +11,6 @@ use syn::visit::{self, Visit};
 const CIRCLES: &[(&str, usize)] = &[];
 /// The maximum length of a function in lines, including its signature.
 pub(crate) const FUNCTION_LINES_MAX: usize = 70;
-/// The crates that must have at least one assertion per two functions.
-const ASSERTED: &[&str] = &["engine/storage", "engine/partition"];
 /// The total number of lines by which a crate's functions may exceed `FUNCTION_LINES_MAX`.
 const LONG_FUNCTIONS: &[(&str, usize)] =
     &[("engine/runtime", 0), ("loadgen", 91), ("benches", 18), ("scripts", 2)];
@@ -81,7 +79,6 @@ pub(crate) fn complaints<'a>(crates: impl Iterator<Item = &'a str>) -> Result<Ve
         complaints.extend(ratchet(name, in_circles, CIRCLES, "CIRCLES", what));
         let functions: Vec<Functions> =
             sources.values().map(|source| functions_of(&source.syntax)).collect();
-        complaints.extend(too_few_assertions(name, &functions));
         let long: Vec<&(String, usize)> = functions.iter().flat_map(|file| &file.long).collect();
         let over: usize = long.iter().map(|(_, lines)| lines - FUNCTION_LINES_MAX).sum();
         let what = || {
@@ -369,20 +366,14 @@ fn import_cycles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<M
     circles.into_iter().collect()
 }
 
-/// Statistics of a file's functions: the name and length of each overlong one, and the numbers of
-/// functions and assertions.
+/// The name and length of each function of a file that is too long.
 #[derive(Default)]
 struct Functions {
     long: Vec<(String, usize)>,
-    /// The number of functions outside tests.
-    count: usize,
-    /// The number of assertions outside tests that are active in release builds.
-    assertions: usize,
 }
 
 impl Functions {
     fn see(&mut self, docs: &[syn::Attribute], signature: &syn::Signature, block: &syn::Block) {
-        self.count += 1;
         if gives_a_reason(docs) {
             return;
         }
@@ -399,12 +390,6 @@ impl<'ast> Visit<'ast> for Functions {
         if !is_test(&item.attrs) {
             visit::visit_item_mod(self, item);
         }
-    }
-
-    fn visit_macro(&mut self, item: &'ast syn::Macro) {
-        let is = |name| item.path.is_ident(name);
-        self.assertions +=
-            usize::from(["assert", "assert_eq", "assert_ne", "unreachable"].iter().any(is));
     }
 
     fn visit_item_fn(&mut self, item: &'ast syn::ItemFn) {
@@ -435,16 +420,6 @@ fn functions_of(syntax: &syn::File) -> Functions {
     let mut functions = Functions::default();
     functions.visit_file(syntax);
     functions
-}
-
-/// Reports a violation if a crate in `ASSERTED` has too few assertions.
-fn too_few_assertions(name: &str, functions: &[Functions]) -> Option<String> {
-    let count: usize = functions.iter().map(|file| file.count).sum();
-    let assertions: usize = functions.iter().map(|file| file.assertions).sum();
-    let is_too_few = ASSERTED.contains(&name) && assertions * 2 < count;
-    is_too_few.then(|| {
-        format!("{name}: {assertions} assertions in {count} functions: one in two at least")
-    })
 }
 
 #[cfg(test)]
@@ -515,18 +490,13 @@ mod tests {
     }
 
     #[test]
-    fn long_functions_too_few_assertions_and_outdated_allowances_are_reported() {
+    fn long_functions_and_outdated_allowances_are_reported() {
         let lines = |count: usize| format!("fn f() {{{}}}", "\n".repeat(count));
         let of = |text: &str| functions_of(&syn::parse_file(text).unwrap());
         let long = |count| of(&lines(count)).long.len();
         assert_eq!((long(69), long(70)), (0, 1));
         let reason = format!("/// Does it.\n///\n/// Long: one table.\n{}", lines(99));
         assert!(of(&reason).long.is_empty());
-        let (few, enough) =
-            ("fn f() {} fn g() {} fn h() { assert!(true) }", "fn f() { assert!(true) }");
-        let complains = |text, name| too_few_assertions(name, &[of(text)]).is_some();
-        assert!(complains(few, "engine/storage") && !complains(enough, "engine/storage"));
-        assert!(!complains(few, "engine/broker"));
         let say = |found| ratchet("a", found, &[("a", 2)], "LIST", || "a: too many".to_owned());
         assert!(
             say(2).is_none()

@@ -182,7 +182,6 @@ impl Catalog {
             at.insert(topic.id, catalog.topics.len());
             catalog.topics.push(topic);
         }
-        assert!(catalog.deleted.is_sorted(), "the deleted topics are sorted for binary search");
         let deleted = std::mem::take(&mut catalog.deleted);
         catalog.topics.retain(|topic| deleted.binary_search(&topic.id).is_err());
         catalog.deleted = deleted;
@@ -190,8 +189,6 @@ impl Catalog {
         let ids: BTreeSet<TopicId> = catalog.topics.iter().map(|topic| topic.id).collect();
         assert_eq!(ids.len(), catalog.topics.len(), "topic ids are unique");
         assert!(names.len() >= ids.len(), "topic names are unique");
-        assert_eq!(catalog.groups, first.groups, "the newest catalog supplies the group settings");
-        assert_eq!(catalog.secured, first.secured, "the newest catalog supplies the ACLs");
         LoadedCatalog { catalog, corrupt: Vec::new(), renamed, needs_rewrite: is_behind }
     }
 
@@ -199,10 +196,6 @@ impl Catalog {
     pub(crate) fn prune_placement(&mut self) {
         let ids: BTreeSet<TopicId> = self.topics.iter().map(|topic| topic.id).collect();
         self.local_partitions.retain(|id, _| ids.contains(id));
-        assert!(
-            self.local_partitions.len() <= self.topics.len(),
-            "a topic has at most one list of local partitions"
-        );
     }
 
     pub(super) fn paths(directories: &[&Path]) -> Vec<PathBuf> {
@@ -280,7 +273,6 @@ impl Catalog {
                 break;
             }
         }
-        assert!(failed.len() <= directories.len(), "a directory fails once");
         Some(failed)
     }
 

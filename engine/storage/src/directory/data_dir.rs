@@ -101,10 +101,6 @@ impl DataDir {
             paths.len(),
             "each directory was opened or has failed"
         );
-        assert!(
-            opened.iter().all(|dir| dir.superblock.incarnation == incarnation),
-            "all directories have the same incarnation"
-        );
         Ok((opened, failed))
     }
 
@@ -241,7 +237,6 @@ impl DataDir {
         path: &Path,
         node_id: BrokerId,
     ) -> Result<Option<Superblock>, StorageError> {
-        assert!(!path.as_os_str().is_empty(), "a data directory has a path");
         Self::check_not_foreign(path)?;
         let (stored, _) = Self::read_superblock(path).await?;
         if stored.is_none() {
@@ -256,7 +251,6 @@ impl DataDir {
         stored: Option<&Superblock>,
         node_id: BrokerId,
     ) -> Result<(), StorageError> {
-        assert!(!path.as_os_str().is_empty(), "a data directory has a path");
         match stored.map(|stored| stored.node_id) {
             Some(owner) if owner != node_id && !Self::never_joined(path) => {
                 Err(StorageError::Unusable(format!(
@@ -301,7 +295,6 @@ impl DataDir {
     /// Whether a node that is both broker and controller created the directory and stopped before
     /// it joined a cluster. The node id may then still change.
     fn never_joined(path: &Path) -> bool {
-        assert!(!path.as_os_str().is_empty(), "a data directory has a path");
         let names = fs::list(path).unwrap_or_default();
         let has = |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
         let is_empty = fs::list(&path.join("partitions")).is_ok_and(|names| names.is_empty());

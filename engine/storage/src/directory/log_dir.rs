@@ -103,7 +103,6 @@ impl Health {
             let _ = self.failure.set(failure.clone());
             (self.on_failure)(failure);
         }
-        assert!(self.is_offline(), "an offline directory stays offline");
     }
 }
 
@@ -379,10 +378,8 @@ impl LogDir {
                 kept.retain(|log| log.strong_count() > 0);
                 self.kept_open_max.set(KEPT_OPEN_MAX.max(2 * kept.len()));
             }
-            assert!(kept.len() < self.kept_open_max.get(), "dropped logs were purged");
             kept.push_back(log.weak_tenant());
         }
-        assert!(log.marks().is_kept_open.get(), "the log is listed in kept_open");
         true
     }
 

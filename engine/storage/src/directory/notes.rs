@@ -88,7 +88,6 @@ async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
     let mut padded = text.to_vec();
     padded.resize(old.len(), b'\n');
-    assert_eq!(padded.trim_ascii_end(), text, "the padding is no part of the note");
     let changed = (padded != old).then_some(0..padded.len());
     fs::patch(path, &padded, changed.as_slice()).await?;
     // The process that renamed the file may have been killed before it synced the name.

@@ -83,7 +83,6 @@ impl Charge {
             Some(total + granted)
         };
         let _ = self.budget.bytes.fetch_update(Relaxed, Relaxed, grant);
-        assert!(granted <= wanted, "a log gets no more than it wants");
         self.bytes += granted;
         granted
     }

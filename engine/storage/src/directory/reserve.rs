@@ -47,7 +47,6 @@ impl Reserve {
     /// Records that an append failed for lack of space. Returns whether the disk was not known to
     /// be full.
     pub fn note_disk_full(&self) -> bool {
-        assert!(self.file.path().parent().is_some(), "the reserve is in a directory");
         !self.is_disk_full.swap(true, Ordering::Relaxed)
     }
 
@@ -76,7 +75,6 @@ impl Reserve {
     pub fn sizes(&self) -> std::io::Result<(u64, u64)> {
         let (total, free) = self.file.space()?;
         let bytes = (total / SHARE).clamp(BYTES_MIN, BYTES_MAX).next_multiple_of(4096);
-        assert!((BYTES_MIN..=BYTES_MAX).contains(&bytes), "a reserve within its limits");
         Ok((bytes, free))
     }
 

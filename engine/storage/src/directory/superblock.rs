@@ -120,7 +120,6 @@ impl Superblock {
         out.resize((out.len() + 4).next_multiple_of(BLOCK_BYTES) - 4, 0);
         let crc = crc32c::checksum(&out);
         out.extend_from_slice(&crc.to_be_bytes());
-        assert!(out.len().is_multiple_of(BLOCK_BYTES), "whole blocks");
         assert!(Self::is_intact(&out), "the encoded superblock passes its checksum");
         out
     }

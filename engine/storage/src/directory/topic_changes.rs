@@ -199,7 +199,6 @@ impl CatalogStore {
             (before.ids().collect(), catalog.ids().collect());
         let partitions = Arc::new(PartitionChanges { new: &now - &known, gone: &known - &now });
         assert_eq!(catalog.generation, before.generation + 1, "each change is one generation");
-        assert!(catalog.deleted.is_sorted(), "the deleted topics are sorted for binary search");
         let is_deleted = |topic: &Topic| catalog.deleted.binary_search(&topic.id).is_ok();
         assert!(!catalog.topics.iter().any(is_deleted), "no existing topic is listed as deleted");
         let change = Arc::new(TopicChange { catalog, partitions });

@@ -72,7 +72,6 @@ impl JournalFiles {
             synced.map_err(|error| StorageError::of(&self.path(sequence), "fsync", &error))?;
             self.needs_sync.set(false);
         }
-        assert!(!self.needs_sync.get(), "frames are written only to a file of durable length");
         assert!(bytes <= wanted, "a file that is overwritten has shrunk");
         Ok((file, zeroed, bytes))
     }

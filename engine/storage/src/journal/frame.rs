@@ -213,11 +213,6 @@ pub fn encode_head(id: FrameId, entries: &[Entry], out: &mut Vec<u8>) -> u32 {
     out.extend_from_slice(&id.file_bytes.to_be_bytes());
     out.resize(HEAD_BYTES, 0);
     entries.iter().for_each(|entry| out.extend_from_slice(&entry.encode()));
-    assert_eq!(
-        out.len(),
-        HEAD_BYTES + entries.len() * ENTRY_BYTES,
-        "the encoded length matches the format"
-    );
     let crc = crc32c::checksum(out);
     out[HEAD_BYTES - 4..HEAD_BYTES].copy_from_slice(&crc.to_be_bytes());
     crc

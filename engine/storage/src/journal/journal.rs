@@ -773,7 +773,6 @@ impl Journal {
             }
         }
         state.pieces.clear();
-        assert!(state.entries.is_empty(), "a completed frame has no entries left");
         for id in state.frame_waiters.drain(..) {
             // The waiter may have been dropped meanwhile.
             self.waiters.deliver(id, outcome.clone());
@@ -789,7 +788,6 @@ impl Journal {
         }
         let state = self.state.borrow();
         assert!(state.queued_pieces.is_empty(), "bytes go with their entries");
-        assert!(state.frame_waiters.is_empty(), "every waiter has its outcome");
     }
 
     /// Durably writes the frame being built, which has `data` bytes after its table.

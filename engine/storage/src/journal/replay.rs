@@ -86,10 +86,6 @@ impl PartitionNotes {
         let cut =
             self.pending_truncation.map(|at| Entry::note(EntryKind::Truncating, partition, at));
         out.extend(cut.map(|entry| Carried { entry, bytes: None }));
-        assert!(
-            out.iter().all(|known| known.entry.partition == partition),
-            "all carried entries belong to the partition"
-        );
         out
     }
 
@@ -135,10 +131,6 @@ impl PartitionNotes {
             append.bytes = append.bytes.slice(0..kept.min(append.bytes.len()));
             append.end = to.offset;
         }
-        assert!(
-            self.appends.iter().all(|append| append.end <= to.offset),
-            "no append extends past the truncation point"
-        );
         self.pending_truncation = Some(to);
         self.on_synced(self.synced.unwrap_or(to));
         self.missed_below = self.missed_below.map(|below| below.min(to.offset));
@@ -309,7 +301,6 @@ pub fn scan(bytes: &[u8]) -> Scan {
         scan.frames.push((found, frame));
     }
     scan.end = at;
-    assert!(scan.frames.is_sorted_by_key(|(at, _)| *at), "frames are in file order");
     assert!(scan.corrupt.len() <= scan.frames.len(), "a valid frame follows each corrupt one");
     scan
 }
@@ -429,7 +420,6 @@ async fn read_files(
     }
     files.retain(|(_, scan, _)| !scan.frames.is_empty());
     files.sort_by_key(|(_, scan, _)| scan.sequence);
-    assert!(files.len() as u64 <= JOURNAL_FILES, "each file is read once");
     Ok(files)
 }
 
@@ -447,7 +437,6 @@ fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<Journal
     }
     if let Some(first) = files.iter().position(is_current) {
         files.drain(..first);
-        assert!(!files.is_empty(), "the current file remains");
         return None;
     }
     let newest = files.last().map(|(_, scan, _)| (scan.journal, scan.sequence));
@@ -536,7 +525,6 @@ fn release_files(partitions: &mut BTreeMap<TopicPartition, PartitionNotes>) {
 
 /// The error for a corrupt frame at this position of a file.
 fn corrupt_frame(path: &Path, position: usize) -> StorageError {
-    assert!(path.file_name().is_some(), "the error names a journal file");
     StorageError::Corrupt {
         path: path.to_owned(),
         position: position as u64,

@@ -194,7 +194,6 @@ impl Output {
         };
         result.await.map_err(|(what, error)| StorageError::of(&self.path, what, &error))?;
         self.buffer.drain(..take);
-        assert!(!all || self.buffer.is_empty(), "the final write empties the buffer");
         self.written += take as u64;
         assert!(self.written <= self.allocated, "no write grows a file");
         Ok(())
@@ -597,10 +596,6 @@ impl Log {
         let cutting = TruncationGuard(self);
         let is_alone = || !self.compacting.get() && self.deletes.get() == 0;
         self.idle.until(|| is_alone().then_some(())).await;
-        assert!(
-            self.truncations.get() > 0 && is_alone(),
-            "truncation excludes compaction and deletion"
-        );
         cutting
     }
 

@@ -488,7 +488,6 @@ impl Log {
     ) -> Result<Rc<OpenFile>, StorageError> {
         let open = {
             let state = self.state.borrow();
-            assert!(index < state.segments.len(), "the segment index is in range");
             state.segments[index].file.clone()
         };
         match open {

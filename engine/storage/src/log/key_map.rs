@@ -29,7 +29,6 @@ impl KeyMap {
     #[must_use]
     pub fn new(bytes: usize, secret: (u64, u64)) -> Self {
         let buckets = (bytes / BUCKET_BYTES).max(64);
-        assert!(buckets >= 4, "the map is large enough to keep a bucket free");
         Self { buckets: vec![[0; 3]; buckets], used: 0, secret }
     }
 
@@ -43,7 +42,6 @@ impl KeyMap {
     pub(crate) fn grow(&mut self) {
         let fresh = Self::new(self.buckets.len() * 2 * BUCKET_BYTES, self.secret);
         let before = std::mem::replace(self, fresh);
-        assert!(before.buckets.len() < self.buckets.len(), "the new map is larger");
         for &bucket in before.buckets.iter().filter(|bucket| bucket[OFFSET] != 0) {
             let at = self.free_for([bucket[0], bucket[1]]);
             assert_eq!(self.buckets[at][OFFSET], 0, "each key has one bucket");

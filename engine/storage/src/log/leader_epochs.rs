@@ -44,7 +44,6 @@ impl LeaderEpochs {
         let after = left.partition_point(|(epoch, _)| *epoch <= requested);
         let end = left.get(after).map_or(log_end, |(_, start)| (*start).max(log_start));
         let epoch = after.checked_sub(1).map_or(requested, |at| left[at].0);
-        assert!(log_start <= end, "an epoch's end offset is at least the log start offset");
         (epoch, end)
     }
 
@@ -58,10 +57,6 @@ impl LeaderEpochs {
     /// Removes the epochs that start at or after `log_end`.
     pub fn truncate(&mut self, log_end: Offset) {
         self.starts.retain(|(_, start)| *start < log_end);
-        assert!(
-            self.starts.iter().all(|(_, start)| *start < log_end),
-            "every epoch starts below the log end offset"
-        );
     }
 
     /// Each epoch with its start offset.

@@ -55,7 +55,6 @@ pub(crate) fn label(
     label[44..CRC_AT].copy_from_slice(&position.to_be_bytes());
     let crc = crc32c::checksum(&label[..CRC_AT]);
     label[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
-    assert!(label[CRC_AT + 4..].iter().all(|byte| *byte == 0), "the rest of the label is zero");
     label
 }
 
@@ -126,7 +125,6 @@ pub(crate) fn continuing_batches(
         (next, last_epoch) = (batch.last_offset().plus(1), batch.leader_epoch());
         end += batch.bytes().len();
     }
-    assert!(end <= bytes.len(), "the valid batches are within the collected bytes");
     assert!(end == 0 || next > offset, "batches have records");
     let has_more = RecordBatch::split_first(&bytes[end..]).is_ok();
     bytes.truncate(end);

@@ -453,10 +453,6 @@ impl Log {
         }
         state.kept = Reached { segment: index, position: end, offset: state.log_end };
         assert!(safe.offset <= state.kept.offset, "the safe offset never decreases");
-        assert!(
-            u64::from(end) <= state.segments[index].allocated,
-            "bytes in shared memory have allocated space in the segment"
-        );
         true
     }
 
@@ -827,10 +823,6 @@ impl LogState {
     /// Whether enough journaled bytes are missing from their segment to be worth a write.
     pub(crate) fn lags(&self, factor: u32) -> bool {
         let durable = self.durable();
-        assert!(
-            self.synced.offset <= durable.offset,
-            "the synced offset is at most the durable offset"
-        );
         durable.segment == self.written.segment
             && durable.position >= self.written.position + factor * BULK_BYTES
             && clock::now() >= self.lag_retry_at

@@ -195,7 +195,6 @@ fn complete(
         // Only closed segments are compacted, so the active segment follows and has no file yet.
         bases.push(end.end);
     }
-    assert!(!bases.is_empty(), "a log has a segment");
     let begins_at = log_start.unwrap_or_default();
     let is_known = notes.synced.is_some();
     if is_known && bases.first().is_some_and(|first| *first > begins_at) {

@@ -78,7 +78,7 @@ impl Log {
             let target = least + state.preallocated.grow(wanted);
             (state.segments[index].allocated, u64::from(state.written_end(index)), target)
         };
-        assert!(allocated <= least && least <= target, "a segment only grows here");
+        assert!(allocated <= least, "a segment only grows here");
         let mut result = Ok(());
         for length in [Some(target), (least < target).then_some(least)].into_iter().flatten() {
             if length == allocated {

@@ -65,7 +65,6 @@ impl<'a> Reading<'a> {
     pub(crate) async fn begin(log: &'a Log) -> Self {
         log.idle.until(|| (log.state.borrow().removing == 0).then_some(())).await;
         let mut state = log.state.borrow_mut();
-        assert_eq!(state.removing, 0, "no read starts while segments are removed");
         state.readers += 1;
         drop(state);
         Self(log)

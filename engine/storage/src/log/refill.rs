@@ -126,7 +126,6 @@ impl Log {
             }
         };
         walk(&path, &open_file(&path, self.home().direct, false)?, plan, pass).await?;
-        assert!(plan.from <= corrupt.position, "a scan never moves backwards");
         if u64::from(corrupt.position) < plan.to {
             return Ok(Some(corrupt));
         }

@@ -268,7 +268,6 @@ impl Log {
         let next_bases = state.segments.iter().skip(1).map(|segment| segment.base);
         let count = next_bases.take_while(|base| *base <= state.log_start).count();
         let count = count.min(state.written.segment).min(state.synced.segment);
-        assert!(count < state.segments.len(), "the active segment stays");
         assert!(state.flushing && state.readers == 0, "no flush or read uses the segments");
         let shift = |reached: &mut Reached| reached.segment = reached.segment.saturating_sub(count);
         shift(&mut state.written);

@@ -158,7 +158,6 @@ impl Log {
             return Ok(0);
         }
         let (home, from) = (self.home(), block_floor(position));
-        assert!(((position - from) as usize) < LARGE_READ_BYTES, "a step makes progress");
         let wanted = (position - from) as usize..LARGE_READ_BYTES.min((end - from) as usize);
         let path = self.state.borrow().segments[index].log_path(&self.dir());
         let _place = home.acquire_file_permit(self).await;

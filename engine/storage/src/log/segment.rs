@@ -311,7 +311,6 @@ impl LogSegment {
             position += taken as u32;
             index += 1;
         }
-        assert_eq!(copied, out.len(), "the output is filled");
         true
     }
 

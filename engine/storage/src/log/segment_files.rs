@@ -86,11 +86,6 @@ impl SegmentFiles {
                 files.compacted.insert(base, compacted);
             }
         }
-        assert!(files.bases.is_sorted(), "segments ascend");
-        assert!(
-            files.compacted.len() <= files.bases.len(),
-            "each compacted segment is among the valid ones"
-        );
         let counts = |stem: &str| {
             let named = parse_stem(stem);
             named.is_none_or(|(base, compacted)| {

@@ -251,7 +251,6 @@ impl Log {
         state.epochs_stored = false;
         state.check();
         state.segments[index].check();
-        assert_eq!(state.segments.len(), index + 1, "no segment follows the truncation point");
         self.cleaned_to.set(None);
         self.rewritten_from.set(self.rewritten_from.get().into_iter().chain([place.segment]).min());
         self.count_slabs(state);

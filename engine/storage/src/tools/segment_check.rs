@@ -47,7 +47,6 @@ impl SegmentCheck {
             entries.map(|one| (one.position, segment.base.plus(one.relative_offset.into())));
         let deleted = starts.take_while(|(_, offset)| *offset <= self.log_start);
         let start = deleted.filter(|(position, _)| *position > 0).last();
-        assert!(start.is_none_or(|(_, at)| at <= self.log_start), "no live record is skipped");
         start.unwrap_or((0, segment.base))
     }
 
@@ -68,7 +67,6 @@ impl SegmentCheck {
         let file = File::open(&path, OpenOptions::default());
         let file = file.map_err(|error| StorageError::of(&path, "open", &error))?;
         let (from, offset) = self.start_in(dir, segment).await;
-        assert!(segment.base <= offset, "a walk starts in its segment");
         let (epoch, gaps) = (self.last_epoch, segment.compacted.is_some());
         let plan = Walk { from, offset, to: u64::MAX, check_crc: false, epoch, gaps };
         let (mut corrupt, mut next) = (None, offset);
