@@ -42,15 +42,15 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
                 results.shrink_to(RESULTS_KEPT);
                 shard.node.spare_results.give_back(results);
             }
-            Message::Fetch { frame, image, token, share, sent } => {
+            Message::Fetch { frame, image, token, part, sent } => {
                 shard.stages().ended(Stage::ShardQueue, sent);
-                fetch::read_owned(&shard, frame, image, token, share);
+                fetch::read_owned(&shard, frame, image, token, part);
             }
-            Message::Fetched { token, share } => {
-                shard.buffers.recycle_parts(shard.requests.on_part(token, share));
+            Message::Fetched { token, part } => {
+                shard.buffers.recycle_parts(shard.requests.on_part(token, part));
             }
-            Message::Refreshed { token, share, at } => {
-                shard.buffers.recycle_parts(shard.requests.on_refreshed(token, share, at));
+            Message::Refreshed { token, part, at } => {
+                shard.buffers.recycle_parts(shard.requests.on_refreshed(token, part, at));
             }
             Message::Moved { token, at } => shard.requests.on_moved(token, at, true),
             Message::SessionUpdate { to, id } => shard.notify_session(to, id),

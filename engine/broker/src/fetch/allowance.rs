@@ -9,7 +9,7 @@
 #[derive(Clone, Copy)]
 pub(crate) struct Allowance {
     pub(crate) bytes_max: usize,
-    /// Whether `bytes_max` is only the shard's initial, equal share of the response size. If it may
+    /// Whether `bytes_max` is only the shard's equal portion of the response size. If it may
     /// be too small, the shard reports how many bytes it needs instead of reading.
     pub(crate) is_provisional: bool,
     /// Whether the shard registers the fetch as a waiter with the partitions that have no more

@@ -133,13 +133,13 @@ impl Requests {
 
     /// Delivers another shard's results to a pending fetch. Returns them, for the reuse of their
     /// memory, if the fetch has ended.
-    pub(crate) fn on_part(&self, token: Token, share: Box<ShardPart>) -> Option<Box<ShardPart>> {
-        let mut share = Some(share);
+    pub(crate) fn on_part(&self, token: Token, part: Box<ShardPart>) -> Option<Box<ShardPart>> {
+        let mut part = Some(part);
         self.with(token, |slot| {
-            slot.parts.extend(share.take());
+            slot.parts.extend(part.take());
             Self::wake(slot);
         });
-        share
+        part
     }
 
     /// Delivers the results that another shard has read again for a pending fetch, because a
@@ -148,11 +148,11 @@ impl Requests {
     pub(crate) fn on_refreshed(
         &self,
         token: Token,
-        share: Box<ShardPart>,
+        part: Box<ShardPart>,
         at: Nanos,
     ) -> Option<Box<ShardPart>> {
         self.with(token, |slot| *slot.moved.get_or_insert(at));
-        self.on_part(token, share)
+        self.on_part(token, part)
     }
 
     /// Wakes a fetch because an awaited partition has advanced, on another shard (`elsewhere`) or
@@ -250,16 +250,16 @@ mod tests {
     fn fetch_results_from_another_shard_are_taken_in_arrival_order() {
         let requests = Requests::new(0);
         let open = requests.open(0);
-        let share =
+        let part =
             |is_refreshed| Box::new(ShardPart { from: 1, is_refreshed, ..Default::default() });
-        assert!(requests.on_part(open.token, share(false)).is_none());
-        assert!(requests.on_refreshed(open.token, share(true), Nanos(1)).is_none());
+        assert!(requests.on_part(open.token, part(false)).is_none());
+        assert!(requests.on_refreshed(open.token, part(true), Nanos(1)).is_none());
         let first = pin!(open.next_part()).poll(&mut Context::from_waker(Waker::noop()));
-        assert!(matches!(first, Poll::Ready(share) if !share.is_refreshed));
+        assert!(matches!(first, Poll::Ready(part) if !part.is_refreshed));
         assert!(open.take_part().is_some_and(|newer| newer.is_refreshed));
         let token = open.token;
         drop(open);
-        assert!(requests.on_part(token, share(true)).is_some(), "the part is returned for reuse");
+        assert!(requests.on_part(token, part(true)).is_some(), "the part is returned for reuse");
     }
 
     #[test]

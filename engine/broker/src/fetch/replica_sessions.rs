@@ -32,7 +32,7 @@ const FULL_SCAN_INTERVAL_MIN_MS: u64 = 50;
 
 /// A follower's fetch reads all partitions of its session once more than one in this many have been
 /// added or had a metadata change.
-const CHANGED_SHARE: usize = 8;
+const CHANGED_DIVISOR: usize = 8;
 /// A follower's fetch session with at least this many partitions is too costly to recreate for a
 /// new partition. When this broker gains a leadership, it therefore responds early to such a
 /// session's fetches, so that the follower can add the partition.
@@ -103,7 +103,7 @@ impl Session {
                     usize::from(self.partitions.contains_key(&id) && self.busy.insert(id));
             }
         }
-        self.changed * CHANGED_SHARE > self.partitions.len()
+        self.changed * CHANGED_DIVISOR > self.partitions.len()
     }
 
     fn change(&mut self, fetch: &FetchRequest<'_>) {

@@ -34,8 +34,8 @@ pub(crate) struct ShardPart {
     /// The byte limit and options for the read. They are set while this empty `ShardPart` is on its
     /// way to the shard that fills it.
     pub(crate) allowance: Option<Allowance>,
-    /// If the shard read nothing because its initial share of the response size was too small, the
-    /// most bytes that it could return. Otherwise 0.
+    /// If the shard read nothing because its initial portion of the response size was too small,
+    /// the most bytes that it could return. Otherwise 0.
     pub(crate) demand: usize,
     pub(crate) held: Option<HeldFetch>,
     /// The other shards' results for the fetch. Only the connection's shard uses this field and the
@@ -86,18 +86,18 @@ impl ShardPart {
     pub(crate) fn tail(&self, read_committed: bool) -> Option<Tail> {
         /// From this size on, the fixed cost of a fetch is negligible.
         const BYTES_MAX: usize = 256 * 1024;
-        let shares = || std::iter::once(self).chain(self.others.iter().map(|other| &**other));
-        if !(1..BYTES_MAX).contains(&shares().map(|share| share.bytes).sum()) {
+        let parts = || std::iter::once(self).chain(self.others.iter().map(|other| &**other));
+        if !(1..BYTES_MAX).contains(&parts().map(|part| part.bytes).sum()) {
             return None;
         }
         let (mut ends, mut batches) = (0i64, 0);
-        for share in shares() {
-            for Entry { result, pieces, file, .. } in &share.entries {
+        for part in parts() {
+            for Entry { result, pieces, file, .. } in &part.entries {
                 if file.is_some() {
                     return None;
                 }
                 ends = ends.wrapping_add(result.high_watermark);
-                let records = &share.pieces[pieces.0 as usize..pieces.1 as usize];
+                let records = &part.pieces[pieces.0 as usize..pieces.1 as usize];
                 let Some((_, to)) = span_of(records) else { continue };
                 let end =
                     if read_committed { result.last_stable_offset } else { result.high_watermark };
@@ -131,7 +131,7 @@ impl ShardPart {
     }
 
     /// The byte limit per shard for a second round of reads, if any shard has reported that its
-    /// initial share of the response size was too small.
+    /// initial portion of the response size was too small.
     pub(crate) fn second_limit(&self, bytes_max: usize) -> Option<usize> {
         let parts = std::iter::once(self).chain(self.others.iter().map(|other| &**other));
         parts.clone().any(|part| part.demand > 0).then(|| {
@@ -174,10 +174,12 @@ impl ShardPart {
         if read < bytes_max {
             return;
         }
-        let is_cut = |(at, head): &(usize, Head)| {
+        let is_partial = |(at, head): &(usize, Head)| {
             RecordBatch::total_bytes(head).is_some_and(|bytes| at + bytes > read)
         };
-        let Some((whole @ 1.., _)) = heads(pieces).take(SEARCHED_MAX).find(is_cut) else { return };
+        let Some((whole @ 1.., _)) = heads(pieces).take(SEARCHED_MAX).find(is_partial) else {
+            return;
+        };
         while let Some(last) = self.pieces.pop_if(|_| read > whole) {
             read -= last.len();
             if read < whole {
@@ -222,8 +224,8 @@ impl ShardPart {
     /// `bytes_max`. The first partition with records keeps them. This is needed because each shard
     /// may exceed its byte limit by one batch.
     pub(crate) fn trim(&mut self, bytes_max: usize) {
-        let mut over = self.read_bytes().saturating_sub(bytes_max);
-        if over == 0 {
+        let mut excess = self.read_bytes().saturating_sub(bytes_max);
+        if excess == 0 {
             return;
         }
         let mut all: Vec<&mut Entry> = self.entries.iter_mut().collect();
@@ -231,10 +233,10 @@ impl ShardPart {
         all.retain(|entry| entry.result.records_bytes > 0);
         all.sort_by_key(|entry| entry.index);
         for entry in all.into_iter().skip(1).rev() {
-            if over == 0 {
+            if excess == 0 {
                 break;
             }
-            over = over.saturating_sub(entry.result.records_bytes);
+            excess = excess.saturating_sub(entry.result.records_bytes);
             entry.result.records_bytes = 0;
             entry.aborted.1 = entry.aborted.0;
         }
@@ -327,8 +329,8 @@ fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, Head)> {
             passed += pieces[0].len();
             pieces = &pieces[1..];
         }
-        let behind = pieces[1..].iter().flat_map(|piece| piece.iter());
-        let mut bytes = pieces[0][at - passed..].iter().chain(behind);
+        let following = pieces[1..].iter().flat_map(|piece| piece.iter());
+        let mut bytes = pieces[0][at - passed..].iter().chain(following);
         let mut head = Head::default();
         for place in &mut head {
             *place = *bytes.next()?;
@@ -361,21 +363,21 @@ mod tests {
         builder.begin(0);
         builder.push(0, None, Some(&[7; 40]), &[]);
         let batch = SharedBytes::copy_of(builder.finish(model::Compression::None));
-        let share_of = |last_stable_offset, high_watermark| {
-            let mut share = ShardPart::default();
-            share.pieces.push(batch.clone());
+        let part_of = |last_stable_offset, high_watermark| {
+            let mut part = ShardPart::default();
+            part.pieces.push(batch.clone());
             let none = FetchResult::refused(model::ErrorCode::None);
-            share.push(0, FetchResult { high_watermark, last_stable_offset, ..none }, 0);
-            share
+            part.push(0, FetchResult { high_watermark, last_stable_offset, ..none }, 0);
+            part
         };
-        let seen = |share: &ShardPart, read_committed| {
-            share.tail(read_committed).map(|tail| (tail.ends, tail.has_several_batches))
+        let seen = |part: &ShardPart, read_committed| {
+            part.tail(read_committed).map(|tail| (tail.ends, tail.has_several_batches))
         };
         assert_eq!(seen(&ShardPart::default(), false), None);
-        let mut share = share_of(1, 1);
-        assert_eq!(seen(&share, false), Some((1, false)));
-        share.others.push(Box::new(share_of(1, 5)));
-        assert_eq!([seen(&share, true), seen(&share, false)], [Some((6, true)), None]);
+        let mut part = part_of(1, 1);
+        assert_eq!(seen(&part, false), Some((1, false)));
+        part.others.push(Box::new(part_of(1, 5)));
+        assert_eq!([seen(&part, true), seen(&part, false)], [Some((6, true)), None]);
     }
 
     #[test]
@@ -388,11 +390,11 @@ mod tests {
         for (read, piece_bytes) in
             (1..=log.len()).flat_map(|read| [(read, 5), (read, batch.len()), (read, 999)])
         {
-            let mut share = ShardPart::default();
-            share.pieces.push(SharedBytes::copy_of(b"of another partition"));
-            share.pieces.extend(log[..read].chunks(piece_bytes).map(SharedBytes::copy_of));
-            share.drop_partial_batch(1, read);
-            let left: Vec<u8> = share.pieces[1..].iter().flat_map(|piece| piece.to_vec()).collect();
+            let mut part = ShardPart::default();
+            part.pieces.push(SharedBytes::copy_of(b"of another partition"));
+            part.pieces.extend(log[..read].chunks(piece_bytes).map(SharedBytes::copy_of));
+            part.drop_partial_batch(1, read);
+            let left: Vec<u8> = part.pieces[1..].iter().flat_map(|piece| piece.to_vec()).collect();
             // A partial batch stays if it is the only one, or if its header prefix is incomplete.
             let stays = read < batch.len() || read % batch.len() < size_of::<Head>();
             assert_eq!(left, log[..if stays { read } else { read - read % batch.len() }]);

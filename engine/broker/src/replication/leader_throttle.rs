@@ -17,13 +17,13 @@ pub(crate) fn is_throttled(shard: &Shard, hosted: &HostedPartition, from: Offset
 }
 
 /// Charges the response's records for throttled, lagging replicas to the leader throttle.
-pub(crate) fn count(shard: &Shard, fetch: &FetchRequest<'_>, share: &ShardPart) {
+pub(crate) fn count(shard: &Shard, fetch: &FetchRequest<'_>, part: &ShardPart) {
     let throttle = &shard.node.throttles.leader;
     if fetch.replica_id < 0 || !throttle.is_on() {
         return;
     }
     let (image, requested) = (shard.image(), fetch.partitions().collect::<Vec<_>>());
-    let all = share.entries.iter().chain(share.others.iter().flat_map(|other| &other.entries));
+    let all = part.entries.iter().chain(part.others.iter().flat_map(|other| &other.entries));
     let counts = all.filter(|entry| {
         let requested = &requested[entry.index as usize];
         let id = image.resolve(requested.topic, requested.partition).map(|(_, id)| id);

@@ -92,21 +92,21 @@ impl Buffers {
     /// here, so a surplus one is sent along.
     pub(crate) fn take_part_to_send(&self) -> Box<ShardPart> {
         const KEPT: usize = 8;
-        let mut share = self.take_part();
+        let mut part = self.take_part();
         let mut spare = self.spare_parts.borrow_mut();
         if spare.len() > KEPT {
-            share.others.extend(spare.pop());
+            part.others.extend(spare.pop());
         }
-        share
+        part
     }
 
     /// Keeps these buffers for a shard's part of a fetch response, and the buffers nested in them,
     /// for reuse.
     pub(crate) fn recycle_parts(&self, parts: impl IntoIterator<Item = Box<ShardPart>>) {
-        for mut share in parts {
-            self.recycle_parts(share.others.drain(..));
-            share.clear();
-            self.spare_parts.borrow_mut().push(share);
+        for mut part in parts {
+            self.recycle_parts(part.others.drain(..));
+            part.clear();
+            self.spare_parts.borrow_mut().push(part);
         }
     }
 }

@@ -61,14 +61,13 @@ pub(crate) enum Message {
     /// The produce results of single partitions, for Produce requests that the receiving shard is
     /// serving.
     Produced(Results),
-    /// A Fetch request. The receiving shard reads the partitions that it owns into `share`, its
-    /// part of the response.
-    Fetch { frame: Request, image: RoutedImage, token: Token, share: Box<ShardPart>, sent: Nanos },
+    /// A Fetch request. The receiving shard reads the partitions that it owns into `part`.
+    Fetch { frame: Request, image: RoutedImage, token: Token, part: Box<ShardPart>, sent: Nanos },
     /// The sending shard's part of a fetch response, in response to `Message::Fetch`.
-    Fetched { token: Token, share: Box<ShardPart> },
+    Fetched { token: Token, part: Box<ShardPart> },
     /// The sending shard's part of the response to a waiting fetch, read again because a partition
     /// advanced at the time `at`.
-    Refreshed { token: Token, share: Box<ShardPart>, at: Nanos },
+    Refreshed { token: Token, part: Box<ShardPart>, at: Nanos },
     /// A partition of a waiting fetch advanced at the time `at`. The receiving shard must request
     /// the sender's part of the response again.
     Moved { token: Token, at: Nanos },

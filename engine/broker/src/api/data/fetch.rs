@@ -49,9 +49,10 @@ const NO_ERROR: FetchHead<'_> = FetchHead { error: ErrorCode::None, session_id: 
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
     let fetch = FetchRequest::read(request.body(), request.version)?;
-    let part = if fetch.replica_id >= 0 {
-        let may = Authorizer::of(request, || shard.image()).cluster(Operation::ClusterAction);
-        if !shard.node.is_inter_broker_listener(request.listener) || may.is_err() {
+    let session = if fetch.replica_id >= 0 {
+        let authorized =
+            Authorizer::of(request, || shard.image()).cluster(Operation::ClusterAction);
+        if !shard.node.is_inter_broker_listener(request.listener) || authorized.is_err() {
             let why = "a client sent a fetch with a replica ID; followers must connect through \
                  inter.broker.listener.name and need the ClusterAction permission";
             return Ok(Outcome::Close(why.to_owned()));
@@ -61,23 +62,24 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     } else {
         shard.fetches.sessions.begin(&fetch, request.version)
     };
-    let part = match part {
-        Ok(part) => part,
+    let session = match session {
+        Ok(session) => session,
         Err(error) => {
-            let mut share = shard.buffers.take_part();
+            let mut part = shard.buffers.take_part();
             let head = FetchHead { error, ..NO_ERROR };
-            let outcome = respond(shard, request, &fetch, head, None, &mut share);
-            shard.buffers.recycle_parts([share]);
+            let outcome = respond(shard, request, &fetch, head, None, &mut part);
+            shard.buffers.recycle_parts([part]);
             return Ok(outcome);
         }
     };
     let (version, received_at) = (request.version, clock::now());
-    let has_offer =
-        fetch.through_bucket != ThroughBucket::No && matches!(part, SessionRole::Replica(_));
-    let upload_at = has_offer.then(|| bucket::leader::next_upload(shard, received_at)).flatten();
+    let offers_bucket =
+        fetch.through_bucket != ThroughBucket::No && matches!(session, SessionRole::Replica(_));
+    let upload_at =
+        offers_bucket.then(|| bucket::leader::next_upload(shard, received_at)).flatten();
     loop {
         // An incremental fetch is expanded into a full request and served like one.
-        let payload = match part {
+        let payload = match session {
             SessionRole::Sessionless | SessionRole::New => None,
             SessionRole::Consumer(id) => Some(shard.buffers.encode_head(|out| {
                 shard.fetches.sessions.put_full_request(out, version, id, &fetch);
@@ -98,8 +100,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             Some(full) => (full, FetchRequest::read(full.body(), version)?),
             None => (request, fetch),
         };
-        match serve(shard, request, &fetch, part, (received_at, upload_at)).await {
-            Some(outcome) if has_offer => {
+        match serve(shard, request, &fetch, session, (received_at, upload_at)).await {
+            Some(outcome) if offers_bucket => {
                 let may_upload = fetch.through_bucket == ThroughBucket::Allowed;
                 return Ok(
                     Box::pin(bucket::leader::deliver(shard, request, outcome, may_upload)).await
@@ -118,70 +120,70 @@ async fn serve(
     shard: &Rc<Shard>,
     request: &Request,
     fetch: &FetchRequest<'_>,
-    part: SessionRole,
+    session: SessionRole,
     (received_at, upload_at): (Nanos, Option<Nanos>),
 ) -> Option<Outcome> {
     let wait_ms = wait_ms(request, fetch);
     let deadline = received_at + Duration::from_millis(wait_ms);
     let consumer = request.peer.filter(|_| may_linger(fetch));
     let has_lingered = linger(shard, consumer, received_at, deadline).await;
-    let (open, mut share) = (shard.requests.open(0), shard.buffers.take_part());
+    let (open, mut part) = (shard.requests.open(0), shard.buffers.take_part());
     let (mut moved, mut woken_at) = (None, if has_lingered { clock::now() } else { received_at });
     let quotas = request.quotas.as_deref().filter(|_| fetch.replica_id < 0);
-    let bytes_asked = response_bytes_max(shard, fetch, quotas);
+    let bytes_max = response_bytes_max(shard, fetch, quotas);
     let (mut stale, mut placement) = (Stale::ALL, shard.routes.version());
     let sessions = &shard.fetches.replica_sessions;
     loop {
-        let late = wait_ms == 0 || clock::now() >= deadline;
+        let is_due = wait_ms == 0 || clock::now() >= deadline;
         if stale != Stale::default() {
             let _route = shard.routes.enter(Traffic::Fetch, Scope::of_fetch(request)).await;
             if placement != shard.routes.version() {
                 (stale, placement) = (Stale::ALL, shard.routes.version());
             }
-            let reading = ReadParams {
+            let params = ReadParams {
                 token: open.token,
-                bytes_max: bytes_asked,
+                bytes_max,
                 is_provisional: false,
-                wait: !late,
+                wait: !is_due,
                 is_refresh: false,
             };
-            gather(shard, request, fetch, &open, reading, stale, &mut share).await;
+            gather(shard, request, fetch, &open, params, stale, &mut part).await;
         }
-        if late || share.is_urgent() || share.read_bytes() as i64 >= i64::from(fetch.min_bytes) {
+        if is_due || part.is_urgent() || part.read_bytes() as i64 >= i64::from(fetch.min_bytes) {
             break;
         }
-        if share.others.iter().any(|other| other.is_refreshed) {
+        if part.others.iter().any(|other| other.is_refreshed) {
             // Another shard's new result has too few bytes, and that shard sends no further update.
             stale = Stale::ALL;
             continue;
         }
-        if matches!(part, SessionRole::Replica(id) if !sessions.may_wait(id, open.token)) {
-            shard.buffers.recycle_parts([share]);
+        if matches!(session, SessionRole::Replica(id) if !sessions.may_wait(id, open.token)) {
+            shard.buffers.recycle_parts([part]);
             return None;
         }
-        let news = timer::before(Some(deadline), open.until_moved()).await;
+        let wake_up = timer::before(Some(deadline), open.until_moved()).await;
         woken_at = clock::now();
-        let Some((at, again)) = news else { break };
-        (moved, stale) = (Some(at), again);
+        let Some((at, now_stale)) = wake_up else { break };
+        (moved, stale) = (Some(at), now_stale);
         while let Some(other) = open.take_part() {
-            shard.buffers.recycle_parts(share.put(other));
+            shard.buffers.recycle_parts(part.put(other));
         }
     }
     let outcome = (!bucket::leader::is_upload_due(fetch, upload_at)).then(|| {
-        share.trim(bytes_asked);
-        if quotas.is_some_and(|quotas| !quotas.admit_fetch(share.records_bytes())) {
-            return throttled(shard, request, part);
+        part.trim(bytes_max);
+        if quotas.is_some_and(|quotas| !quotas.admit_fetch(part.records_bytes())) {
+            return throttled(shard, request, session);
         }
-        leader_throttle::count(shard, fetch, &share);
+        leader_throttle::count(shard, fetch, &part);
         if let Some(peer) = consumer {
-            let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
+            let tail = || part.tail(fetch.isolation_level == READ_COMMITTED);
             shard.fetches.lingers.on_response(peer, has_lingered, clock::now(), tail);
         }
-        let outcome = respond(shard, request, fetch, NO_ERROR, Some(part), &mut share);
+        let outcome = respond(shard, request, fetch, NO_ERROR, Some(session), &mut part);
         record_times(shard, moved, woken_at);
         outcome
     });
-    shard.buffers.recycle_parts([share]);
+    shard.buffers.recycle_parts([part]);
     outcome
 }
 
@@ -211,8 +213,8 @@ fn response_bytes_max(
 
 /// The response to a consumer over its quota. Its session does not note any partition as reported,
 /// so the next response has everything that this one omits.
-fn throttled(shard: &Shard, request: &Request, part: SessionRole) -> Outcome {
-    let session_id = if let SessionRole::Consumer(id) = part { id } else { 0 };
+fn throttled(shard: &Shard, request: &Request, session: SessionRole) -> Outcome {
+    let session_id = if let SessionRole::Consumer(id) = session { id } else { 0 };
     let mut pieces = shard.buffers.take_pieces();
     pieces.push(shard.buffers.encode_head(|out| {
         header::begin_response(out, ApiKey::Fetch, request.version, request.correlation_id);
@@ -252,52 +254,52 @@ async fn gather(
     request: &Request,
     fetch: &FetchRequest<'_>,
     open: &OpenRequest<'_>,
-    reading: ReadParams,
+    params: ReadParams,
     stale: Stale,
-    share: &mut ShardPart,
+    part: &mut ShardPart,
 ) {
     if stale.others {
-        shard.buffers.recycle_parts(share.others.drain(..));
+        shard.buffers.recycle_parts(part.others.drain(..));
     }
-    share.clear_own();
-    let all = shard.image();
+    part.clear_own();
+    let unfiltered = shard.image();
     // `handle` has already authorized a replica fetch, with ClusterAction.
-    let authorizer = Authorizer::of(request, || Arc::clone(&all));
+    let authorizer = Authorizer::of(request, || Arc::clone(&unfiltered));
     let topics =
         fetch.partitions().filter(|_| fetch.replica_id < 0).map(|requested| requested.topic);
     let image =
-        shard.routed(authorizer.authorized_image(Arc::clone(&all), Operation::Read, topics));
+        shard.routed(authorizer.authorized_image(Arc::clone(&unfiltered), Operation::Read, topics));
     let mut owners = 0u64;
     for (index, requested) in fetch.partitions().enumerate() {
         match image.resolve(requested.topic, requested.partition) {
             Ok((topic, id)) => owners |= 1 << (image.owner(topic, id) % 64),
             Err(error) => {
-                let why = match fetch.replica_id {
+                let error = match fetch.replica_id {
                     0.. => error,
                     _ => authorizer.missing_topic_error(
-                        &all,
+                        &unfiltered,
                         Operation::Read,
                         requested.topic,
                         error,
                     ),
                 };
-                share.push(index as u32, FetchResult::refused(why), 0);
+                part.push(index as u32, FetchResult::refused(error), 0);
             }
         }
     }
-    let involved = owners.count_ones().max(1) as usize;
-    let bytes_max = reading.within_memory(shard).bytes_max;
-    let equal = bytes_max / involved;
+    let owner_count = owners.count_ones().max(1) as usize;
+    let bytes_max = params.within_memory(shard).bytes_max;
+    let bytes_per_shard = bytes_max / owner_count;
     let round = Round { shard, request, fetch, open, image: &image };
     let is_stale = |to: usize| owners & 1 << (to % 64) != 0 && (stale.others || to == shard.id());
-    let first = ReadParams { is_provisional: involved > 1, ..reading };
-    round.read(first, share, |_, to| is_stale(to).then_some(equal)).await;
-    if let Some(limit) = share.second_limit(bytes_max) {
-        let allowance = |share: &ShardPart, to: usize| {
-            let part = if to == shard.id() { share } else { share.of(to)? };
-            (part.demand > 0).then(|| part.demand.min(limit.max(equal)))
+    let first = ReadParams { is_provisional: owner_count > 1, ..params };
+    round.read(first, part, |_, to| is_stale(to).then_some(bytes_per_shard)).await;
+    if let Some(limit) = part.second_limit(bytes_max) {
+        let allowance = |part: &ShardPart, to: usize| {
+            let demand = if to == shard.id() { part.demand } else { part.of(to)?.demand };
+            (demand > 0).then(|| demand.min(limit.max(bytes_per_shard)))
         };
-        round.read(reading, share, allowance).await;
+        round.read(params, part, allowance).await;
     }
 }
 
@@ -314,41 +316,40 @@ impl Round<'_> {
     /// Reads on each shard for which `allowance` returns a number of bytes.
     async fn read(
         &self,
-        reading: ReadParams,
-        share: &mut ShardPart,
+        params: ReadParams,
+        part: &mut ShardPart,
         allowance: impl Fn(&ShardPart, usize) -> Option<usize>,
     ) {
         let Self { shard, request, fetch, open, image } = *self;
-        let own = allowance(share, shard.id()).map(|bytes_max| ReadParams { bytes_max, ..reading });
-        share.demand = 0;
+        let own = allowance(part, shard.id()).map(|bytes_max| ReadParams { bytes_max, ..params });
+        part.demand = 0;
         let on_disk = own.filter(|own| {
-            !read_cached(shard, image, fetch, *own, share)
-                && !defer(shard, image, fetch, *own, share)
+            !read_cached(shard, image, fetch, *own, part) && !defer(shard, image, fetch, *own, part)
         });
         // With enough bytes, other shards must not wait: they would wake this one needlessly.
-        let wait = reading.wait && !share.is_enough(fetch.min_bytes);
-        let mut others = 0usize;
+        let wait = params.wait && !part.is_enough(fetch.min_bytes);
+        let mut awaited = 0usize;
         for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
-            let Some(bytes_max) = allowance(share, to) else { continue };
-            let mut theirs = shard.buffers.take_part_to_send();
-            theirs.allowance =
-                Some(Allowance { bytes_max, is_provisional: reading.is_provisional, wait });
+            let Some(bytes_max) = allowance(part, to) else { continue };
+            let mut empty = shard.buffers.take_part_to_send();
+            empty.allowance =
+                Some(Allowance { bytes_max, is_provisional: params.is_provisional, wait });
             // A partition reports a new high watermark only to the first read.
-            theirs.respond_now = share.of(to).is_some_and(|first| first.respond_now);
+            empty.respond_now = part.of(to).is_some_and(|first| first.respond_now);
             let (frame, image) = (request.clone(), image.clone());
             let sent = clock::now();
-            let message = Message::Fetch { frame, image, token: open.token, share: theirs, sent };
+            let message = Message::Fetch { frame, image, token: open.token, part: empty, sent };
             shard.mailbox.send(to, message);
-            others += 1;
+            awaited += 1;
         }
         if let Some(own) = on_disk {
-            read_with_disk(shard, image, (request, fetch), own, share).await;
+            read_with_disk(shard, image, (request, fetch), own, part).await;
         }
-        while others > 0 {
+        while awaited > 0 {
             let other = open.next_part().await;
             // A shard that has responded may send newer records before the last one responds.
-            others -= usize::from(!other.is_refreshed);
-            shard.buffers.recycle_parts(share.put(other));
+            awaited -= usize::from(!other.is_refreshed);
+            shard.buffers.recycle_parts(part.put(other));
         }
     }
 }
@@ -360,38 +361,38 @@ pub(crate) fn read_owned(
     request: Request,
     image: RoutedImage,
     token: Token,
-    mut share: Box<ShardPart>,
+    mut part: Box<ShardPart>,
 ) {
     let Allowance { bytes_max, is_provisional, wait } =
-        share.allowance.take().expect("the sender sets an allowance");
-    shard.buffers.recycle_parts(share.others.drain(..));
-    share.from = shard.id();
+        part.allowance.take().expect("the sender sets an allowance");
+    shard.buffers.recycle_parts(part.others.drain(..));
+    part.from = shard.id();
     shard.fetches.parked.unpark(token);
-    let reading = ReadParams { token, bytes_max, is_provisional, wait, is_refresh: false };
+    let params = ReadParams { token, bytes_max, is_provisional, wait, is_refresh: false };
     let (all_cached, is_deferred, min_bytes) = {
         let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let fetch = FetchRequest::read(request.body(), request.version)
             .expect("the sending shard has read it");
-        let all_cached = read_cached(shard, &image, &fetch, reading, &mut share);
-        let is_deferred = !all_cached && defer(shard, &image, &fetch, reading, &mut share);
+        let all_cached = read_cached(shard, &image, &fetch, params, &mut part);
+        let is_deferred = !all_cached && defer(shard, &image, &fetch, params, &mut part);
         (all_cached, is_deferred, fetch.min_bytes)
     };
     let to = usize::from(token.shard);
     if all_cached || is_deferred {
-        let is_enough = share.is_enough(min_bytes);
-        if all_cached && wait && (is_enough || share.bytes == 0) {
+        let is_enough = part.is_enough(min_bytes);
+        if all_cached && wait && (is_enough || part.bytes == 0) {
             let state = if is_enough { ParkedState::Due } else { ParkedState::Waiting };
             shard.fetches.parked.park(&request, image, token, bytes_max, state);
         }
-        shard.mailbox.send(to, Message::Fetched { token, share });
+        shard.mailbox.send(to, Message::Fetched { token, part });
         return;
     }
     let (shard, client) = (Rc::clone(shard), request.quotas.clone());
     let task = async move {
         let fetch = FetchRequest::read(request.body(), request.version)
             .expect("the sending shard has read it");
-        read_with_disk(&shard, &image, (&request, &fetch), reading, &mut share).await;
-        shard.mailbox.send(to, Message::Fetched { token, share });
+        read_with_disk(&shard, &image, (&request, &fetch), params, &mut part).await;
+        shard.mailbox.send(to, Message::Fetched { token, part });
     };
     spawn_for(client, Box::pin(task));
 }
@@ -400,23 +401,23 @@ pub(crate) fn read_owned(
 pub(crate) async fn refresh_parked_fetches(shard: Rc<Shard>) {
     loop {
         let (token, at) = shard.fetches.parked.next_due().await;
-        let mut share = shard.buffers.take_part();
-        (share.from, share.is_refreshed) = (shard.id(), true);
+        let mut part = shard.buffers.take_part();
+        (part.from, part.is_refreshed) = (shard.id(), true);
         let read = shard.fetches.parked.with(token, |parked| {
             let fetch = FetchRequest::read(parked.body(), parked.version)
                 .expect("it was read before it was parked");
             let bytes_max = parked.bytes_max;
             let is_provisional = bytes_max < usize::try_from(fetch.max_bytes).unwrap_or(0);
-            let reading =
+            let params =
                 ReadParams { token, bytes_max, is_provisional, wait: false, is_refresh: true };
-            read_cached(&shard, &parked.image, &fetch, reading, &mut share)
+            read_cached(&shard, &parked.image, &fetch, params, &mut part)
         });
         let to = usize::from(token.shard);
         match read {
-            Some(true) => shard.mailbox.send(to, Message::Refreshed { token, share, at }),
+            Some(true) => shard.mailbox.send(to, Message::Refreshed { token, part, at }),
             // The records are on disk or exceed the byte limit, or the fetch is no longer parked.
             Some(false) | None => {
-                shard.buffers.recycle_parts([share]);
+                shard.buffers.recycle_parts([part]);
                 shard.mailbox.send(to, Message::Moved { token, at });
             }
         }
@@ -441,20 +442,20 @@ impl<'a> Parts<'a> {
             u32::MAX => return None,
             0 => self.own,
             other => {
-                let share = &self.others[other as usize - 1];
-                (&*share.entries, &*share.pieces, &*share.aborted)
+                let part = &self.others[other as usize - 1];
+                (&*part.entries, &*part.pieces, &*part.aborted)
             }
         };
         Some((&entries[at as usize], pieces, aborted))
     }
 }
 
-/// Fills `share.order`, which says for each requested partition which shard's results hold it, and
+/// Fills `part.order`, which says for each requested partition which shard's results hold it, and
 /// at which index.
-fn put_in_order(share: &mut ShardPart, partitions: usize) {
+fn put_in_order(part: &mut ShardPart, partitions: usize) {
     // A partition without a result is being created or deleted.
-    share.order.resize(partitions, (u32::MAX, 0));
-    let ShardPart { entries, others, order, .. } = share;
+    part.order.resize(partitions, (u32::MAX, 0));
+    let ShardPart { entries, others, order, .. } = part;
     let mut place = |number: usize, entries: &[Entry]| {
         for (at, entry) in entries.iter().enumerate() {
             order[entry.index as usize] = (number as u32, at as u32);
@@ -491,51 +492,51 @@ fn respond(
     shard: &Shard,
     request: &Request,
     fetch: &FetchRequest<'_>,
-    top: FetchHead<'_>,
-    part: Option<SessionRole>,
-    share: &mut ShardPart,
+    head: FetchHead<'_>,
+    session: Option<SessionRole>,
+    part: &mut ShardPart,
 ) -> Outcome {
-    let partitions = if top.error == ErrorCode::None { fetch.partitions().count() } else { 0 };
-    put_in_order(share, partitions);
-    let ShardPart { entries, others, order, cuts, aborted, .. } = share;
-    let (order, cuts_of) = (&*order, cuts);
-    let read = Parts { own: (entries, &share.pieces, aborted), others };
-    let gone = FetchResult::refused(ErrorCode::UnknownTopicOrPartition);
+    let partitions = if head.error == ErrorCode::None { fetch.partitions().count() } else { 0 };
+    put_in_order(part, partitions);
+    let ShardPart { entries, others, order, cuts, aborted, .. } = part;
+    let order = &*order;
+    let parts = Parts { own: (entries, &part.pieces, aborted), others };
+    let unknown = FetchResult::refused(ErrorCode::UnknownTopicOrPartition);
     let results =
-        order.iter().map(|place| read.at(*place).map_or(gone, |(entry, ..)| entry.result));
+        order.iter().map(|place| parts.at(*place).map_or(unknown, |(entry, ..)| entry.result));
     let aborted = |index: usize| {
-        let found = read.at(order[index]);
-        found.map_or(&[][..], |(entry, _, all)| {
-            &all[entry.aborted.0 as usize..entry.aborted.1 as usize]
+        let found = parts.at(order[index]);
+        found.map_or(&[][..], |(entry, _, aborted)| {
+            &aborted[entry.aborted.0 as usize..entry.aborted.1 as usize]
         })
     };
     let records_bytes: usize = results.clone().map(|result| result.records_bytes).sum();
     let (mut pieces, mut files, image) = (shard.buffers.take_pieces(), Vec::new(), shard.image());
-    count(shard, &image, fetch, top.error, results.clone());
-    let mut write = |top: FetchHead<'_>| {
-        let head = shard.buffers.encode_head(|out| {
+    count(shard, &image, fetch, head.error, results.clone());
+    let mut write = |head: FetchHead<'_>| {
+        let encoded = shard.buffers.encode_head(|out| {
             header::begin_response(out, ApiKey::Fetch, request.version, request.correlation_id);
             let leaders = shard.node.leaders_now(request, &image);
-            let cut = |at| cuts_of.push(at);
-            put_response(out, request.version, fetch, top, results.clone(), aborted, leaders, cut);
+            let cut = |at| cuts.push(at);
+            put_response(out, request.version, fetch, head, results.clone(), aborted, leaders, cut);
             header::finish_frame(out, 0, records_bytes);
         });
-        let is_included = |index: usize| top.included.is_none_or(|reported| reported[index]);
+        let is_included = |index: usize| head.included.is_none_or(|reported| reported[index]);
         let mut from = 0;
         let reported = order.iter().enumerate().filter(|(index, _)| is_included(*index));
-        for ((_, place), cut) in reported.zip(cuts_of.iter()) {
-            let Some((entry, records, _)) = read.at(*place) else { continue };
+        for ((_, place), cut) in reported.zip(cuts.iter()) {
+            let Some((entry, records, _)) = parts.at(*place) else { continue };
             if entry.result.records_bytes > 0 {
-                pieces.push(head.slice(from..*cut));
+                pieces.push(encoded.slice(from..*cut));
                 from = *cut;
                 let (first, last) = (entry.pieces.0 as usize, entry.pieces.1 as usize);
                 pieces.extend_from_slice(&records[first..last]);
                 files.extend(entry.file.iter().map(|file| (pieces.len(), file.range.clone())));
             }
         }
-        pieces.push(head.slice(from..head.len()));
+        pieces.push(encoded.slice(from..encoded.len()));
     };
-    in_session(shard, (request, fetch), part, top, results.clone(), &mut write);
+    in_session(shard, (request, fetch), session, head, results.clone(), &mut write);
     Outcome::of(pieces, files)
 }
 
@@ -544,17 +545,17 @@ fn respond(
 fn in_session(
     shard: &Shard,
     (request, fetch): (&Request, &FetchRequest<'_>),
-    part: Option<SessionRole>,
-    mut top: FetchHead<'_>,
+    session: Option<SessionRole>,
+    mut head: FetchHead<'_>,
     results: impl ExactSizeIterator<Item = FetchResult> + Clone,
     write: &mut impl FnMut(FetchHead<'_>),
 ) {
-    match part {
-        Some(part @ (SessionRole::Consumer(id) | SessionRole::Replica(id))) => {
-            let of_session = FetchHead { session_id: id, ..top };
+    match session {
+        Some(session @ (SessionRole::Consumer(id) | SessionRole::Replica(id))) => {
+            let of_session = FetchHead { session_id: id, ..head };
             let reported =
                 |reported: &[bool]| write(FetchHead { included: Some(reported), ..of_session });
-            let has_session = match part {
+            let has_session = match session {
                 SessionRole::Replica(_) => {
                     shard.fetches.replica_sessions.filter_response(id, results.clone(), reported)
                 }
@@ -563,14 +564,14 @@ fn in_session(
             if !has_session {
                 // The session was evicted meanwhile. The response lists all partitions, and the
                 // client starts a new session.
-                write(top);
+                write(head);
             }
         }
         Some(SessionRole::New) => {
             let sessions = &shard.fetches.sessions;
-            top.session_id = sessions.create(fetch, request.version, results.clone());
-            write(top);
+            head.session_id = sessions.create(fetch, request.version, results.clone());
+            write(head);
         }
-        Some(SessionRole::Sessionless) | None => write(top),
+        Some(SessionRole::Sessionless) | None => write(head),
     }
 }

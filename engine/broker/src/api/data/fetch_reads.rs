@@ -32,7 +32,7 @@ const READS_AT_A_TIME: usize = 12;
 pub(super) struct ReadParams {
     pub(super) token: Token,
     pub(super) bytes_max: usize,
-    /// Whether `bytes_max` is only this shard's initial share of the response size. A shard that
+    /// Whether `bytes_max` is only this shard's initial portion of the response size. A shard that
     /// may need more reports that instead of reading. See
     /// [`crate::fetch::allowance::Allowance::is_provisional`].
     pub(super) is_provisional: bool,
@@ -60,49 +60,49 @@ fn demand(shard: &Shard, image: &RoutedImage, fetch: &FetchRequest<'_>) -> usize
     behind.map(|requested| usize::try_from(requested.partition_max_bytes).unwrap_or(0)).sum()
 }
 
-/// Postpones this shard's read to the fetch's second round of reads if its initial share of the
-/// response size may be too small. Records the bytes that it needs in `share`, and returns whether
+/// Postpones this shard's read to the fetch's second round of reads if its initial portion of the
+/// response size may be too small. Records the bytes that it needs in `part`, and returns whether
 /// the read is postponed.
 pub(super) fn defer(
     shard: &Shard,
     image: &RoutedImage,
     fetch: &FetchRequest<'_>,
-    reading: ReadParams,
-    share: &mut ShardPart,
+    params: ReadParams,
+    part: &mut ShardPart,
 ) -> bool {
-    let demand = reading.is_provisional.then(|| demand(shard, image, fetch));
-    share.demand = demand.filter(|demand| *demand > reading.bytes_max).unwrap_or(0);
-    share.demand > 0
+    let demand = params.is_provisional.then(|| demand(shard, image, fetch));
+    part.demand = demand.filter(|demand| *demand > params.bytes_max).unwrap_or(0);
+    part.demand > 0
 }
 
 /// Reads this shard's partitions of a fetch from memory. Returns false, and keeps none of their
-/// records, if the read needs the disk or uses up the shard's initial share of the response size.
+/// records, if the read needs the disk or uses up the shard's initial portion of the response size.
 pub(super) fn read_cached(
     shard: &Shard,
     image: &RoutedImage,
     fetch: &FetchRequest<'_>,
-    reading: ReadParams,
-    share: &mut ShardPart,
+    params: ReadParams,
+    part: &mut ShardPart,
 ) -> bool {
-    let (before, reading) = (share.mark(), reading.within_memory(shard));
+    let (before, params) = (part.mark(), params.within_memory(shard));
     for (index, requested) in fetch.partitions().enumerate() {
-        let first_piece = share.pieces.len();
-        match start_read(shard, image, (fetch, &requested, index), reading, share) {
+        let first_piece = part.pieces.len();
+        match start_read(shard, image, (fetch, &requested, index), params, part) {
             Started::Finished => {}
             Started::Cached(read, bytes)
                 if bytes == 0
-                    || !reading.is_provisional
-                    || share.bytes + bytes < reading.bytes_max =>
+                    || !params.is_provisional
+                    || part.bytes + bytes < params.bytes_max =>
             {
-                read.finish(share, fetch, reading, first_piece);
+                read.finish(part, fetch, params, first_piece);
             }
             Started::Cached(..) | Started::Deferred | Started::NeedsDisk(_) => {
-                share.roll_back(before);
+                part.roll_back(before);
                 return false;
             }
         }
     }
-    share.hold(&shard.node.fetch_memory, share.bytes);
+    part.hold(&shard.node.fetch_memory, part.bytes);
     true
 }
 
@@ -126,31 +126,31 @@ fn start_read(
     shard: &Shard,
     image: &RoutedImage,
     (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
-    reading: ReadParams,
-    share: &mut ShardPart,
+    params: ReadParams,
+    part: &mut ShardPart,
 ) -> Started {
     let Some((id, hosted)) = owned(shard, image, fetch, requested) else {
         return Started::Finished;
     };
     let Some(hosted) = hosted else {
-        share.push(
+        part.push(
             index as u32,
             FetchResult::refused(shard.unavailable_error(id)),
-            share.pieces.len(),
+            part.pieces.len(),
         );
         return Started::Finished;
     };
-    let (result, below) = check_partition(shard, &hosted, requested, fetch, reading, share);
+    let (result, below) = check_partition(shard, &hosted, requested, fetch, params, part);
     let offset = Offset(requested.fetch_offset);
     if hosted.is_remote(offset) {
-        if reading.is_provisional {
+        if params.is_provisional {
             return Started::Deferred;
         }
-        read_remote(shard, &hosted, (fetch, requested, index), (result, below), reading, share);
+        read_remote(shard, &hosted, (fetch, requested, index), (result, below), params, part);
         return Started::Finished;
     }
-    let budget = budget(requested, reading, share).filter(|_| result.may_have_records());
-    let cached = budget.map(|max| hosted.log.read_cached(offset, max, below, &mut share.pieces));
+    let budget = budget(requested, params, part).filter(|_| result.may_have_records());
+    let cached = budget.map(|max| hosted.log.read_cached(offset, max, below, &mut part.pieces));
     let (index, bytes_max) = (index as u32, budget.unwrap_or(0));
     let (pieces, found) = (Vec::new(), FetchRead::default());
     let read = PartitionRead { index, hosted, result, offset, below, bytes_max, pieces, found };
@@ -160,37 +160,36 @@ fn start_read(
     }
 }
 
-/// Adds the result of a partition whose requested records are in the bucket to `share`, with those
+/// Adds the result of a partition whose requested records are in the bucket to `part`, with those
 /// records that are already in the download cache.
 fn read_remote(
     shard: &Shard,
     hosted: &Hosted,
     (fetch, requested, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
     (mut result, below): (FetchResult, Offset),
-    reading: ReadParams,
-    share: &mut ShardPart,
+    params: ReadParams,
+    part: &mut ShardPart,
 ) {
-    let (first_piece, offset) = (share.pieces.len(), Offset(requested.fetch_offset));
+    let (first_piece, offset) = (part.pieces.len(), Offset(requested.fetch_offset));
     let mut aborted = Vec::new();
-    if let Some(bytes_max) = budget(requested, reading, share).filter(|_| result.may_have_records())
-    {
-        match reads::read_cached(shard, hosted.id, (offset, below), bytes_max, &mut share.pieces) {
+    if let Some(bytes_max) = budget(requested, params, part).filter(|_| result.may_have_records()) {
+        match reads::read_cached(shard, hosted.id, (offset, below), bytes_max, &mut part.pieces) {
             Ok(found) => aborted = found,
             Err(error) => result = FetchResult::refused(error),
         }
-        share.keep_within(first_piece, bytes_max);
+        part.keep_within(first_piece, bytes_max);
     }
-    if share.pieces.len() == first_piece {
-        return finish(share, hosted, fetch, reading, index as u32, result, (first_piece, None));
+    if part.pieces.len() == first_piece {
+        return finish(part, hosted, fetch, params, index as u32, result, (first_piece, None));
     }
     if fetch.replica_id >= 0 {
-        share.shorten_gap(first_piece, offset);
+        part.shorten_gap(first_piece, offset);
     }
-    share.push(index as u32, result, first_piece);
+    part.push(index as u32, result, first_piece);
     // More records exist, so the response does not wait for `min_bytes`.
-    share.respond_now = true;
+    part.respond_now = true;
     if fetch.isolation_level == READ_COMMITTED {
-        share.add_aborted(&aborted);
+        part.add_aborted(&aborted);
     }
 }
 
@@ -231,33 +230,33 @@ impl PartitionRead {
         }
     }
 
-    /// Adds the partition's result to `share`, this shard's results for the fetch. The buffers in
-    /// `share.pieces` from `first_piece` on are the partition's records.
+    /// Adds the partition's result to `part`, this shard's results for the fetch. The buffers in
+    /// `part.pieces` from `first_piece` on are the partition's records.
     fn finish(
         mut self,
-        share: &mut ShardPart,
+        part: &mut ShardPart,
         fetch: &FetchRequest<'_>,
-        reading: ReadParams,
+        params: ReadParams,
         first_piece: usize,
     ) {
         if self.hosted.is_remote(self.offset) {
             // An eviction during the read has dropped the aborted transactions of these records.
             // The response goes out at once, and the next fetch reads from the bucket.
-            share.pieces.truncate(first_piece);
+            part.pieces.truncate(first_piece);
             self.found.file = None;
-            share.respond_now = true;
+            part.respond_now = true;
         }
         // More records exist, so the response does not wait for `min_bytes`.
-        share.respond_now |= self.found.is_cut_short;
-        if share.pieces.len() > first_piece {
-            share.keep_within(first_piece, self.bytes_max);
+        part.respond_now |= self.found.is_cut_short;
+        if part.pieces.len() > first_piece {
+            part.keep_within(first_piece, self.bytes_max);
             if fetch.replica_id >= 0 {
-                share.drop_partial_batch(first_piece, self.bytes_max);
-                share.shorten_gap(first_piece, self.offset);
+                part.drop_partial_batch(first_piece, self.bytes_max);
+                part.shorten_gap(first_piece, self.offset);
             }
         }
         let records = (first_piece, self.found.file);
-        finish(share, &self.hosted, fetch, reading, self.index, self.result, records);
+        finish(part, &self.hosted, fetch, params, self.index, self.result, records);
     }
 }
 
@@ -267,55 +266,55 @@ pub(super) async fn read_with_disk(
     shard: &Shard,
     image: &RoutedImage,
     (request, fetch): (&Request, &FetchRequest<'_>),
-    reading: ReadParams,
-    share: &mut ShardPart,
+    params: ReadParams,
+    part: &mut ShardPart,
 ) {
     let is_encrypted = shard.node.listeners[usize::from(request.listener)].protocol.has_tls();
     let in_memory = is_encrypted || fetch.through_bucket != ThroughBucket::No;
     // The memory is reserved first, because other fetches read while this one waits for the disk.
-    let (memory, reading) = (&shard.node.fetch_memory, reading.within_memory(shard));
-    let reading = ReadParams { is_provisional: false, ..reading };
-    share.hold(memory, reading.bytes_max.min(demand(shard, image, fetch)));
+    let (memory, params) = (&shard.node.fetch_memory, params.within_memory(shard));
+    let params = ReadParams { is_provisional: false, ..params };
+    part.hold(memory, params.bytes_max.min(demand(shard, image, fetch)));
     // Even a few records pin the whole buffer that was read to find them.
-    let mut may_hold = 2 * reading.bytes_max + EXTRA_BUFFER_BYTES;
+    let mut buffer_budget = 2 * params.bytes_max + EXTRA_BUFFER_BYTES;
     let mut queued: Vec<PartitionRead> = Vec::new();
     for (index, requested) in fetch.partitions().enumerate() {
         let wanted = usize::try_from(requested.partition_max_bytes).unwrap_or(0);
         let reserved: usize = queued.iter().map(|read| read.bytes_max).sum();
         // The first partition with records is read alone, because its first batch may exceed the
         // limits. Later ones are queued while all of them would fit.
-        let fits = share.bytes + reserved + wanted <= reading.bytes_max;
-        if !queued.is_empty() && (share.bytes == 0 || !fits || queued.len() == READS_AT_A_TIME) {
-            read_queued(&mut queued, (fetch, in_memory), reading, share, &mut may_hold).await;
+        let fits = part.bytes + reserved + wanted <= params.bytes_max;
+        if !queued.is_empty() && (part.bytes == 0 || !fits || queued.len() == READS_AT_A_TIME) {
+            read_queued(&mut queued, (fetch, in_memory), params, part, &mut buffer_budget).await;
         }
-        let first_piece = share.pieces.len();
-        match start_read(shard, image, (fetch, &requested, index), reading, share) {
+        let first_piece = part.pieces.len();
+        match start_read(shard, image, (fetch, &requested, index), params, part) {
             Started::Finished | Started::Deferred => {}
-            Started::NeedsDisk(read) if may_hold > 0 => queued.push(read),
+            Started::NeedsDisk(read) if buffer_budget > 0 => queued.push(read),
             Started::NeedsDisk(read) | Started::Cached(read, _) => {
-                read.finish(share, fetch, reading, first_piece);
+                read.finish(part, fetch, params, first_piece);
             }
         }
     }
-    read_queued(&mut queued, (fetch, in_memory), reading, share, &mut may_hold).await;
-    share.hold(memory, share.bytes);
+    read_queued(&mut queued, (fetch, in_memory), params, part, &mut buffer_budget).await;
+    part.hold(memory, part.bytes);
 }
 
-/// Reads the queued partitions in parallel, and takes the memory of their records off `may_hold`.
+/// Reads the queued partitions in parallel, and subtracts their memory from `buffer_budget`.
 async fn read_queued(
     queued: &mut Vec<PartitionRead>,
     (fetch, in_memory): (&FetchRequest<'_>, bool),
-    reading: ReadParams,
-    share: &mut ShardPart,
-    may_hold: &mut usize,
+    params: ReadParams,
+    part: &mut ShardPart,
+    buffer_budget: &mut usize,
 ) {
     runtime::all(queued.iter_mut().map(|read| read.read_disk(in_memory)).collect()).await;
     for mut read in queued.drain(..) {
         let (first_piece, held) =
-            (share.pieces.len(), read.pieces.iter().map(SharedBytes::held_bytes));
-        *may_hold = may_hold.saturating_sub(held.sum());
-        share.pieces.append(&mut read.pieces);
-        read.finish(share, fetch, reading, first_piece);
+            (part.pieces.len(), read.pieces.iter().map(SharedBytes::held_bytes));
+        *buffer_budget = buffer_budget.saturating_sub(held.sum());
+        part.pieces.append(&mut read.pieces);
+        read.finish(part, fetch, params, first_piece);
     }
 }
 
@@ -342,27 +341,27 @@ fn check_partition(
     hosted: &Hosted,
     requested: &FetchPartition<'_>,
     fetch: &FetchRequest<'_>,
-    reading: ReadParams,
-    share: &mut ShardPart,
+    params: ReadParams,
+    part: &mut ShardPart,
 ) -> (FetchResult, Offset) {
     let replica_check = (fetch.replica_id >= 0)
-        .then(|| check_replica_fetch(shard, hosted, requested, fetch, reading));
+        .then(|| check_replica_fetch(shard, hosted, requested, fetch, params));
     if let Some(Err(error)) = replica_check {
         return (FetchResult::refused(error), Offset::ZERO);
     }
-    let stable = hosted.last_stable_offset();
+    let last_stable = hosted.last_stable_offset();
     let leader = hosted.leader.borrow();
     if hosted.log.is_offline() {
         return (FetchResult::refused(ErrorCode::KafkaStorageError), Offset::ZERO);
     }
     let diverging = replica_check.and_then(Result::ok).flatten();
     // A waiting fetch's repeated read reports no high watermark, as its request may have ended.
-    share.respond_now |= replica_check.is_some()
-        && !reading.is_refresh
+    part.respond_now |= replica_check.is_some()
+        && !params.is_refresh
         && hosted.report_high_watermark(shard, BrokerId(fetch.replica_id));
     let (from, epoch) = (Offset(requested.fetch_offset), requested.current_leader_epoch);
-    let sure_end = match fetch.isolation_level {
-        READ_COMMITTED => hosted.producers.borrow().read_committed_end(from, stable),
+    let readable_end = match fetch.isolation_level {
+        READ_COMMITTED => hosted.producers.borrow().read_committed_end(from, last_stable),
         _ => Ok(leader.high_watermark()),
     };
     let checked = match diverging {
@@ -382,12 +381,12 @@ fn check_partition(
         None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
         Some(_) => Ok(()),
     };
-    let checked = checked.and(sure_end.map(drop));
+    let checked = checked.and(readable_end.map(drop));
     let may_redirect = checked.is_ok() && fetch.replica_id < 0 && !fetch.rack_id.is_empty();
     let result = FetchResult {
         error: checked.err().unwrap_or(ErrorCode::None),
         high_watermark: leader.high_watermark().0,
-        last_stable_offset: stable.0,
+        last_stable_offset: last_stable.0,
         log_start_offset: leader.log_start().0,
         diverging,
         preferred_read_replica: may_redirect
@@ -396,13 +395,13 @@ fn check_partition(
         records_bytes: 0,
     };
     if replica_sessions::is_full_scan(fetch) && replica_sessions::is_idle(requested, &result) {
-        hosted.wait_idle(shard, idle_follower(fetch, reading), from);
+        hosted.wait_idle(shard, idle_follower(fetch, params), from);
     }
     let below = match replica_check {
         Some(_) if gets_no_records_now(shard, hosted, fetch, from) => from,
         // A follower may read all written records, because a disk error never rolls them back.
         Some(_) => leader.written(),
-        None => sure_end.unwrap_or(from),
+        None => readable_end.unwrap_or(from),
     };
     (result, below)
 }
@@ -439,11 +438,11 @@ fn check_replica_fetch(
     hosted: &Hosted,
     requested: &FetchPartition<'_>,
     fetch: &FetchRequest<'_>,
-    reading: ReadParams,
+    params: ReadParams,
 ) -> Result<Option<EpochEnd>, ErrorCode> {
     let from = Offset(requested.fetch_offset);
-    let known = hosted.leader.borrow().check_epoch(requested.current_leader_epoch);
-    known.map_err(partition::FetchError::error_code)?;
+    let checked = hosted.leader.borrow().check_epoch(requested.current_leader_epoch);
+    checked.map_err(partition::FetchError::error_code)?;
     if let Some(last) = requested.last_fetched_epoch {
         let (epoch, end) = hosted.end_of_epoch(last);
         if epoch < last || end < from {
@@ -454,47 +453,47 @@ fn check_replica_fetch(
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let replica = (BrokerId(fetch.replica_id), fetch.replica_epoch);
-    if !reading.is_refresh {
+    if !params.is_refresh {
         // A waiting fetch's repeated read carries no new follower position, and an update would
         // wake parked fetches while one of them is borrowed.
-        let has = Offset(requested.log_start_offset)..from;
-        hosted.on_fetched(shard, replica, reading.token.number(), has)?;
+        let follower_offsets = Offset(requested.log_start_offset)..from;
+        hosted.on_fetched(shard, replica, params.token.number(), follower_offsets)?;
     }
     Ok(None)
 }
 
 /// The number of bytes that this partition may add, or `None` once the response is full.
-fn budget(requested: &FetchPartition<'_>, reading: ReadParams, share: &ShardPart) -> Option<usize> {
-    let left = reading.bytes_max.saturating_sub(share.bytes);
-    (left > 0 || share.bytes == 0)
+fn budget(requested: &FetchPartition<'_>, params: ReadParams, part: &ShardPart) -> Option<usize> {
+    let left = params.bytes_max.saturating_sub(part.bytes);
+    (left > 0 || part.bytes == 0)
         .then(|| left.min(usize::try_from(requested.partition_max_bytes).unwrap_or(0)))
 }
 
 fn finish(
-    share: &mut ShardPart,
+    part: &mut ShardPart,
     hosted: &Hosted,
     fetch: &FetchRequest<'_>,
-    reading: ReadParams,
+    params: ReadParams,
     index: u32,
     result: FetchResult,
     (first_piece, file): (usize, Option<FileRecords>),
 ) {
-    let is_empty = share.pieces.len() == first_piece && file.is_none();
-    share.unpin_slabs(&hosted.log, first_piece);
-    share.push(index, result, first_piece);
-    file.into_iter().for_each(|file| share.add_file(file));
+    let is_empty = part.pieces.len() == first_piece && file.is_none();
+    part.unpin_slabs(&hosted.log, first_piece);
+    part.push(index, result, first_piece);
+    file.into_iter().for_each(|file| part.add_file(file));
     if fetch.isolation_level == READ_COMMITTED && !is_empty {
-        share.collect_aborted(&hosted.producers.borrow());
+        part.collect_aborted(&hosted.producers.borrow());
     }
-    if reading.wait && result.may_have_records() && (is_empty || fetch.min_bytes > 1) {
+    if params.wait && result.may_have_records() && (is_empty || fetch.min_bytes > 1) {
         match fetch.replica_id {
-            0.. => hosted.wait_for_written(reading.token),
-            _ => hosted.wait_for_records(reading.token),
+            0.. => hosted.wait_for_written(params.token),
+            _ => hosted.wait_for_records(params.token),
         }
     }
 }
 
-fn idle_follower(fetch: &FetchRequest<'_>, reading: ReadParams) -> IdleFollower {
+fn idle_follower(fetch: &FetchRequest<'_>, params: ReadParams) -> IdleFollower {
     let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
-    IdleFollower { broker, shard: reading.token.shard, session_id }
+    IdleFollower { broker, shard: params.token.shard, session_id }
 }
