@@ -97,6 +97,19 @@ struct Replica {
     registered: Option<i64>,
 }
 
+/// An offset that a replica must reach, and the number of periodic checks at which it had not.
+#[derive(Clone, Copy, Debug)]
+struct Target {
+    offset: Offset,
+    checks: u8,
+}
+
+impl Target {
+    fn new(offset: Offset) -> Self {
+        Self { offset, checks: 0 }
+    }
+}
+
 /// The leader's view of one partition's ISR and followers, with at most one pending proposal.
 #[derive(Debug)]
 pub struct InSyncReplicas {
@@ -110,14 +123,12 @@ pub struct InSyncReplicas {
     in_sync_min: usize,
     is_recovering: bool,
     proposed: Option<Proposal>,
-    /// An offset that enough ISR followers have reached, and the number of calls to
-    /// `check_slow_followers` that have waited for the other followers to reach it. A new offset is
-    /// chosen once they all have, or once those that have not are marked slow.
-    follower_target: (Offset, u8),
-    /// An earlier log end offset that the leader's disk must reach, and the number of calls to
-    /// `check_local_disk` at which it had not. Once the disk reaches it, the current log end offset
-    /// replaces it.
-    disk_target: (Offset, u8),
+    /// An offset that enough ISR followers have reached. `check_slow_followers` chooses a new one
+    /// once the other followers have reached it too, or once they are marked slow.
+    follower_target: Target,
+    /// An earlier log end offset that the leader's disk must reach. Once the disk has reached it,
+    /// `check_local_disk` replaces it with the current log end offset.
+    disk_target: Target,
     /// The offset up to which followers could fetch at the last call to `check_local_disk`, and
     /// whether it had advanced since the call before.
     fetchable: (Offset, bool),
@@ -166,8 +177,8 @@ impl InSyncReplicas {
             in_sync_min: 1,
             is_recovering: false,
             proposed: None,
-            follower_target: (Offset::ZERO, 0),
-            disk_target: (log_end, 0),
+            follower_target: Target::new(Offset::ZERO),
+            disk_target: Target::new(log_end),
             fetchable: (log_end, false),
             // A leader other than the preferred one resigns only to followers that have proved
             // fast, because all disks may be slow.
@@ -337,16 +348,16 @@ impl InSyncReplicas {
     /// Detects followers that delay the high watermark. Call it at regular intervals. Returns
     /// whether any follower counts as slow.
     pub fn check_slow_followers(&mut self) -> bool {
-        let (mark, looks) = self.follower_target;
-        assert!(looks < CHECKS_UNTIL_SLOW, "the target is renewed once a follower is marked slow");
+        let Target { offset, checks } = self.follower_target;
+        assert!(checks < CHECKS_UNTIL_SLOW, "the target is renewed once a follower is marked slow");
         let (mut is_waiting, mut has_slow) = (false, false);
         for (id, follower) in &mut self.others {
             let is_in_sync = self.in_sync.contains(id);
             // The high watermark also waits for a follower outside the ISR that has recently caught
             // up.
             let is_awaited = is_in_sync || follower.caught_up_ms.is_some();
-            if follower.end.unwrap_or(self.epoch_start_offset) < mark && is_awaited {
-                match looks + 1 < CHECKS_UNTIL_SLOW {
+            if follower.end.unwrap_or(self.epoch_start_offset) < offset && is_awaited {
+                match checks + 1 < CHECKS_UNTIL_SLOW {
                     true => is_waiting = true,
                     false if is_in_sync => follower.slow_for = CHECKS_KEPT_OUT,
                     false => follower.caught_up_ms = None,
@@ -359,8 +370,8 @@ impl InSyncReplicas {
         let enough_have =
             |end: &Offset| ends().filter(|other| other >= end).count() >= self.followers_needed();
         self.follower_target = match is_waiting {
-            true => (mark, looks + 1),
-            false => (ends().filter(enough_have).max().unwrap_or(Offset::ZERO), 0),
+            true => Target { offset, checks: checks + 1 },
+            false => Target::new(ends().filter(enough_have).max().unwrap_or(Offset::ZERO)),
         };
         has_slow
     }
@@ -368,21 +379,21 @@ impl InSyncReplicas {
     /// Tracks whether the local disk lags and whether the followers keep up. Call it together with
     /// `check_slow_followers`.
     pub fn check_local_disk(&mut self, own: &Leader) {
-        let (pending, looks) = self.disk_target;
+        let Target { offset, checks } = self.disk_target;
         // Cap the target at the log end offset, because a full disk may have dropped appends.
-        self.disk_target = match own.reached() < pending.min(own.log_end()) {
-            true => (pending, looks.saturating_add(1)),
-            false => (own.log_end(), 0),
+        self.disk_target = match own.reached() < offset.min(own.log_end()) {
+            true => Target { offset, checks: checks.saturating_add(1) },
+            false => Target::new(own.log_end()),
         };
         // Once the disk catches up, metadata shows who leads, so forget the resignation.
-        self.has_resigned &= self.disk_target.1 > 0;
-        let (given, is_new) = self.fetchable;
+        self.has_resigned &= self.disk_target.checks > 0;
+        let (fetchable, is_new) = self.fetchable;
         self.probation_checks =
-            match self.least_in_sync().unwrap_or(self.epoch_start_offset) >= given {
+            match self.least_in_sync().unwrap_or(self.epoch_start_offset) >= fetchable {
                 true => self.probation_checks.saturating_sub(u8::from(is_new)),
                 false => CHECKS_UNTIL_SLOW,
             };
-        self.fetchable = (given.max(own.written()), own.written() > given);
+        self.fetchable = (fetchable.max(own.written()), own.written() > fetchable);
         assert!(
             self.epoch_start_offset <= self.fetchable.0,
             "the fetchable offset is not below the epoch start offset"
@@ -394,11 +405,11 @@ impl InSyncReplicas {
     #[must_use]
     pub fn should_resign(&self, own: &Leader) -> bool {
         let Some(others_have) = self.least_in_sync() else { return false };
-        let (pending, looks) = self.disk_target;
+        let Target { offset, checks } = self.disk_target;
         // If the disk writes nothing, the followers cannot get ahead of it, so wait longer before
         // resigning.
         let timeout = if others_have > own.reached() { CHECKS_UNTIL_SLOW } else { CHECKS_KEPT_OUT };
-        let is_slow = own.reached() < pending.min(own.log_end()) && looks >= timeout;
+        let is_slow = own.reached() < offset.min(own.log_end()) && checks >= timeout;
         let are_enough = self.in_sync.len() > self.followers_needed() + 1;
         // Every ISR follower must be fit to lead, because the controller chooses the successor.
         let mut others = self.in_sync.iter().filter_map(|id| self.others.get(id));

@@ -31,9 +31,9 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
             shard.request_counts().on_hop();
         }
         match message {
-            Message::Produce { frame, image, token, verifications: proofs, sent } => {
+            Message::Produce { frame, image, token, verifications, sent } => {
                 shard.stages().ended(Stage::ShardQueue, sent);
-                produce::append_owned(&shard, frame, image, token, proofs);
+                produce::append_owned(&shard, frame, image, token, verifications);
             }
             Message::Produced(mut results) => {
                 for (token, index, result) in results.drain(..) {

@@ -32,11 +32,11 @@ pub(crate) fn audit_admin_change(request: &Request, text: String) {
 /// Logs the first rejected partition of each topic and error. The rate limit is per error and
 /// address, and a suppressed line allocates nothing.
 #[cold]
-pub(crate) fn rejected_produce(
+pub(crate) fn rejected_produce<'r>(
     request: &Request,
     image: &MetadataImage,
     produce: &ProduceRequest<'_>,
-    results: &[ProduceResult],
+    results: impl Iterator<Item = &'r ProduceResult>,
 ) {
     let mut previous = None;
     for (partition, result) in produce.partitions().zip(results) {

@@ -27,7 +27,8 @@ struct Slot {
     waker: Option<Waker>,
     /// The number of outstanding produce results.
     missing: usize,
-    produced: Vec<ProduceResult>,
+    /// The result of each partition of a Produce request, or `None` while it is outstanding.
+    produced: Vec<Option<ProduceResult>>,
     /// Other shards' results for a fetch, in arrival order, because a shard's newer result must
     /// replace its older one.
     parts: VecDeque<Box<ShardPart>>,
@@ -99,8 +100,7 @@ impl Requests {
         });
         let slot = &mut slots[index as usize];
         slot.produced.clear();
-        let waiting = ProduceResult::refused(model::ErrorCode::UnknownServerError, None);
-        slot.produced.resize(partitions, waiting);
+        slot.produced.resize(partitions, None);
         slot.missing = partitions;
         (slot.moved, slot.stale) = (None, Stale::default());
         let token = Token { shard: self.shard, slot: index, generation: slot.generation };
@@ -123,7 +123,7 @@ impl Requests {
     /// Stores the result of partition number `index` of a Produce request.
     pub(crate) fn on_produced(&self, token: Token, index: u32, result: ProduceResult) {
         self.with(token, |slot| {
-            slot.produced[index as usize] = result;
+            slot.produced[index as usize] = Some(result);
             slot.missing -= 1;
             if slot.missing == 0 {
                 Self::wake(slot);
@@ -199,14 +199,14 @@ impl OpenRequest<'_> {
         self.until(|slot| (slot.missing == 0).then_some(())).await;
     }
 
-    /// The produce results, in request order.
-    pub(crate) fn take_produced(&self) -> Vec<ProduceResult> {
+    /// The produce results in request order, with `None` for those that are outstanding.
+    pub(crate) fn take_produced(&self) -> Vec<Option<ProduceResult>> {
         self.with(|slot| std::mem::take(&mut slot.produced))
     }
 
     /// Returns the vector of produce results to the table of pending requests, so that a later
     /// request reuses its memory.
-    pub(crate) fn give_back(&self, produced: Vec<ProduceResult>) {
+    pub(crate) fn give_back(&self, produced: Vec<Option<ProduceResult>>) {
         self.with(|slot| slot.produced = produced);
     }
 

@@ -156,7 +156,7 @@ impl HostedPartition {
         // Records in the shared-memory tail cache count as written and are never rolled back, so
         // followers may fetch them at once.
         let is_wanted = level == Level::Written || self.in_sync.borrow().is_some();
-        if is_wanted && self.log.keep() {
+        if is_wanted && self.log.mark_written_in_shared_memory() {
             self.settle(&**host);
         }
         if !self.flusher_may_sleep() {

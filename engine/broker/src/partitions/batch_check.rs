@@ -25,7 +25,7 @@ pub(crate) async fn checked<'a>(
     acks: Option<Acks>,
     version: i16,
     rewriter: &'a mut BatchRewriter,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Result<RecordBatch<'a>, ProduceResult> {
     let batch = match validate(topic, requested, version) {
         // As in Kafka, only the two errors in `early` take precedence over an invalid `acks`.
@@ -36,11 +36,11 @@ pub(crate) async fn checked<'a>(
         }
         found => found?,
     };
-    let changes = check_records(topic, requested.partition, batch, rewriter, rest).await?;
+    let changes = check_records(topic, requested.partition, batch, rewriter, yield_now).await?;
     let batch = if changes.are_none() {
         batch
     } else {
-        rewriter.rewrite(batch, changes, rest).await.map_err(refused)?
+        rewriter.rewrite(batch, changes, yield_now).await.map_err(refused)?
     };
     let bytes = batch.bytes().len();
     if bytes > topic.rules.batch_bytes_max {
@@ -86,7 +86,7 @@ async fn check_records(
     index: i32,
     batch: RecordBatch<'_>,
     rewriter: &mut BatchRewriter,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Result<BatchChanges, ProduceResult> {
     let rules = &topic.rules;
     let codec = rules.codec.filter(|codec| batch.compression() != Some(*codec));
@@ -98,11 +98,11 @@ async fn check_records(
     } else {
         changes.is_decompressed = is_compressed;
         let body = match is_compressed {
-            true => rewriter.decompress(batch, rest).await.map_err(refused)?,
+            true => rewriter.decompress(batch, yield_now).await.map_err(refused)?,
             false => batch.body(),
         };
         let (count, base) = (batch.record_count(), batch.base_timestamp());
-        let found = walk_records_yielding(body, count, base, rest).await;
+        let found = walk_records_yielding(body, count, base, yield_now).await;
         let found = found.map_err(|error| {
             log_rejection(topic, index, error);
             refused(error)
@@ -112,7 +112,7 @@ async fn check_records(
             (says_other && !rules.uses_log_append_time).then_some(found.max_timestamp);
         if rules.needs_keys && found.without_key > 0 {
             let why = Some("A compacted topic accepts only records with a key.");
-            let bad = records_that(body, batch, |record| record.key.is_none(), rest).await;
+            let bad = records_that(body, batch, |record| record.key.is_none(), yield_now).await;
             let refused = ProduceResult::refused(ErrorCode::InvalidRecord, why);
             return Err(ProduceResult { bad_records: Some(bad.into()), ..refused });
         }
@@ -135,7 +135,7 @@ async fn check_records(
     if !is_compressed {
         let base = batch.base_timestamp();
         let far = |record: Record<'_>| is_far(base.saturating_add(record.timestamp_delta));
-        refusal.bad_records = Some(records_that(batch.body(), batch, far, rest).await.into());
+        refusal.bad_records = Some(records_that(batch.body(), batch, far, yield_now).await.into());
     }
     Err(refusal)
 }
@@ -145,13 +145,13 @@ async fn records_that(
     body: &[u8],
     batch: RecordBatch<'_>,
     is_bad: impl Fn(Record<'_>) -> bool,
-    rest: &mut impl AsyncFnMut(),
+    yield_now: &mut impl AsyncFnMut(),
 ) -> Vec<i32> {
     let mut bad = Vec::new();
     let count = usize::try_from(batch.record_count()).unwrap_or(0);
     for (number, record) in Records::new(body, count).map_while(Result::ok).enumerate() {
         if number % RECORDS_PER_YIELD == RECORDS_PER_YIELD - 1 {
-            rest().await;
+            yield_now().await;
         }
         if is_bad(record) {
             bad.push(record.offset_delta);

@@ -139,8 +139,9 @@ pub(super) struct LogState {
     /// The position up to which the journal holds bytes that the segments may lack. It matters only
     /// while it is beyond `synced`, and is then in the same segment as `written`.
     pub(super) journaled: Reached,
-    /// The position up to which shared memory holds bytes that the disk may lack. `Log::keep`
-    /// advances it. It matters only while it is beyond `written`, and is then in the same segment.
+    /// The position up to which shared memory holds bytes that the disk may lack.
+    /// `Log::mark_written_in_shared_memory` advances it. It matters only while it is beyond
+    /// `written`, and is then in the same segment.
     pub(super) kept: Reached,
     /// The time from which the deadline for writing shared-memory bytes to the segment
     /// (`WRITTEN_AFTER`) counts: when bytes first were only in shared memory, or the last segment
@@ -432,7 +433,7 @@ impl Log {
     /// Counts all appends as written if shared memory holds them, so that they survive a process
     /// crash. They reach the segment by `write_due`. Use it for batches that need no fsync. Returns
     /// false if a flush must write them instead.
-    pub fn keep(&self) -> bool {
+    pub fn mark_written_in_shared_memory(&self) -> bool {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let (index, safe) = (state.segments.len() - 1, state.safe());

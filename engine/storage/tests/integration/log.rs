@@ -356,10 +356,10 @@ fn record_in_shared_memory_survives_a_full_disk_and_a_process_crash() {
         };
         let (log, other) = (opened(0).await, opened(1).await);
         append(&log, &created).await;
-        assert!(!log.keep(), "the segment has no allocated space yet");
+        assert!(!log.mark_written_in_shared_memory(), "the segment has no allocated space yet");
         log.flush(false).await.unwrap();
         append(&log, &created).await;
-        assert!(log.keep());
+        assert!(log.mark_written_in_shared_memory());
         let kept = log.log_end();
         assert_eq!(log.flushed().written, kept);
         for _ in 0..200 {

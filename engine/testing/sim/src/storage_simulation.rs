@@ -495,7 +495,7 @@ impl Life {
                 expected.borrow_mut().batches.push(appended);
             }
             if random.one_in(3) {
-                let _ = log.keep();
+                let _ = log.mark_written_in_shared_memory();
                 let mut expected = expected.borrow_mut();
                 expected.written = expected.written.max(log.flushed().written.0);
             }

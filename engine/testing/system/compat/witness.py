@@ -1,4 +1,4 @@
-"""Clients that remember what a cluster told them, and say in the end whether it kept its word."""
+"""Clients that record acknowledgements and verify them after the run."""
 
 import contextlib
 import ctypes

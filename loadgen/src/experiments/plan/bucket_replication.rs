@@ -15,19 +15,19 @@ const LISTING_S: f64 = 12.0;
 /// Brokers replicate directly while an upload and its download take longer.
 pub(super) const STORE_LATENCY_MAX_S: f64 = 0.8;
 
-/// Whether the plan recommends it, or else why not.
+/// Whether the plan recommends replication through the bucket, or else why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Recommended,
-    /// The brokers would send so little directly.
+    /// Traffic is below the threshold at which brokers use the bucket.
     TooLittleTraffic,
-    /// The brokers would not wait for such a store.
+    /// The store's latency is above the limit up to which brokers use the bucket.
     StoreTooSlow,
     NoSaving,
     TooSlow,
 }
 
-/// One cluster's replication between zones, both ways.
+/// The cost and latency of replication between zones, directly and through the bucket.
 pub(super) struct BucketReplication {
     pub(super) direct: CostItem,
     pub(super) requests: [CostItem; 2],

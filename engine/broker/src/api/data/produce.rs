@@ -57,8 +57,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let image = shard.image();
     let authorizer = Authorizer::of(request, || Arc::clone(&image));
     if let Err(error) = check_transactional(&authorizer, &produce) {
-        let refused = vec![ProduceResult::refused(error, None); partitions];
-        return Ok(outcome(shard, request, &produce, &refused));
+        let refused = ProduceResult::refused(error, None);
+        return Ok(outcome(shard, request, &produce, std::iter::repeat_n(&refused, partitions)));
     }
     let turn = produce.transactional_id().map(|id| shard.turns.take(id.into_owned()));
     let verifications = match &turn {
@@ -97,16 +97,12 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     // Every batch is appended or queued in order on its shard, so the next request of this
     // transactional ID may proceed.
     drop(turn);
-    let produced =
-        timer::before(replication_deadline(&image, &produce), open.until_produced()).await;
-    let mut results = open.take_produced();
-    if produced.is_none() {
-        let waits = |result: &&mut ProduceResult| result.error == ErrorCode::UnknownServerError;
-        let late = ProduceResult::refused(ErrorCode::RequestTimedOut, None);
-        results.iter_mut().filter(waits).for_each(|result| *result = late.clone());
-    }
-    let outcome = outcome(shard, request, &produce, &results);
-    open.give_back(results);
+    let _ = timer::before(replication_deadline(&image, &produce), open.until_produced()).await;
+    let produced = open.take_produced();
+    let timed_out = ProduceResult::refused(ErrorCode::RequestTimedOut, None);
+    let results = produced.iter().map(|result| result.as_ref().unwrap_or(&timed_out));
+    let outcome = outcome(shard, request, &produce, results);
+    open.give_back(produced);
     shard.stages().ended(Stage::Produce, began);
     Ok(outcome)
 }
@@ -137,17 +133,17 @@ fn replication_deadline(image: &MetadataImage, produce: &ProduceRequest<'_>) -> 
 }
 
 /// Builds the response once all partitions have a result.
-fn outcome(
+fn outcome<'r>(
     shard: &Shard,
     request: &Request,
     produce: &ProduceRequest<'_>,
-    results: &[ProduceResult],
+    results: impl Iterator<Item = &'r ProduceResult> + Clone,
 ) -> Outcome {
-    let failed = results.iter().find(|result| result.error != ErrorCode::None).map(|r| r.error);
+    let failed = results.clone().map(|result| result.error).find(|error| *error != ErrorCode::None);
     let image = shard.image();
-    count(shard, &image, produce, results);
+    count(shard, &image, produce, results.clone());
     if failed.is_some() {
-        crate::api::request_log::rejected_produce(request, &image, produce, results);
+        crate::api::request_log::rejected_produce(request, &image, produce, results.clone());
     }
     // With acks=0 the connection is closed, which counts as the failure.
     if failed.is_some() && produce.acks != 0 {
@@ -166,7 +162,7 @@ fn outcome(
                     request.correlation_id,
                 );
                 let leaders = shard.node.leaders_now(request, &image);
-                put_response(out, request.version, produce, results.iter().cloned(), leaders);
+                put_response(out, request.version, produce, results.cloned(), leaders);
                 header::finish_frame(out, 0, 0);
             });
             let mut pieces = shard.buffers.take_pieces();
@@ -177,11 +173,11 @@ fn outcome(
 }
 
 /// Counts the accepted bytes and records of each topic, and the errors.
-fn count(
+fn count<'r>(
     shard: &Shard,
     image: &MetadataImage,
     produce: &ProduceRequest<'_>,
-    results: &[ProduceResult],
+    results: impl Iterator<Item = &'r ProduceResult>,
 ) {
     let transfers = produce.partitions().zip(results).map(|(requested, result)| {
         let has_failed = shard.node.apis.on_code(ApiKey::Produce, result.error.code());
@@ -211,14 +207,15 @@ pub(crate) fn append_owned(
     if turn.is_none() {
         let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let produce = read_again(&request);
-        let (request, image, proofs, others) = (&request, &image, &verifications, Cell::new(0));
+        let (request, image, verifications, others) =
+            (&request, &image, &verifications, Cell::new(0));
         let appending = Appending {
             shard,
             request,
             produce: &produce,
             image,
             token,
-            verifications: proofs,
+            verifications,
             others,
             authorizer: None,
         };
@@ -236,7 +233,7 @@ pub(crate) fn append_owned(
     let task = async move {
         turn.wait().await;
         let produce = read_again(&request);
-        let (shard, request, image, proofs) = (&shard, &request, &image, &verifications);
+        let (shard, request, image, verifications) = (&shard, &request, &image, &verifications);
         let others = Cell::new(0);
         let appending = Appending {
             shard,
@@ -244,7 +241,7 @@ pub(crate) fn append_owned(
             produce: &produce,
             image,
             token,
-            verifications: proofs,
+            verifications,
             others,
             authorizer: None,
         };
@@ -305,12 +302,12 @@ impl Appending<'_> {
         let mut rewriter = self.shard.buffers.take_rewriter();
         let (mut bytes, mut stopped) = (0, None);
         for (index, partition) in self.produce.partitions().enumerate() {
-            let mut rest = async || {
+            let mut yield_now = async || {
                 if slice.is_over() {
                     std::future::pending::<()>().await;
                 }
             };
-            if try_at_once(self.one(index, partition, &mut rewriter, &mut rest)).is_pending() {
+            if try_at_once(self.one(index, partition, &mut rewriter, &mut yield_now)).is_pending() {
                 stopped = Some(index);
                 break;
             }
@@ -330,26 +327,26 @@ impl Appending<'_> {
     /// Appends the partitions from index `from` on, and yields between time slices. The
     /// decompression budget limits how many requests do this concurrently.
     async fn in_slices(&self, from: usize) {
-        let _unpacked = self.shard.budgets.decompression.take(DECOMPRESSED_BYTES_MAX).await;
+        let _decompression = self.shard.budgets.decompression.take(DECOMPRESSED_BYTES_MAX).await;
         let mut slice = Slice::begin();
         let mut rewriter = self.shard.buffers.take_rewriter();
         for (index, partition) in self.produce.partitions().enumerate().skip(from) {
-            let mut rest = async || slice.yield_if_over().await;
-            self.one(index, partition, &mut rewriter, &mut rest).await;
+            let mut yield_now = async || slice.yield_if_over().await;
+            self.one(index, partition, &mut rewriter, &mut yield_now).await;
             slice.yield_if_over().await;
         }
         self.shard.buffers.give_back_rewriter(rewriter);
     }
 
-    /// Appends the batch of one partition if this shard owns it. `rest` is called where the work
-    /// may yield. The log does not change before the last such call, so the future may be dropped
-    /// there and started again.
+    /// Appends the batch of one partition if this shard owns it. `yield_now` is called where the
+    /// work may yield. The log does not change before the last such call, so the future may be
+    /// dropped there and started again.
     async fn one(
         &self,
         index: usize,
         requested: ProducePartition<'_>,
         rewriter: &mut BatchRewriter,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) {
         let (index, is_here) = (index as u32, usize::from(self.token.shard) == self.shard.id());
         let result = match resolve(self.image, &requested) {
@@ -361,7 +358,7 @@ impl Appending<'_> {
             }
             Ok((topic, id)) => match self.image.owner(topic, id) {
                 owner if owner == self.shard.id() => {
-                    self.append(index, topic, id, requested, rewriter, rest).await
+                    self.append(index, topic, id, requested, rewriter, yield_now).await
                 }
                 owner => {
                     self.others.set(self.others.get() | 1 << (owner % 64));
@@ -397,10 +394,10 @@ impl Appending<'_> {
         id: TopicPartition,
         requested: ProducePartition<'_>,
         rewriter: &mut BatchRewriter,
-        rest: &mut impl AsyncFnMut(),
+        yield_now: &mut impl AsyncFnMut(),
     ) -> Option<ProduceResult> {
         let guard = match self.verifications.of(index) {
-            Ok(proof) => proof,
+            Ok(guard) => guard,
             Err(ErrorCode::InvalidTxnState) if self.request.version >= ABORTABLE_SINCE_VERSION => {
                 return Some(ProduceResult::refused(ErrorCode::TransactionAbortable, None));
             }
@@ -416,7 +413,7 @@ impl Appending<'_> {
             return Some(ProduceResult::refused(self.shard.unavailable_error(id), None));
         }
         let (acks, version) = (Acks::from_code(self.produce.acks), self.request.version);
-        let batch = match checked(topic, requested, acks, version, rewriter, rest).await {
+        let batch = match checked(topic, requested, acks, version, rewriter, yield_now).await {
             Ok(batch) => batch,
             Err(refused) => return Some(self.note_rejection(id, requested, refused)),
         };
@@ -424,19 +421,25 @@ impl Appending<'_> {
         let Some(hosted) = self.shard.hosted(id) else {
             return Some(ProduceResult::refused(self.shard.unavailable_error(id), None));
         };
-        let demand = match (acks, topic.placed(id.partition.0)) {
+        let requirement = match (acks, topic.placed(id.partition.0)) {
             (Some(acks), Some(placed)) => {
-                let led =
+                let replication =
                     topic.replication(placed).check_leads(|| self.shard.node.is_session_expired());
-                led.and_then(|replication| {
+                replication.and_then(|replication| {
                     AckRequirement::of(acks, topic.flushing.durability, replication)
                 })
             }
             _ => Err(ErrorCode::InvalidRequiredAcks),
         };
-        match demand {
-            Ok(demand) => HostedPartition::append(
-                &hosted, self.shard, batch, demand, guard, self.token, index,
+        match requirement {
+            Ok(requirement) => HostedPartition::append(
+                &hosted,
+                self.shard,
+                batch,
+                requirement,
+                guard,
+                self.token,
+                index,
             ),
             Err(error) => {
                 hosted.rejections.note(None, error);
