@@ -19,7 +19,7 @@ use crate::report::{html, markdown};
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
-use crate::verdict::outcome::OWN_LIMIT;
+use crate::verdict::reason::Cause;
 use crate::verdict::result::RunResult;
 use model::text::printable;
 use std::time::Duration;
@@ -180,8 +180,8 @@ pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
         return (TrialOutcome::Pass, "passed despite generator delay".to_owned());
     }
     if own {
-        let why = result.invalid.iter().find(|why| why.starts_with(OWN_LIMIT));
-        return (TrialOutcome::Invalid, why.map_or(OWN_LIMIT, String::as_str).to_owned());
+        let details = result.reason(Cause::OwnLimit).map_or("", |reason| &reason.details);
+        return (TrialOutcome::Invalid, format!("{}{details}", Cause::OwnLimit));
     }
     if let Some(why) = result.invalid.first() {
         let reported = if !is_complete || result.is_result() {
@@ -189,7 +189,7 @@ pub(crate) fn evaluate_trial(result: &RunResult) -> (TrialOutcome, String) {
         } else {
             TrialOutcome::Invalid
         };
-        return (reported, why.clone());
+        return (reported, why.to_string());
     }
     if let Some(missed) = missed {
         if missed.outcome == "INCONCLUSIVE" && missed.found.is_some() {

@@ -1,7 +1,7 @@
 //! The first screen of every report: the cluster, the load, the verdict and the findings behind it.
 
 use crate::numbers::{counted, thousands};
-use crate::verdict::outcome::{NOT_DRAINED, OWN_LIMIT, RATE_NOT_REACHED};
+use crate::verdict::reason::Cause;
 use crate::verdict::result::{FaultFound, Objective, Outcome, Product, RunResult, ThrottleFound};
 
 /// Metadata is polled five times in this period, so a longer gap means that no broker responded.
@@ -208,7 +208,7 @@ fn shortfall(result: &RunResult) -> Option<String> {
     } else {
         String::new()
     };
-    if !result.invalid.iter().any(|reason| reason.starts_with(RATE_NOT_REACHED)) {
+    if result.reason(Cause::RateNotReached).is_none() {
         return Some(advice.trim_start().to_owned()).filter(|text| !text.is_empty());
     }
     Some(format!(
@@ -223,8 +223,8 @@ fn shortfall(result: &RunResult) -> Option<String> {
 /// The finding that loss is unverified because consumers did not catch up within `--drain-timeout`,
 /// if overload or a quota explains their lag.
 fn undrained(result: &RunResult) -> Option<String> {
-    let is_it = |reason: &String| reason.starts_with(NOT_DRAINED);
-    let is_explained = result.invalid.iter().any(is_it) && !result.measurement_errors().any(is_it);
+    let reason = result.reason(Cause::NotDrained)?;
+    let is_explained = !result.measurement_errors().any(|error| error == reason);
     let text = "Consumers did not catch up within --drain-timeout, so loss is unknown.";
     is_explained.then(|| text.to_owned())
 }
@@ -271,7 +271,12 @@ fn quota_limit(result: &RunResult) -> Option<String> {
 /// The finding that loadgen itself limited the throughput of an unthrottled run. The run stays
 /// valid, because it had no schedule to keep.
 fn own_limit(result: &RunResult) -> Option<String> {
-    let why = result.notes.iter().find_map(|note| note.strip_prefix(OWN_LIMIT))?;
+    if result.own_limit.is_none() || result.reason(Cause::OwnLimit).is_some() {
+        return None;
+    }
+    // `result.json` stores the explanation only in a note.
+    let start = Cause::OwnLimit.to_string();
+    let why = result.notes.iter().find_map(|note| note.strip_prefix(&start))?;
     Some(format!("loadgen limited this run, so the cluster may be faster{why}."))
 }
 
@@ -474,7 +479,7 @@ mod tests {
     fn overloaded_and_throttled_runs_get_different_advice_and_overload_is_not_invalid() {
         let mut result = RunResult::example();
         (result.exit_code, result.bottleneck) = (4, Some("cluster".to_owned()));
-        result.invalid = vec![RATE_NOT_REACHED.to_owned(), NOT_DRAINED.to_owned()];
+        result.invalid = vec![Cause::RateNotReached.with(""), Cause::NotDrained.with("")];
         let overloaded = texts(&result);
         assert!(overloaded.contains("Lower --rate") && overloaded.contains("loss is unknown"));
         assert!(!overloaded.contains("INVALID") && !overloaded.contains("quota"), "{overloaded}");

@@ -4,9 +4,7 @@ use crate::options::args::{Acks, Args};
 use crate::run::limits::Limited;
 use crate::run::measurements::{AbortReason, Consumed, Measurements, Reread};
 use crate::verdict::assertions::Assertion;
-use crate::verdict::outcome::{
-    NO_STEADY_STATE, NOT_DRAINED, NOTHING_SENT, OWN_LIMIT, RATE_NOT_REACHED, RECORDS_FAILED,
-};
+use crate::verdict::reason::{Cause, Reason};
 use crate::verdict::result::{FaultFound, Verification};
 use crate::workers::producer::ProducerOutcome;
 
@@ -124,18 +122,19 @@ fn faults_injected_late(found: &Measurements<'_>) -> Vec<String> {
 /// Adds the reasons why data loss may have gone undetected.
 fn check_loss_detection(
     found: &Measurements<'_>,
-    invalid: &mut Vec<String>,
+    invalid: &mut Vec<Reason>,
     notes: &mut Vec<String>,
 ) {
     if found.abort.is_some() {
         return;
     }
     if found.args.consumer_count() > 0 && found.drained.is_none() {
-        invalid.push(format!("{NOT_DRAINED} within --drain-timeout, so loss is unknown"));
+        invalid.push(Cause::NotDrained.with(" within --drain-timeout, so loss is unknown"));
     }
     match &found.reread {
         Reread::Failed(why) => {
-            invalid.push(format!("the partitions could not be reread, so loss is unknown: {why}"));
+            let message = format!("the partitions could not be reread, so loss is unknown: {why}");
+            invalid.push(Cause::Other.with(message));
         }
         Reread::Compacted => notes.push(
             "the final reread was skipped because a topic is compacted or its cleanup.policy is \
@@ -195,7 +194,7 @@ fn schedule_missed(
     produced: &ProducerOutcome,
     is_own_limit: bool,
     reached: f64,
-) -> Vec<String> {
+) -> Vec<Reason> {
     let mut reasons = Vec::new();
     if reached < ACHIEVED_MIN {
         let held = if produced.held_back.count() > 0 && !is_own_limit {
@@ -203,21 +202,30 @@ fn schedule_missed(
         } else {
             ""
         };
-        reasons.push(format!(
-            "{RATE_NOT_REACHED}: {:.1} % of the scheduled records were acknowledged during the \
-             measurement{held}",
+        reasons.push(Cause::RateNotReached.with(format!(
+            ": {:.1} % of the scheduled records were acknowledged during the measurement{held}",
             reached * 100.0
-        ));
+        )));
     }
     if let Some(records) = unsettled(found, produced) {
         // Under overload, a longer warm-up only lengthens the queue.
         let remedy = if reached < ACHIEVED_MIN { "a lower --rate" } else { "a longer --warmup" };
-        reasons.push(format!(
-            "{NO_STEADY_STATE}: {records} warm-up records were pending when the measurement \
-             started; use {remedy}"
-        ));
+        reasons.push(Cause::NoSteadyState.with(format!(
+            ": {records} warm-up records were pending when the measurement started; use {remedy}"
+        )));
     }
     reasons
+}
+
+/// The reason why the run is invalid if the cluster ended it early.
+fn aborted(found: &Measurements<'_>) -> Option<String> {
+    match found.abort.as_ref()? {
+        AbortReason::Unreachable(why) => {
+            Some(format!("the run was aborted because the cluster is unreachable: {why}"))
+        }
+        AbortReason::Refused(why) => Some(format!("the cluster rejected the load: {why}")),
+        AbortReason::Interrupted => None,
+    }
 }
 
 /// The reasons why the run is invalid, and the caveats that apply to it.
@@ -228,23 +236,16 @@ pub(super) fn invalid_reasons_and_notes(
     verification: &Verification,
     limited: Option<&Limited>,
     met: f64,
-) -> (Vec<String>, Vec<String>) {
+) -> (Vec<Reason>, Vec<String>) {
     let args = found.args;
     let (mut invalid, mut notes) = (Vec::new(), found.monitor.notes.clone());
     let planned = args.plan().is_some();
-    match &found.abort {
-        Some(AbortReason::Unreachable(why)) => {
-            invalid.push(format!("the run was aborted because the cluster is unreachable: {why}"))
-        }
-        Some(AbortReason::Refused(why)) => {
-            invalid.push(format!("the cluster rejected the load: {why}"))
-        }
-        Some(AbortReason::Interrupted) | None => {}
-    }
+    let other = |message: String| Cause::Other.with(message);
+    invalid.extend(aborted(found).map(other));
     let is_own_limit = limited.is_some_and(|limited| limited.invalidates);
     if let Some(Limited { why, .. }) = limited {
-        let list = if is_own_limit { &mut invalid } else { &mut notes };
-        list.push(format!("{OWN_LIMIT}: {why}"));
+        let reason = Cause::OwnLimit.with(format!(": {why}"));
+        if is_own_limit { invalid.push(reason) } else { notes.push(reason.to_string()) }
     }
     if planned && found.abort.is_none() {
         if let Some((late, whole)) =
@@ -258,22 +259,23 @@ pub(super) fn invalid_reasons_and_notes(
         invalid.extend(schedule_missed(found, produced, is_own_limit, met));
     }
     if has_failed_records(found, produced) {
-        invalid.push(format!("{RECORDS_FAILED}: {} of {}", produced.failed, produced.sent));
+        let details = format!(": {} of {}", produced.failed, produced.sent);
+        invalid.push(Cause::RecordsFailed.with(details));
     }
     for why in &found.lost_workers {
-        invalid.push(format!("{why}; the results exclude its records"));
+        invalid.push(other(format!("{why}; the results exclude its records")));
     }
     if produced.ack.clamped() + consumed.e2e.clamped() > 0 {
-        invalid.push("latencies above one hour were recorded as one hour".to_owned());
+        invalid.push(Cause::Other.with("latencies above one hour were recorded as one hour"));
     }
     if produced.sent == 0 && found.abort.is_none() {
-        invalid.push(format!("{NOTHING_SENT} during the measurement"));
+        invalid.push(Cause::NothingSent.with(" during the measurement"));
     }
     notes.extend(notes_on_timing(found, consumed));
     notes.extend(notes_on_records(args, produced, verification));
-    invalid.extend(faults_not_injected(found));
-    invalid.extend(backlog_not_reached(found));
-    invalid.extend(cold_reads_missed(found, verification));
+    invalid.extend(faults_not_injected(found).into_iter().map(other));
+    invalid.extend(backlog_not_reached(found).map(other));
+    invalid.extend(cold_reads_missed(found, verification).map(other));
     notes.extend(faults_injected_late(found));
     check_loss_detection(found, &mut invalid, &mut notes);
     let missing = found.monitor.write_errors().chain(found.sampler.write_error());

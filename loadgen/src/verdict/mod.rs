@@ -3,4 +3,5 @@
 pub(crate) mod assertions;
 pub(crate) mod error_codes;
 pub(crate) mod outcome;
+pub(crate) mod reason;
 pub(crate) mod result;

@@ -4,25 +4,11 @@
 //! function of the other fields of a result, so results of earlier releases have one too.
 
 use crate::exit::ExitStatus;
+use crate::verdict::reason::{Cause, Reason};
 use crate::verdict::result::{Outcome, RunResult, ThrottleFound};
 
-/// The prefix of one of the messages in `RunResult::invalid` that a slow cluster causes. The next
-/// four constants are the others.
-pub(crate) const RATE_NOT_REACHED: &str = "the rate was not reached";
-pub(crate) const NO_STEADY_STATE: &str = "no steady state";
-pub(crate) const NOT_DRAINED: &str = "consumers did not catch up";
-pub(crate) const NOTHING_SENT: &str = "no record was sent";
-pub(crate) const RECORDS_FAILED: &str = "records failed";
-/// The prefix of a message in a result's `invalid` or `notes` that says that loadgen itself limited
-/// the run.
-pub(crate) const OWN_LIMIT: &str = "the generator was the bottleneck";
 /// A quota counts as the limit if its throttle times add up to this fraction of the measurement.
 const THROTTLED_MIN: f64 = 0.05;
-
-fn follows_from_overload(reason: &str) -> bool {
-    let symptoms = [RATE_NOT_REACHED, NO_STEADY_STATE, NOT_DRAINED, NOTHING_SENT, RECORDS_FAILED];
-    symptoms.iter().any(|symptom| reason.starts_with(symptom))
-}
 
 impl RunResult {
     pub(crate) fn outcome(&self) -> Outcome {
@@ -85,12 +71,17 @@ impl RunResult {
         throttle.responses > 0 && throttle.total_ms as f64 >= self.measured_s * 1e3 * THROTTLED_MIN
     }
 
+    /// The first reason in `invalid` that has this cause.
+    pub(crate) fn reason(&self, cause: Cause) -> Option<&Reason> {
+        self.invalid.iter().find(|reason| reason.cause == cause)
+    }
+
     /// The reasons in `invalid` that neither a slow cluster nor a quota explains.
-    pub(crate) fn measurement_errors(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn measurement_errors(&self) -> impl Iterator<Item = &Reason> {
         self.invalid.iter().filter(|reason| {
-            let is_overload = self.cluster_fell_behind() && follows_from_overload(reason);
+            let is_overload = self.cluster_fell_behind() && reason.cause.follows_from_overload();
             let is_quota =
-                reason.starts_with(NOT_DRAINED) && self.consumers_were_throttled_to_the_end();
+                reason.cause == Cause::NotDrained && self.consumers_were_throttled_to_the_end();
             !is_overload && !is_quota
         })
     }
@@ -102,35 +93,66 @@ mod tests {
 
     const THROTTLED: ThrottleFound = ThrottleFound { responses: 9, total_ms: 4000, max_ms: 600 };
 
-    fn invalid(bottleneck: Option<&str>, reasons: &[&str]) -> RunResult {
+    fn invalid(bottleneck: Option<&str>, causes: &[Cause]) -> RunResult {
         RunResult {
             exit_code: ExitStatus::Invalid as i32,
             bottleneck: bottleneck.map(str::to_owned),
-            invalid: reasons.iter().map(|reason| (*reason).to_owned()).collect(),
+            invalid: causes.iter().map(|cause| cause.with(": details")).collect(),
             ..RunResult::example()
         }
     }
 
     #[test]
     fn slow_cluster_has_the_outcome_overloaded_unless_the_measurement_is_also_invalid() {
-        let symptoms = [RATE_NOT_REACHED, NO_STEADY_STATE, NOT_DRAINED];
+        let symptoms = [Cause::RateNotReached, Cause::NoSteadyState, Cause::NotDrained];
         assert_eq!(invalid(Some("cluster"), &symptoms).outcome(), Outcome::Overloaded);
         assert_eq!(invalid(Some("generator"), &symptoms).outcome(), Outcome::Invalid);
-        assert_eq!(invalid(None, &[NO_STEADY_STATE]).outcome(), Outcome::Invalid);
-        let broken = invalid(Some("cluster"), &[RATE_NOT_REACHED, "fault exec@1s=false: failed"]);
+        assert_eq!(invalid(None, &[Cause::NoSteadyState]).outcome(), Outcome::Invalid);
+        let broken = invalid(Some("cluster"), &[Cause::RateNotReached, Cause::Other]);
         assert_eq!((broken.outcome(), broken.measurement_errors().count()), (Outcome::Invalid, 1));
     }
 
     #[test]
+    fn text_that_looks_like_a_reason_does_not_change_the_outcome() {
+        let mut result = invalid(Some("cluster"), &[]);
+        result.invalid = vec![Cause::Other.with("records failed: 1 of 2")];
+        assert_eq!(result.outcome(), Outcome::Invalid);
+        result.invalid = vec![Cause::RecordsFailed.with(": the generator was the bottleneck")];
+        assert_eq!(result.outcome(), Outcome::Overloaded);
+        crate::redaction::register(&["--sasl-password=records failed".into()]);
+        assert_eq!(result.redacted().outcome(), Outcome::Overloaded);
+    }
+
+    #[test]
+    fn stored_result_keeps_its_messages_and_its_outcome() {
+        let stored = [
+            ("the rate was not reached: 50.0 % of the scheduled records", Outcome::Overloaded),
+            ("no steady state: 9 warm-up records were pending", Outcome::Overloaded),
+            ("consumers did not catch up within --drain-timeout", Outcome::Overloaded),
+            ("no record was sent during the measurement", Outcome::Overloaded),
+            ("records failed: 1 of 2", Outcome::Overloaded),
+            ("the generator was the bottleneck: a thread was late", Outcome::Invalid),
+            ("fault exec@1s=echo records failed: no steady state", Outcome::Invalid),
+        ];
+        for (message, outcome) in stored {
+            let mut json = serde_json::to_value(invalid(Some("cluster"), &[])).unwrap();
+            json["invalid"] = serde_json::json!([message]);
+            let result: RunResult = serde_json::from_value(json.clone()).unwrap();
+            assert_eq!(result.outcome(), outcome, "{message}");
+            assert_eq!(serde_json::to_value(result).unwrap()["invalid"], json["invalid"]);
+        }
+    }
+
+    #[test]
     fn a_quota_is_the_limit_only_if_it_throttled_the_side_that_fell_behind() {
-        let mut result = invalid(Some("cluster"), &[RATE_NOT_REACHED]);
+        let mut result = invalid(Some("cluster"), &[Cause::RateNotReached]);
         result.throttle.produce = ThrottleFound { responses: 1, total_ms: 3, max_ms: 3 };
         result.throttle.fetch = THROTTLED;
         assert_eq!(result.outcome(), Outcome::Overloaded);
         result.throttle.produce = THROTTLED;
         assert_eq!(result.outcome(), Outcome::Throttled);
 
-        let mut result = invalid(None, &[NOT_DRAINED]);
+        let mut result = invalid(None, &[Cause::NotDrained]);
         result.lag.drain_s = None;
         assert_eq!(result.outcome(), Outcome::Invalid);
         result.throttle.fetch = THROTTLED;

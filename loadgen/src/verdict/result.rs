@@ -2,6 +2,7 @@
 
 use crate::histogram::{Latency, PERCENTILES};
 use crate::redaction;
+use crate::verdict::reason::Reason;
 use model::text::{REDACTED, is_secret_name, redacted};
 use properties::text_file;
 use schemars::JsonSchema;
@@ -102,7 +103,8 @@ pub(crate) struct RunResult {
     pub(crate) own_limit: Option<OwnLimit>,
     /// The reasons why the figures do not describe the requested load in a steady state, if any.
     /// `outcome` says whether the cause is the cluster or the measurement.
-    pub(crate) invalid: Vec<String>,
+    #[schemars(with = "Vec<String>")]
+    pub(crate) invalid: Vec<Reason>,
     /// Caveats for interpreting the result.
     pub(crate) notes: Vec<String>,
     pub(crate) verdict: String,
@@ -776,7 +778,8 @@ impl RunResult {
         for argument in self.command.iter_mut().chain(faults).chain([&mut self.broker]) {
             *argument = redacted(argument);
         }
-        for message in self.notes.iter_mut().chain(&mut self.invalid) {
+        let details = self.invalid.iter_mut().map(|reason| &mut reason.details);
+        for message in self.notes.iter_mut().chain(details) {
             *message = redaction::message(message);
         }
         for (error, count) in std::mem::take(&mut self.errors) {
