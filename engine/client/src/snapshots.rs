@@ -2,7 +2,7 @@
 
 use crate::Connection;
 use crate::error::ClientError;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use wire::messages::{
     FetchSnapshotPartition, FetchSnapshotRequest, FetchSnapshotResponse, FetchSnapshotTopic,
     METADATA_TOPIC, SnapshotId,
@@ -16,7 +16,7 @@ pub struct Fetcher<'f> {
     /// The node ID.
     pub replica_id: i32,
     /// The controller's directory ID. A broker has none.
-    pub directory_id: TopicId,
+    pub directory_id: DirectoryId,
     /// The cluster ID.
     pub cluster_id: &'f str,
     /// The epoch of the leader that receives the request.

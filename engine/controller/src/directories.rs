@@ -2,7 +2,7 @@
 
 use crate::controller::Controller;
 use crate::partition_change::Change;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode, TopicId};
 use wire::messages::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, AssignedDirectory,
     AssignedDirectoryResult, AssignedPartitionResult, AssignedTopic, AssignedTopicResult,
@@ -40,7 +40,7 @@ impl Controller {
     fn assign(
         &mut self,
         broker: i32,
-        directory: TopicId,
+        directory: DirectoryId,
         topic_id: TopicId,
         index: i32,
     ) -> Result<(), ErrorCode> {
@@ -64,9 +64,9 @@ impl Controller {
 
     /// Records a broker's failed log directories, and removes the replicas in them from their ISRs
     /// and from leadership.
-    pub(crate) fn on_directories_failed(&mut self, id: i32, offline: &[TopicId]) {
+    pub(crate) fn on_directories_failed(&mut self, id: i32, offline: &[DirectoryId]) {
         let known = &self.state.brokers[&id];
-        let log_dirs: Vec<TopicId> =
+        let log_dirs: Vec<DirectoryId> =
             known.log_dirs.iter().copied().filter(|dir| !offline.contains(dir)).collect();
         if log_dirs.len() == known.log_dirs.len() || log_dirs.is_empty() {
             // Nothing changed, or all directories failed, in which case the broker stops by itself.

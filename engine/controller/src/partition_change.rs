@@ -8,7 +8,7 @@
 use crate::controller::Controller;
 use crate::state::{NO_BROKER, NO_LEADER_CHANGE, RECOVERING};
 use metadata::features::ELIGIBLE_LEADERS;
-use model::TopicId;
+use model::{DirectoryId, TopicId};
 use std::ops::RangeBounds;
 use wire::metadata_records::{
     LOST, MIGRATING, MetadataRecord, PartitionChangeRecord, PartitionRecord, UNASSIGNED,
@@ -46,7 +46,7 @@ pub(crate) struct Change {
     pub(crate) election: Election,
     /// Whether the leader reports that it has recovered, as it must after an unclean election.
     pub(crate) is_recovered: bool,
-    pub(crate) directories: Option<Vec<TopicId>>,
+    pub(crate) directories: Option<Vec<DirectoryId>>,
 }
 
 impl Change {
@@ -210,7 +210,11 @@ impl Controller {
     }
 
     /// The log directory of each replica: the known one, the broker's only one, or `UNASSIGNED`.
-    pub(crate) fn directories_of(&self, known: &PartitionRecord, replicas: &[i32]) -> Vec<TopicId> {
+    pub(crate) fn directories_of(
+        &self,
+        known: &PartitionRecord,
+        replicas: &[i32],
+    ) -> Vec<DirectoryId> {
         let of = |id: &i32| {
             let place = known.replicas.iter().position(|replica| replica == id);
             let known = place.and_then(|place| known.directories.get(place)).copied();

@@ -3,7 +3,7 @@
 use crate::controller::{BrokerSession, Controller};
 use crate::partition_change::Change;
 use metadata::features::METADATA_VERSION;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use std::collections::BTreeSet;
 use wire::messages::{
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
@@ -16,7 +16,7 @@ use wire::metadata_records::{
 };
 
 /// The lowest valid directory id. Lower ids are reserved.
-const FIRST_ID: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 100]);
+const FIRST_ID: DirectoryId = DirectoryId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 100]);
 
 /// The lowest `metadata.version` whose nodes can read an `UnregisterControllerRecord`.
 const UNREGISTERS_CONTROLLERS_SINCE: i16 = 33;

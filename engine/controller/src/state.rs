@@ -302,6 +302,7 @@ pub(crate) fn change_partition(partition: &mut PartitionRecord, record: Partitio
 #[cfg(test)]
 mod tests {
     use super::*;
+    use model::DirectoryId;
     use wire::metadata_records::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
 
     fn acl(id: [u8; 16]) -> MetadataRecord {
@@ -331,7 +332,7 @@ mod tests {
             R::BrokerRegistrationChangeRecord(BrokerRegistrationChangeRecord {
                 broker_id: 1,
                 fenced: -1,
-                log_dirs: vec![TopicId([1; 16])],
+                log_dirs: vec![DirectoryId([1; 16])],
                 ..Default::default()
             }),
             R::TopicRecord(TopicRecord { name: "t".to_owned(), topic_id }),

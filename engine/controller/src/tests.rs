@@ -4,15 +4,15 @@ use crate::requests::{ControllerRequest, QuorumView};
 use crate::state::RECOVERING;
 use crate::{Controller, Defaults};
 use metadata::effective_config::SettingValues;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode, TopicId};
 use wire::messages::*;
 use wire::metadata_records::PartitionRecord;
 
 const CLUSTER: &str = "cluster";
 const SESSION_MS: u64 = 9_000;
 
-fn directory(broker: i32) -> TopicId {
-    TopicId([100 + broker as u8; 16])
+fn directory(broker: i32) -> DirectoryId {
+    DirectoryId([100 + broker as u8; 16])
 }
 
 fn registration(

@@ -1,6 +1,6 @@
 //! The partition assignments and brokers of the metadata image.
 
-use model::{BrokerId, LeaderEpoch, TopicId};
+use model::{BrokerId, DirectoryId, LeaderEpoch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub struct PartitionImage {
     pub last_eligible: Arc<[BrokerId]>,
     /// The log directory of each replica, in the order of `replicas`, as reported by the brokers
     /// (KIP-858).
-    pub directories: Arc<[TopicId]>,
+    pub directories: Arc<[DirectoryId]>,
 }
 
 impl PartitionImage {
@@ -47,7 +47,7 @@ impl PartitionImage {
 
     /// The log directory of a broker's replica, if the metadata records one.
     #[must_use]
-    pub fn directory_on(&self, broker: BrokerId) -> Option<TopicId> {
+    pub fn directory_on(&self, broker: BrokerId) -> Option<DirectoryId> {
         let at = self.replicas.iter().position(|id| *id == broker)?;
         self.directories.get(at).copied()
     }

@@ -1,4 +1,4 @@
-//! The identifiers of topics, partitions, brokers, producers and groups.
+//! The identifiers of topics, partitions, log directories, brokers, producers and groups.
 
 use crate::limits::TOPIC_NAME_BYTES_MAX;
 use std::fmt;
@@ -54,6 +54,34 @@ impl fmt::Display for TopicId {
 }
 
 impl fmt::Debug for TopicId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The 16-byte id of a log directory (KIP-858) or of a controller's metadata directory (KIP-853).
+/// Its text has the same form as that of a `TopicId`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DirectoryId(pub [u8; 16]);
+
+impl DirectoryId {
+    /// The absent id, used by old protocol versions and for unknown directories.
+    pub const ZERO: Self = Self([0; 16]);
+
+    /// Parses the `Display` form. Returns `None` for any other text.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        TopicId::parse(text).map(|id| Self(id.0))
+    }
+}
+
+impl fmt::Display for DirectoryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&TopicId(self.0), f)
+    }
+}
+
+impl fmt::Debug for DirectoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }

@@ -31,7 +31,8 @@ pub use batch_rewrite::BatchRewriter;
 pub use compression::Compression;
 pub use error_code::ErrorCode;
 pub use ids::{
-    BrokerId, GroupId, PartitionIndex, Producer, ProducerId, TopicId, TopicName, TopicPartition,
+    BrokerId, DirectoryId, GroupId, PartitionIndex, Producer, ProducerId, TopicId, TopicName,
+    TopicPartition,
 };
 pub use marker::Marker;
 pub use offset::{LeaderEpoch, Offset};

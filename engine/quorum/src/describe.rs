@@ -4,7 +4,7 @@ use crate::discovery::CONTROLLERS;
 use crate::fetches::METADATA_PARTITION;
 use crate::node::{Node, ReplicaProgress};
 use crate::voters::VoterAt;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use runtime::clock;
 use std::collections::BTreeMap;
 use wire::messages::*;
@@ -44,7 +44,7 @@ pub(crate) fn cluster(node: &Node, request: &DescribeClusterRequest) -> Describe
     }
 }
 
-fn replica(id: i32, directory_id: TopicId, seen: Option<&ReplicaProgress>) -> QuorumReplica {
+fn replica(id: i32, directory_id: DirectoryId, seen: Option<&ReplicaProgress>) -> QuorumReplica {
     QuorumReplica {
         replica_id: id,
         replica_directory_id: directory_id,
@@ -98,13 +98,13 @@ pub(crate) fn quorum(node: &Node, request: &DescribeQuorumRequest) -> DescribeQu
         let (id, directory_id) = (voter.id, voter.directory_id);
         replica(id, directory_id, seen.get(&(id, directory_id)))
     };
-    let votes = |id: i32, directory_id: TopicId| {
+    let votes = |id: i32, directory_id: DirectoryId| {
         voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory_id))
     };
     let current_voters = voters.iter().map(voter).collect();
     // As in Kafka, the broker of a combined node is not listed beside its voter.
-    let is_combined = |id: i32, directory_id: TopicId| {
-        directory_id == TopicId::ZERO && voters.iter().any(|voter| voter.id == id)
+    let is_combined = |id: i32, directory_id: DirectoryId| {
+        directory_id == DirectoryId::ZERO && voters.iter().any(|voter| voter.id == id)
     };
     let observers =
         seen.iter().filter(|((id, disk), _)| !votes(*id, *disk) && !is_combined(*id, *disk));
@@ -113,7 +113,7 @@ pub(crate) fn quorum(node: &Node, request: &DescribeQuorumRequest) -> DescribeQu
             .initial_voters
             .borrow()
             .iter()
-            .map(|id| replica(*id, TopicId::ZERO, None))
+            .map(|id| replica(*id, DirectoryId::ZERO, None))
             .collect(),
         false => observers.map(|((id, disk), seen)| replica(*id, *disk, Some(seen))).collect(),
     };

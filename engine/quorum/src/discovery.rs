@@ -5,7 +5,7 @@ use crate::node::{self, Node};
 use crate::voters::VoterAt;
 use client::{ClientError, ErrorKind};
 use client::{Connection, Settings, within};
-use model::TopicId;
+use model::DirectoryId;
 use runtime::names;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Found {
     /// earlier voter.
     pub(crate) fn joined_by(&self, node_id: i32) -> (String, Vec<VoterAt>) {
         let mut voters = self.voters.clone();
-        voters.retain(|voter| voter.id != node_id || voter.directory_id != TopicId::ZERO);
+        voters.retain(|voter| voter.id != node_id || voter.directory_id != DirectoryId::ZERO);
         (self.cluster_id.clone(), voters)
     }
 }
@@ -81,7 +81,7 @@ async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
     let reported = quorum.metadata().map_or(&[][..], |reported| &reported.current_voters);
     let directory = |id: i32| {
         let one = reported.iter().find(|one| one.replica_id == id);
-        one.map_or(TopicId::ZERO, |one| one.replica_directory_id)
+        one.map_or(DirectoryId::ZERO, |one| one.replica_directory_id)
     };
     let voters = cluster.brokers.into_iter().map(|one| VoterAt {
         id: one.broker_id,

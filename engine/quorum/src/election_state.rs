@@ -3,7 +3,7 @@
 use crate::error::{QuorumError, file_error};
 use crate::reserve;
 use crate::voters::{VoterAt, as_text, key};
-use model::{TopicId, crc32c};
+use model::{DirectoryId, TopicId, crc32c};
 use raft::ElectionState;
 use runtime::fs;
 use runtime::random;
@@ -29,7 +29,7 @@ pub(crate) struct NodeIdentity {
     pub(crate) node_id: i32,
     /// Distinguishes this disk from earlier disks of the same node.
     #[serde(with = "as_text")]
-    pub(crate) directory_id: TopicId,
+    pub(crate) directory_id: DirectoryId,
     /// The cluster id, or empty until the node has found a cluster.
     pub(crate) cluster_id: String,
     /// The voter set from when the node discovered the cluster, or last saw its id among the
@@ -39,7 +39,7 @@ pub(crate) struct NodeIdentity {
     voted_for: Option<i32>,
     /// The directory id of the candidate in `voted_for`.
     #[serde(default, with = "as_text")]
-    voted_for_directory_id: TopicId,
+    voted_for_directory_id: DirectoryId,
     /// All records below this offset were fsynced and committed. A log that ends earlier at startup
     /// is corrupt.
     pub(crate) synced_to: i64,
@@ -58,12 +58,12 @@ impl NodeIdentity {
     pub(crate) fn new(node_id: i32) -> Self {
         Self {
             node_id,
-            directory_id: fresh_id(),
+            directory_id: DirectoryId(fresh_id().0),
             cluster_id: String::new(),
             voters: Vec::new(),
             epoch: 0,
             voted_for: None,
-            voted_for_directory_id: TopicId::ZERO,
+            voted_for_directory_id: DirectoryId::ZERO,
             synced_to: 0,
         }
     }
@@ -77,7 +77,7 @@ impl NodeIdentity {
         self.epoch = state.epoch;
         self.voted_for = state.voted_for.map(|who| who.id.0);
         let directory_id = state.voted_for.map_or(0, |who| who.directory_id);
-        self.voted_for_directory_id = TopicId(directory_id.to_be_bytes());
+        self.voted_for_directory_id = DirectoryId(directory_id.to_be_bytes());
     }
 }
 

@@ -7,7 +7,7 @@ use crate::log::Snapshot;
 use crate::node::{Node, ReplicaProgress};
 use crate::voters::{VoterAt, key};
 use client::{Connection, Fetcher};
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use raft::LogEnd;
 use runtime::clock;
 use runtime::timer;
@@ -179,7 +179,7 @@ fn record_fetch(node: &Node, request: &LogFetchRequest, partition: &LogFetchPart
     drop(seen);
     // A combined node's broker and controller share an id. Only the controller sends a directory
     // id.
-    if directory_id != TopicId::ZERO {
+    if directory_id != DirectoryId::ZERO {
         node.with_raft(|voter, now| voter.on_fetch(key(id, directory_id), end, now));
     }
 }

@@ -4,7 +4,7 @@ use crate::error::QuorumError;
 use crate::voters::{VoterAt, voters_in};
 use controller::state::State;
 use metadata::log::records_of;
-use model::{RecordBatch, TopicId};
+use model::{DirectoryId, RecordBatch};
 use raft::LogEnd;
 use std::rc::Rc;
 
@@ -91,7 +91,7 @@ impl Log {
     }
 
     /// The directory id of the node's most recent voter entry in the log or the snapshot.
-    pub(crate) fn last_voter_directory_of(&self, id: i32) -> Option<TopicId> {
+    pub(crate) fn last_voter_directory_of(&self, id: i32) -> Option<DirectoryId> {
         let before = self.snapshot.iter().filter_map(|snapshot| snapshot.voters.as_ref());
         let all = before.chain(self.voters.iter().map(|(_, voters)| voters));
         all.flatten().rfind(|voter| voter.id == id).map(|voter| voter.directory_id)
@@ -220,7 +220,6 @@ impl Log {
 mod tests {
     use super::*;
     use crate::{batches, voters};
-    use model::TopicId;
     use wire::metadata_records::{FeatureLevelRecord, MetadataRecord};
 
     fn end(epoch: i32, offset: i64) -> LogEnd {
@@ -309,7 +308,8 @@ mod tests {
 
     #[test]
     fn voter_set_follows_appends_truncation_and_snapshots() {
-        let voter = |id| VoterAt { id, directory_id: TopicId([1; 16]), host: "h".into(), port: 7 };
+        let voter =
+            |id| VoterAt { id, directory_id: DirectoryId([1; 16]), host: "h".into(), port: 7 };
         let (one, two) = (vec![voter(1)], vec![voter(1), voter(2)]);
         let voters_batch = |voters: &[VoterAt], offset| {
             batches::of_control(&[voters::record(voters, "C")], end(1, offset))

@@ -15,7 +15,7 @@ use client::Security;
 use controller::{Controller, Defaults, EventKind};
 use metadata::alterations::{RESOURCE_BROKER, overridden_settings};
 use metadata::security::SecurityMetadata;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use raft::{ElectionState, LogEnd, Voter};
 use runtime::clock;
 use runtime::notify::Notify;
@@ -168,7 +168,7 @@ pub(crate) struct Node {
     /// The progress of each replica that fetched from this leader, by node id and directory id. It
     /// is cleared at each election that this node wins. A broker has a zero directory id, even on a
     /// combined node.
-    pub(crate) seen: RefCell<BTreeMap<(i32, TopicId), ReplicaProgress>>,
+    pub(crate) seen: RefCell<BTreeMap<(i32, DirectoryId), ReplicaProgress>>,
     /// During bootstrap, the ids of all configured controllers once they are discovered.
     pub(crate) initial_voters: RefCell<Vec<i32>>,
     /// The leader's address from the latest Raft message that carried one. It overrides the log,
@@ -314,14 +314,14 @@ impl Node {
 
     /// Records a controller's advertised address, which overrides the one in the log.
     pub(crate) fn set_advertised_peer(&self, id: i32, host: String, port: u16) {
-        let received = VoterAt { id, directory_id: TopicId::ZERO, host, port };
+        let received = VoterAt { id, directory_id: DirectoryId::ZERO, host, port };
         if id != self.settings.node_id {
             *self.advertised_peer.borrow_mut() = Some(received);
         }
     }
 
     /// The directory id of the metadata log.
-    pub(crate) fn directory_id(&self) -> TopicId {
+    pub(crate) fn directory_id(&self) -> DirectoryId {
         self.identity.borrow().directory_id
     }
 

@@ -6,7 +6,7 @@ use crate::fetches::{METADATA_PARTITION, RESPONSE_TIMEOUT, fetch_snapshot};
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, address_of};
 use client::{Connection, is_refused};
-use model::{ErrorCode, LeaderEpoch, TopicId};
+use model::{DirectoryId, ErrorCode, LeaderEpoch};
 use raft::{LogEnd, NodeId, OutboundRequest, VoteRequest as Vote, VoteResult, Voter};
 use runtime::{clock, spawn, timer};
 use std::cell::RefCell;
@@ -158,7 +158,7 @@ async fn request_vote(
 pub(crate) async fn send_vote(
     node: &Node,
     connection: &mut Connection,
-    recipient: (i32, TopicId),
+    recipient: (i32, DirectoryId),
     asked: &Vote,
 ) -> Result<VoteResult, QuorumError> {
     let partition = VotePartition {

@@ -19,7 +19,7 @@ use metadata::authorization::to_cluster;
 use metadata::changes::deletion_disabled;
 use metadata::features::{FEATURES, KRAFT_VERSION};
 use model::limits::CONTROL_FRAME_BYTES_MAX;
-use model::{ErrorCode, TopicId, log_event};
+use model::{DirectoryId, ErrorCode, log_event};
 use raft::{LogEnd, NodeId, VoteRequest as Vote};
 use runtime::buffer::SharedBytes;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
@@ -559,7 +559,7 @@ async fn vote(node: &Node, request: &VoteRequest) -> VoteResponse {
         return refused(ErrorCode::InvalidRequest);
     };
     let asks_for = partition.voter_directory_id;
-    if asks_for != TopicId::ZERO && asks_for != node.directory_id() {
+    if asks_for != DirectoryId::ZERO && asks_for != node.directory_id() {
         return refused(ErrorCode::InvalidVoterKey);
     }
     let wanted = Vote {

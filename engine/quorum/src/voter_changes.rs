@@ -6,7 +6,7 @@ use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, key};
 use client::{Connection, within};
 use controller::Controller;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use runtime::{clock, timer};
 use std::time::Duration;
 use wire::messages::{
@@ -98,7 +98,7 @@ fn error_fields(result: Result<(), Refusal>) -> (i16, Option<String>) {
 fn voter_at(
     node: &Node,
     id: i32,
-    directory_id: TopicId,
+    directory_id: DirectoryId,
     listeners: &[ControllerListener],
 ) -> Result<VoterAt, Refusal> {
     let own = listeners.iter().find(|one| one.name == node.settings.listener);
@@ -114,7 +114,7 @@ pub(crate) async fn add(node: &Node, request: &AddRaftVoterRequest) -> AddRaftVo
     let added = async {
         check_cluster(node, request.cluster_id.as_ref()).map_err(|error| (error, String::new()))?;
         let new = voter_at(node, request.voter_id, request.voter_directory_id, &request.listeners)?;
-        if new.directory_id == TopicId::ZERO {
+        if new.directory_id == DirectoryId::ZERO {
             let why = format!("the directory id of controller {} is required", new.id);
             return Err((ErrorCode::InvalidRequest, why));
         }
@@ -201,8 +201,8 @@ async fn add_voter(
     // may need its fetch.
     change_with_ack(node, until, request.ack_when_committed, add).await?;
     // Forget the fetch offsets recorded for this controller under its earlier directory ids.
-    let is_before = |(id, disk): &(i32, TopicId)| *id == new.id && *disk != new.directory_id;
-    node.seen.borrow_mut().retain(|key, _| key.1 == TopicId::ZERO || !is_before(key));
+    let is_before = |(id, disk): &(i32, DirectoryId)| *id == new.id && *disk != new.directory_id;
+    node.seen.borrow_mut().retain(|key, _| key.1 == DirectoryId::ZERO || !is_before(key));
     Ok(())
 }
 
@@ -285,8 +285,8 @@ impl Node {
     /// Reachability alone is not enough, because all voters count as reachable just after an
     /// election.
     fn is_following(&self, voter: &VoterAt) -> bool {
-        let is_it = |&(id, disk): &(i32, TopicId)| {
-            disk != TopicId::ZERO && voter.key().matches(&key(id, disk))
+        let is_it = |&(id, disk): &(i32, DirectoryId)| {
+            disk != DirectoryId::ZERO && voter.key().matches(&key(id, disk))
         };
         let has_fetched = voter.id == self.settings.node_id || self.seen.borrow().keys().any(is_it);
         has_fetched && self.is_reachable(voter.id)

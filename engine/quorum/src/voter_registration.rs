@@ -12,7 +12,7 @@ use crate::voters::VoterAt;
 use client::ErrorKind;
 use client::{Connection, within};
 use metadata::features::FEATURES;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode, TopicId};
 use raft::{NodeId, VoteRequest as Vote};
 use runtime::timer;
 use std::rc::Rc;
@@ -77,7 +77,7 @@ async fn query_leader(node: &Node, server: &str) -> Result<i32, QuorumError> {
     let mut connection = Connection::open(server, &settings(node)).await?;
     let (candidate, epoch) = (node.me().key(), node.leader().1);
     let request = Vote { candidate, epoch, log: node.synced.get(), is_pre_vote: true };
-    let response = send_vote(node, &mut connection, (-1, TopicId::ZERO), &request).await?;
+    let response = send_vote(node, &mut connection, (-1, DirectoryId::ZERO), &request).await?;
     // The responder's id is unknown. Use -1, so that no follower is marked as having acknowledged
     // the epoch.
     node.with_raft(|voter, now| {

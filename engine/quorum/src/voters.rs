@@ -1,7 +1,7 @@
 //! The voter set and its control records in the metadata log (KIP-853).
 
 use crate::error::QuorumError;
-use model::{RecordBatch, TopicId};
+use model::{DirectoryId, RecordBatch};
 use raft::{NodeId, ReplicaKey};
 use serde::{Deserialize, Serialize};
 use wire::control_records::{
@@ -15,29 +15,29 @@ pub(crate) struct VoterAt {
     pub(crate) id: i32,
     /// The id of the directory that holds the voter's log and election state, or zero if unknown.
     #[serde(default, with = "as_text")]
-    pub(crate) directory_id: TopicId,
+    pub(crate) directory_id: DirectoryId,
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
 /// Serializes an id in the text form that Kafka's tools print.
 pub(crate) mod as_text {
-    use model::TopicId;
+    use model::DirectoryId;
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    pub(crate) fn serialize<S: Serializer>(id: &TopicId, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(id: &DirectoryId, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&id.to_string())
     }
 
-    pub(crate) fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<TopicId, D::Error> {
+    pub(crate) fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<DirectoryId, D::Error> {
         let text = String::deserialize(from)?;
-        TopicId::parse(&text)
+        DirectoryId::parse(&text)
             .ok_or_else(|| de::Error::custom(format!("{text:?} is not a valid id")))
     }
 }
 
 /// Builds the replica key by which `raft` identifies a controller.
-pub(crate) fn key(id: i32, directory_id: TopicId) -> ReplicaKey {
+pub(crate) fn key(id: i32, directory_id: DirectoryId) -> ReplicaKey {
     ReplicaKey { id: NodeId(id), directory_id: u128::from_be_bytes(directory_id.0) }
 }
 

@@ -1,7 +1,7 @@
 //! `weir inspect` and `weir repair`, which decode, check and repair the data directories of stopped
 //! nodes.
 
-use model::{TopicId, TopicName, TopicPartition};
+use model::{DirectoryId, TopicId, TopicName, TopicPartition};
 use runtime::{Io, Runtime};
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -189,7 +189,7 @@ fn print_summary(dir: &Path, examined: &Examined, is_clean: bool) {
 }
 
 /// Finds and reports the records that a killed broker left only in the shared-memory tail cache.
-async fn left_in_memory(dir: &Path, id: TopicId) -> LeftTails {
+async fn left_in_memory(dir: &Path, id: DirectoryId) -> LeftTails {
     let left = LeftTails::find(&[(dir.to_owned(), id)], None).await;
     if left.bytes() > 0 {
         say!(

@@ -3,13 +3,13 @@
 use crate::WireError;
 use crate::message::TaggedFields;
 use crate::primitives::{Field, Reader, Version};
-use model::TopicId;
+use model::DirectoryId;
 
 message! {
     /// A voter.
     VoterId {
         voter_id: i32 = 0, _,
-        voter_directory_id: TopicId = TopicId::ZERO, 1..,
+        voter_directory_id: DirectoryId = DirectoryId::ZERO, 1..,
     }
 }
 message! {
@@ -47,7 +47,7 @@ message! {
     /// A voter with its endpoints.
     VoterRecord {
         voter_id: i32 = 0, _,
-        voter_directory_id: TopicId = TopicId::ZERO, _,
+        voter_directory_id: DirectoryId = DirectoryId::ZERO, _,
         endpoints: Vec<VoterEndpoint> = Vec::new(), _,
         k_raft_version_feature: KRaftVersions = KRaftVersions::default(), _,
     }
@@ -156,7 +156,7 @@ mod tests {
     fn control_records_are_decoded_by_an_independent_codec() {
         let voter = VoterRecord {
             voter_id: 7,
-            voter_directory_id: TopicId([3; 16]),
+            voter_directory_id: DirectoryId([3; 16]),
             endpoints: vec![VoterEndpoint { name: "C".into(), host: "h".into(), port: 9093 }],
             k_raft_version_feature: KRaftVersions {
                 max_supported_version: 1,

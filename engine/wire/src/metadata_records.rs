@@ -8,17 +8,17 @@ use crate::WireError;
 use crate::message::TaggedFields;
 use crate::messages::QuotaEntity;
 use crate::primitives::{Field, Reader, Version};
-use model::TopicId;
 use model::varint::put_unsigned;
+use model::{DirectoryId, TopicId};
 
 /// The directory id of a replica that predates directory tracking (KIP-858). Weir's controllers
 /// also assign it to a replica that an operator has elected without its original disk.
-pub const MIGRATING: TopicId = TopicId::ZERO;
+pub const MIGRATING: DirectoryId = DirectoryId::ZERO;
 /// The directory id of a replica whose broker has not reported a directory yet (KIP-858).
-pub const UNASSIGNED: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
+pub const UNASSIGNED: DirectoryId = DirectoryId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 /// The directory id of a replica whose directory is lost. This id and the lower ones are reserved
 /// and identify no real directory.
-pub const LOST: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
+pub const LOST: DirectoryId = DirectoryId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
 /// The only frame version.
 const FRAME: u32 = 1;
 
@@ -112,8 +112,8 @@ records! {
         rack: Option<String> = None, _,
         fenced: bool = true, _,
         in_controlled_shutdown: bool = false, 1..,
-        log_dirs: Vec<TopicId> = Vec::new(), 3.. in 0,
-        cordoned_log_dirs: Option<Vec<TopicId>> = None, 4.. in 1,
+        log_dirs: Vec<DirectoryId> = Vec::new(), 3.. in 0,
+        cordoned_log_dirs: Option<Vec<DirectoryId>> = None, 4.. in 1,
     }
     /// Removes a broker's registration.
     UnregisterBrokerRecord = 1, 0 {
@@ -137,7 +137,7 @@ records! {
         leader: i32 = -1, _,
         leader_epoch: i32 = -1, _,
         partition_epoch: i32 = -1, _,
-        directories: Vec<TopicId> = Vec::new(), 1..,
+        directories: Vec<DirectoryId> = Vec::new(), 1..,
         leader_recovery_state: i8 = 0, _ in 0,
         eligible_leader_replicas: Option<Vec<i32>> = None, 2.. in 1,
         last_known_elr: Option<Vec<i32>> = None, 2.. in 2,
@@ -161,7 +161,7 @@ records! {
         leader_recovery_state: i8 = -1, _ in 5,
         eligible_leader_replicas: Option<Vec<i32>> = None, 2.. in 6,
         last_known_elr: Option<Vec<i32>> = None, 2.. in 7,
-        directories: Option<Vec<TopicId>> = None, 1.. in 8,
+        directories: Option<Vec<DirectoryId>> = None, 1.. in 8,
     }
     /// Fences a broker. Only older clusters write this record.
     FenceBrokerRecord = 7, 0 {
@@ -211,8 +211,8 @@ records! {
         broker_epoch: i64 = 0, _,
         fenced: i8 = 0, _ in 0,
         in_controlled_shutdown: i8 = 0, 1.. in 1,
-        log_dirs: Vec<TopicId> = Vec::new(), 2.. in 2,
-        cordoned_log_dirs: Option<Vec<TopicId>> = None, 3.. in 3,
+        log_dirs: Vec<DirectoryId> = Vec::new(), 2.. in 2,
+        cordoned_log_dirs: Option<Vec<DirectoryId>> = None, 3.. in 3,
     }
     /// Creates an ACL.
     AccessControlEntryRecord = 18, 0 {

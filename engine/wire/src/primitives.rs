@@ -4,7 +4,7 @@
 use crate::WireError;
 use model::limits::{DECODE_BYTES_FREE, STRING_BYTES_MAX};
 use model::varint::{put_unsigned, take_unsigned};
-use model::{LeaderEpoch, TopicId, TopicRef};
+use model::{DirectoryId, LeaderEpoch, TopicId, TopicRef};
 use std::borrow::Cow;
 use std::cell::Cell;
 
@@ -380,6 +380,21 @@ impl Field for TopicId {
     #[cfg(test)]
     fn sample(random: &mut dyn FnMut() -> u64, _: Version) -> Self {
         Self(std::array::from_fn(|_| random() as u8))
+    }
+}
+
+impl Field for DirectoryId {
+    fn write(&self, out: &mut Vec<u8>, _: Version) {
+        out.extend_from_slice(&self.0);
+    }
+
+    fn read(reader: &mut Reader<'_>, _: Version) -> Result<Self, WireError> {
+        reader.array().map(Self)
+    }
+
+    #[cfg(test)]
+    fn sample(random: &mut dyn FnMut() -> u64, version: Version) -> Self {
+        Self(TopicId::sample(random, version).0)
     }
 }
 

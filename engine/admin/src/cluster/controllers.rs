@@ -5,7 +5,7 @@ use super::known::{now_ms, print_note, registered};
 use crate::failures::format_error;
 use crate::view::{Format, View, print_line};
 use client::Cluster;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use serde_json::{Value, json};
 use wire::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeClusterRequest, DescribeClusterResponse,
@@ -49,7 +49,7 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
         let behind = (one.log_end_offset >= 0).then_some(end - one.log_end_offset);
         let heard_ms = one.last_fetch_timestamp.max(one.last_caught_up_timestamp);
         let silent_ms = (heard_ms >= 0).then(|| (now_ms(&quorum) - heard_ms).max(0));
-        let directory = Some(one.replica_directory_id).filter(|id| *id != TopicId::ZERO);
+        let directory = Some(one.replica_directory_id).filter(|id| *id != DirectoryId::ZERO);
         view.row(vec![
             json!(one.replica_id),
             json!(address(one.replica_id)),
@@ -63,7 +63,7 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
         row(voter, if voter.replica_id == quorum.leader_id { "active" } else { "votes" });
     }
     // Brokers are observers of the metadata log too, but only controllers report a directory ID.
-    for one in quorum.observers.iter().filter(|one| one.replica_directory_id != TopicId::ZERO) {
+    for one in quorum.observers.iter().filter(|one| one.replica_directory_id != DirectoryId::ZERO) {
         row(one, "no vote");
     }
     view.show(format);

@@ -9,8 +9,7 @@ use super::reassignments;
 use crate::offsets::Partition;
 use crate::view::{Format, View, print_line};
 use client::Cluster;
-use model::ErrorCode;
-use model::TopicId;
+use model::{DirectoryId, ErrorCode};
 use runtime::timer;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -73,7 +72,7 @@ fn controllers_at_risk(
     let lost_disk = |voter: &QuorumReplica| {
         quorum.observers.iter().any(|one| {
             one.replica_id == voter.replica_id
-                && one.replica_directory_id != TopicId::ZERO
+                && one.replica_directory_id != DirectoryId::ZERO
                 && one.last_fetch_timestamp > voter.last_fetch_timestamp
         })
     };
@@ -274,7 +273,7 @@ mod tests {
         assert_eq!(count(1, &[100_000]), 0, "waiting would not help");
         assert_eq!(count(1, &[-1, -1, -1]), 0, "older controllers report no timestamps");
         let mut replaced = quorum(&[100_000, 100_000, 100_000]);
-        let replica_directory_id = TopicId([7; 16]);
+        let replica_directory_id = DirectoryId([7; 16]);
         replaced.observers =
             vec![QuorumReplica { replica_id: 2, replica_directory_id, ..Default::default() }];
         (

@@ -12,7 +12,7 @@ use crate::shard::shard::Shard;
 use client::ClientError;
 use config::logging::{info, warning};
 use metadata::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
-use model::{BrokerId, ErrorCode, TopicId, TopicPartition};
+use model::{BrokerId, DirectoryId, ErrorCode, TopicId, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::{Slice, timer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,7 +143,7 @@ async fn changed_assignments(
     shard: &Shard,
     image: &MetadataImage,
     candidates: &mut BTreeSet<TopicPartition>,
-) -> Vec<(TopicPartition, TopicId)> {
+) -> Vec<(TopicPartition, DirectoryId)> {
     if !are_supported(image) {
         candidates.clear();
         return Vec::new();
@@ -193,9 +193,9 @@ async fn changed_assignments(
 
 async fn send_assignments(
     shard: &Shard,
-    moved: &[(TopicPartition, TopicId)],
+    moved: &[(TopicPartition, DirectoryId)],
 ) -> Result<(), ClientError> {
-    let mut directories: BTreeMap<TopicId, BTreeMap<TopicId, Vec<AssignedPartition>>> =
+    let mut directories: BTreeMap<DirectoryId, BTreeMap<TopicId, Vec<AssignedPartition>>> =
         BTreeMap::new();
     for &(id, directory) in moved {
         let partitions = directories.entry(directory).or_default().entry(id.topic_id).or_default();

@@ -14,7 +14,7 @@ use client::{Connection, Fetcher, fetch_snapshot};
 use config::logging::{info, warning};
 use metadata::image::MetadataImage;
 use metadata::log::MetadataLog;
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use runtime::clock::{self, Nanos};
 use runtime::{Slice, spawn, timer};
 use std::cell::Cell;
@@ -191,7 +191,7 @@ impl MetadataListener {
         if found.snapshot_id.end_offset >= 0 {
             let who = Fetcher {
                 replica_id: self.shard.node.id().0,
-                directory_id: TopicId::ZERO,
+                directory_id: DirectoryId::ZERO,
                 cluster_id: self.shard.node.cluster_id(),
                 leader_epoch: self.leader_epoch,
             };

@@ -52,7 +52,7 @@ use config::Config;
 use config::listeners::Endpoint;
 use config::logging::{error, info, warning};
 use metadata::image::MetadataImage;
-use model::TopicId;
+use model::DirectoryId;
 use runtime::left_memory::Run;
 use runtime::mailbox::{MeshSeat, Spares, mesh_with_guest};
 use runtime::process::StopSignals;
@@ -684,7 +684,7 @@ async fn open_directories(config: &Config) -> Result<(Found, Owner, String), Str
 
 /// Finds and reports what the previous process left in shared memory.
 async fn find_left_tails(
-    data: &[(PathBuf, TopicId)],
+    data: &[(PathBuf, DirectoryId)],
     dirs: &[(DataDir, Arc<Reserve>)],
     resources: &HostResources,
 ) -> Arc<LeftTails> {
@@ -720,7 +720,7 @@ fn watched(
 /// start finds it. Returns `None`, which disables shared memory, if that fails.
 async fn record_tail_cache_location(
     left: &LeftTails,
-    data: &[(PathBuf, TopicId)],
+    data: &[(PathBuf, DirectoryId)],
     memory_dir: Option<&Path>,
 ) -> Option<(PathBuf, Run)> {
     let (memory_dir, run) = (memory_dir?, Run::fresh());

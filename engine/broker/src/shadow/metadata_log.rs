@@ -5,7 +5,7 @@ use client::{Connection, Fetcher, Settings, fetch_snapshot};
 use config::ShadowOf;
 use metadata::log::MetadataLog;
 use metadata::security::SecurityMetadata;
-use model::{ErrorCode, LeaderEpoch, TopicId};
+use model::{DirectoryId, ErrorCode, LeaderEpoch};
 use std::sync::Arc;
 use std::time::Duration;
 use wire::ApiKey;
@@ -71,7 +71,7 @@ impl SourceLog {
                 }
                 self.leader_epoch = found.current_leader.leader_epoch;
             } else if snapshot.end_offset >= 0 {
-                let (replica_id, directory_id) = (NO_REPLICA, TopicId::ZERO);
+                let (replica_id, directory_id) = (NO_REPLICA, DirectoryId::ZERO);
                 let fetcher = Fetcher { replica_id, directory_id, cluster_id, leader_epoch };
                 let bytes = fetch_snapshot(&mut connection, fetcher, snapshot).await?;
                 self.log.load(&bytes, snapshot.end_offset, snapshot.epoch).map_err(malformed)?;

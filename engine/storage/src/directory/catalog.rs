@@ -4,11 +4,11 @@
 use crate::StorageError;
 use crate::directory::catalog_change::{CatalogChange, Placed};
 use crate::directory::catalog_fields::{
-    indexes, list, number, put, put_settings, put_topic, record, settings, take, text, topic,
-    topic_id,
+    directory_id, indexes, list, number, put, put_settings, put_topic, record, settings, take,
+    text, topic, topic_id,
 };
 use model::limits::DISK_BLOCK_BYTES;
-use model::{Topic, TopicId, TopicName, TopicPartition, crc32c};
+use model::{DirectoryId, Topic, TopicId, TopicName, TopicPartition, crc32c};
 use runtime::file::{File, OpenOptions};
 use runtime::fs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub struct Catalog {
     /// Increases with each change. It is 0 if no catalog was ever stored.
     pub generation: u64,
     /// The ids of all log directories that may hold partitions.
-    pub directories: Vec<TopicId>,
+    pub directories: Vec<DirectoryId>,
     /// The topics, in order of creation.
     pub topics: Vec<Topic>,
     /// Deleted topics whose partitions may still be in a directory. Recovery removes only the
@@ -370,7 +370,7 @@ impl Catalog {
         *rest = rest.strip_prefix(MAGIC)?;
         let version = number(rest).filter(|version| (VERSION_MIN..=VERSION).contains(version))?;
         let generation = u64::from_be_bytes(take(rest, 8)?.try_into().ok()?);
-        let (directories, topics) = (list(rest, topic_id)?, list(rest, topic)?);
+        let (directories, topics) = (list(rest, directory_id)?, list(rest, topic)?);
         let mut catalog = Self { generation, directories, topics, ..Self::default() };
         if version >= VERSION_WITHOUT_GROUPS {
             catalog.deleted = list(rest, topic_id)?;
@@ -490,7 +490,7 @@ mod tests {
             partitions: i32::from(n),
             settings: BTreeMap::from([("retention.ms".to_owned(), "1".to_owned())]),
         };
-        let (generation, directories) = (9, vec![TopicId([3; 16])]);
+        let (generation, directories) = (9, vec![DirectoryId([3; 16])]);
         let (topics, deleted) = ((1..5).map(topic).collect(), vec![TopicId([4; 16])]);
         let mut catalog =
             Catalog { generation, directories, topics, deleted, ..Catalog::default() };
@@ -537,7 +537,7 @@ mod tests {
         };
         let catalog = |generation, topics: &[Topic], deleted: &[u8]| Catalog {
             generation,
-            directories: vec![TopicId([generation as u8; 16])],
+            directories: vec![DirectoryId([generation as u8; 16])],
             topics: topics.to_vec(),
             deleted: deleted.iter().map(|n| TopicId([*n; 16])).collect(),
             ..Catalog::default()

@@ -60,7 +60,7 @@ async fn truncate(file: &File, length: u64) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{Topic, TopicId, TopicName};
+    use model::{DirectoryId, Topic, TopicId, TopicName};
     use runtime::simulated::{Disk, Fault, Simulation, Verb};
     use runtime::{Io, Runtime, fs};
 
@@ -77,7 +77,7 @@ mod tests {
         };
         Catalog {
             generation: count.into(),
-            directories: vec![TopicId([255; 16])],
+            directories: vec![DirectoryId([255; 16])],
             topics: (0..count).map(topic).collect(),
             secured: vec![vec![7; 5000]].into(),
             ..Catalog::default()

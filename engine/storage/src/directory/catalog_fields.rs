@@ -1,6 +1,6 @@
 //! Encodes and decodes the fields that the catalog and its appended changes have in common.
 
-use model::{Topic, TopicId, TopicName};
+use model::{DirectoryId, Topic, TopicId, TopicName};
 use std::collections::BTreeMap;
 
 pub(super) fn put(out: &mut Vec<u8>, text: &str) -> Option<()> {
@@ -44,6 +44,10 @@ pub(super) fn settings(rest: &mut &[u8]) -> Option<BTreeMap<String, String>> {
         settings.insert(text(rest)?, text(rest)?);
     }
     Some(settings)
+}
+
+pub(super) fn directory_id(rest: &mut &[u8]) -> Option<DirectoryId> {
+    Some(DirectoryId(take(rest, 16)?.try_into().ok()?))
 }
 
 pub(super) fn topic_id(rest: &mut &[u8]) -> Option<TopicId> {

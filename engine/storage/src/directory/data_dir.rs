@@ -5,7 +5,7 @@ use crate::StorageError;
 use crate::directory::reserve::{Reserve, with_reserve};
 use crate::directory::superblock::{JOURNAL_VERSION, Superblock, Versions};
 use crate::journal::known::{KnownJournal, KnownJournals};
-use model::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition};
 use runtime::file::{File, OpenOptions};
 use runtime::{fs, random};
 use std::io;
@@ -79,13 +79,15 @@ impl DataDir {
                 stored.as_ref().is_some_and(|stored| stored.format_version < versions.format());
             let was_clean = stored.as_ref().is_some_and(|stored| stored.clean);
             let is_new = stored.is_none();
+            let known_id = stored.as_ref().map(|stored| stored.directory_id);
+            let directory_id = known_id.unwrap_or_else(|| DirectoryId(random_id().0));
             let superblock = Superblock {
                 format_version: versions.format(),
                 versions,
                 generation: stored.as_ref().map_or(0, |stored| stored.generation),
                 cluster_id,
                 node_id,
-                directory_id: stored.as_ref().map_or_else(random_id, |stored| stored.directory_id),
+                directory_id,
                 incarnation,
                 clean: false,
                 journals: stored.map(|stored| stored.journals).unwrap_or_default(),

@@ -16,7 +16,7 @@ use crate::directory::topic_changes::CatalogStore;
 use crate::journal::replay::{Replay, replay_within};
 use crate::log::left_tails::LeftTails;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
-use model::{BrokerId, TopicId, TopicPartition};
+use model::{BrokerId, DirectoryId, TopicId, TopicPartition};
 use runtime::timer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -261,7 +261,7 @@ async fn recover_moves(
 /// Whether every directory that may hold partitions is present.
 fn has_all_directories(catalog: &Catalog, dirs: &[FoundDir]) -> bool {
     let is_there =
-        |id: &TopicId| dirs.iter().any(|found| found.dir.superblock().directory_id == *id);
+        |id: &DirectoryId| dirs.iter().any(|found| found.dir.superblock().directory_id == *id);
     catalog.directories.iter().all(is_there)
 }
 

@@ -9,7 +9,7 @@ use crate::directory::tenant::Tenant;
 use crate::journal::journal::Journal;
 use crate::log::tail_cache::TailCache;
 use model::limits::{DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
-use model::{Offset, TopicId, TopicPartition};
+use model::{DirectoryId, Offset, TopicPartition};
 use runtime::budget::{Budget, Held};
 use runtime::buffer::{ChunkPool, DiskRange, SharedBytes};
 use runtime::{Slice, fs};
@@ -113,7 +113,7 @@ pub type SpaceReclaimer = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>>>;
 pub struct LogDir {
     path: PathBuf,
     /// The directory id from the superblock.
-    id: Cell<TopicId>,
+    id: Cell<DirectoryId>,
     pub(crate) direct: bool,
     pub(crate) cache: Rc<TailCache>,
     pub(crate) journal: Option<Rc<Journal>>,
@@ -221,12 +221,12 @@ impl LogDir {
 
     /// The directory id.
     #[must_use]
-    pub fn id(&self) -> TopicId {
+    pub fn id(&self) -> DirectoryId {
         self.id.get()
     }
 
     /// Sets the directory id. It must be called before any append.
-    pub fn set_id(&self, id: TopicId) {
+    pub fn set_id(&self, id: DirectoryId) {
         self.id.set(id);
     }
 
@@ -451,7 +451,7 @@ mod tests {
     use super::*;
     use crate::Log;
     use model::record_batch::BatchBuilder;
-    use model::{Compression, LeaderEpoch, LogSettings, PartitionIndex, RecordBatch};
+    use model::{Compression, LeaderEpoch, LogSettings, PartitionIndex, RecordBatch, TopicId};
     use runtime::simulated::{Disk, Simulation};
     use runtime::{Io, Runtime};
 

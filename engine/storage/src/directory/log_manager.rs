@@ -21,7 +21,7 @@ use crate::log::log::Log;
 use crate::log::moving::{Copied, Move};
 use crate::log::open::Recovered;
 use crate::log::tail_cache::TailCache;
-use model::{LogSettings, TopicId, TopicPartition};
+use model::{DirectoryId, LogSettings, TopicPartition};
 use runtime::{fs, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ pub struct SharedDir {
     /// The path of the directory.
     pub path: PathBuf,
     /// The directory id from the superblock.
-    pub id: TopicId,
+    pub id: DirectoryId,
     /// Whether the directory is online.
     pub health: Arc<Health>,
     /// The disk space that is reserved for operations that free space.

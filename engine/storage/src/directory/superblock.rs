@@ -7,7 +7,7 @@
 //! the directory.
 
 use crate::journal::known::{KnownJournal, KnownJournals};
-use model::{BrokerId, TopicId, crc32c};
+use model::{BrokerId, DirectoryId, TopicId, crc32c};
 
 const MAGIC: &[u8; 8] = b"WEIRSUPR";
 /// The newest format that this release reads. It stores `Versions` in fields of their own.
@@ -84,7 +84,7 @@ pub struct Superblock {
     /// The node that owns the directory.
     pub node_id: BrokerId,
     /// The id of this directory.
-    pub directory_id: TopicId,
+    pub directory_id: DirectoryId,
     /// Increases with each start. A standalone broker uses it as the leader epoch of new appends.
     pub incarnation: u32,
     /// Whether the last stop was clean.
@@ -199,7 +199,7 @@ impl Superblock {
             generation: u64::from_be_bytes(bytes[12..20].try_into().expect("8 bytes")),
             cluster_id: TopicId(bytes[20..36].try_into().expect("16 bytes")),
             node_id: BrokerId(u32_at(36).expect("length checked") as i32),
-            directory_id: TopicId(bytes[40..56].try_into().expect("16 bytes")),
+            directory_id: DirectoryId(bytes[40..56].try_into().expect("16 bytes")),
             incarnation: u32_at(56).expect("length checked"),
             clean: bytes[60] == 1,
             journals: KnownJournals { start, journals },

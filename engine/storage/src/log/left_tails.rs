@@ -5,7 +5,9 @@
 //! batches that continue the log, and checks the offset, leader epoch and CRC of each.
 
 use crate::directory::data_dir::DataDir;
-use model::{LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition, crc32c};
+use model::{
+    DirectoryId, LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition, crc32c,
+};
 use runtime::lasting::{LABEL_BYTES, RecoveredChunk};
 use runtime::left_memory::{OrphanedMemory, Run};
 use std::cell::Cell;
@@ -42,7 +44,7 @@ const CRC_AT: usize = 48;
 /// Encodes the label that tells recovery where the bytes of a shared-memory slab belong: the
 /// directory id, the partition, the segment's base offset and the position in the segment.
 pub(crate) fn label(
-    directory: TopicId,
+    directory: DirectoryId,
     partition: TopicPartition,
     segment: Offset,
     position: u32,
@@ -78,18 +80,18 @@ impl KeptSlab {
     /// Decodes the label of a slab found in shared memory. Returns the directory id, the partition,
     /// and the slab with its segment position, or `None` if the label is corrupt. Arbitrary input
     /// is safe.
-    pub(crate) fn of(chunk: &RecoveredChunk) -> Option<(TopicId, TopicPartition, Self)> {
+    pub(crate) fn of(chunk: &RecoveredChunk) -> Option<(DirectoryId, TopicPartition, Self)> {
         let label = &chunk.label;
         if !is_label(label) {
             return None;
         }
-        let id = |at: usize| TopicId(label[at..at + 16].try_into().expect("16 bytes"));
+        let id = |at: usize| label[at..at + 16].try_into().expect("16 bytes");
         let number = |at: usize| label[at..at + 4].try_into().expect("4 bytes");
         let partition = PartitionIndex(i32::from_be_bytes(number(32)));
         let segment = Offset(i64::from_be_bytes(label[36..44].try_into().expect("8 bytes")));
         let slab =
             Self { segment, position: u32::from_be_bytes(number(44)), bytes: chunk.bytes.clone() };
-        Some((id(0), TopicPartition { topic_id: id(16), partition }, slab))
+        Some((DirectoryId(id(0)), TopicPartition { topic_id: TopicId(id(16)), partition }, slab))
     }
 
     fn end(&self) -> u64 {
@@ -151,13 +153,13 @@ pub struct LeftTails {
     pub slabs_of_clones: usize,
     /// For each directory id, the ids of the broker process runs that the directory's `memory-runs`
     /// file lists.
-    runs: BTreeMap<TopicId, Vec<Run>>,
+    runs: BTreeMap<DirectoryId, Vec<Run>>,
     /// The ids of the log directories whose `memory-runs` file is unreadable, so that the shared
     /// memory of any broker process may be theirs.
-    unread: Vec<TopicId>,
+    unread: Vec<DirectoryId>,
     /// For each directory id, the id of the latest broker process run, if that process kept records
     /// in shared memory.
-    last_runs: BTreeMap<TopicId, Run>,
+    last_runs: BTreeMap<DirectoryId, Run>,
     /// The id of the broker process run that created each shared-memory file that was found,
     /// including empty and unusable files.
     found_runs: Vec<Run>,
@@ -170,7 +172,7 @@ impl LeftTails {
     /// Finds the shared memory of the brokers that had these log directories, given by path and id.
     /// It searches the paths recorded in the directories, and `memory_dir`. Abandoned files are
     /// removed.
-    pub async fn find(data: &[(PathBuf, TopicId)], memory_dir: Option<&Path>) -> Self {
+    pub async fn find(data: &[(PathBuf, DirectoryId)], memory_dir: Option<&Path>) -> Self {
         let mut dirs: BTreeSet<PathBuf> = memory_dir.into_iter().map(Path::to_owned).collect();
         for (dir, _) in data {
             for name in [LOCATION_FILE, PREVIOUS_LOCATION_FILE] {
@@ -239,7 +241,7 @@ impl LeftTails {
     /// As write(2), rename(2), fsync(2).
     pub async fn record_run(
         &self,
-        (data, id): (&Path, TopicId),
+        (data, id): (&Path, DirectoryId),
         memory_dir: &Path,
         run: Run,
     ) -> std::io::Result<()> {
@@ -401,18 +403,22 @@ mod tests {
             for number in 0..2 {
                 let mut slab = cache.take_as(&ChunkWriter::with_capacity(SLAB_BYTES));
                 slab.append(b"records");
-                slab.set_label(&label(TopicId::default(), id(number), Offset(0), 0));
+                slab.set_label(&label(DirectoryId::default(), id(number), Offset(0), 0));
                 slab.publish(7);
                 cache.leave(&slab);
             }
-            let dirs = [(data.to_owned(), TopicId::default())];
+            let dirs = [(data.to_owned(), DirectoryId::default())];
             runtime::fs::create_dir_all(data).unwrap();
             let found = async || LeftTails::find(&dirs, None).await;
             let record = async |data, memory, run| {
-                found().await.record_run((data, TopicId::default()), memory, run).await.unwrap();
+                found()
+                    .await
+                    .record_run((data, DirectoryId::default()), memory, run)
+                    .await
+                    .unwrap();
             };
             // An earlier copy of the directory has the same id, but gets none of the slabs.
-            let copy = [(PathBuf::from("/copy"), TopicId::default())];
+            let copy = [(PathBuf::from("/copy"), DirectoryId::default())];
             runtime::fs::create_dir_all(&copy[0].0).unwrap();
             record(&copy[0].0, memory, runs[1]).await;
             let of_copy = LeftTails::find(&copy, None).await;
@@ -423,7 +429,7 @@ mod tests {
             for _ in 0..2 * RUNS_UNSEEN_MAX {
                 record(data, Path::new("/elsewhere"), Run::fresh()).await;
             }
-            assert_eq!(found().await.runs[&TopicId::default()].len(), RUNS_UNSEEN_MAX + 2);
+            assert_eq!(found().await.runs[&DirectoryId::default()].len(), RUNS_UNSEEN_MAX + 2);
             found().await.forget_all_but(|needed| needed == id(1)).unwrap();
             let left = found().await;
             assert_eq!([0, 1].map(|number| left.of(id(number)).len()), [0, 1]);

@@ -2,8 +2,8 @@
 
 use model::record_batch::BatchBuilder;
 use model::{
-    Compression, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, TopicId,
-    TopicPartition,
+    Compression, DirectoryId, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch,
+    TopicId, TopicPartition,
 };
 use runtime::simulated::{Disk, Simulation};
 use runtime::{Io, Runtime, fs, timer};
@@ -32,7 +32,7 @@ async fn shard(shard: usize) -> LogManager {
     fs::create_dir_all(&Path::new(DIR).join("partitions")).unwrap();
     fs::sync_file_system(Path::new(DIR)).await.unwrap();
     let (health, reserve) = (Arc::default(), Arc::default());
-    let dirs = [SharedDir { path: DIR.into(), id: TopicId([2; 16]), health, reserve }];
+    let dirs = [SharedDir { path: DIR.into(), id: DirectoryId([2; 16]), health, reserve }];
     let config = LogManagerConfig {
         shard,
         journal_bytes: 3 << 20,

@@ -3,8 +3,8 @@
 use model::limits::DISK_BLOCK_BYTES;
 use model::record_batch::{BatchBuilder, stored_prefix};
 use model::{
-    Compression, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, Retention, TopicId,
-    TopicPartition,
+    Compression, DirectoryId, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch,
+    Retention, TopicId, TopicPartition,
 };
 use runtime::budget::Budget;
 use runtime::file::{File, OpenOptions};
@@ -376,7 +376,8 @@ fn record_in_shared_memory_survives_a_full_disk_and_a_process_crash() {
     disk.kill();
     disk.set_capacity(None);
     simulate(&disk, async {
-        let left = LeftTails::find(&[(data.to_owned(), TopicId::default())], Some(memory)).await;
+        let left =
+            LeftTails::find(&[(data.to_owned(), DirectoryId::default())], Some(memory)).await;
         let home = LogDir::new(data, true, &TailCache::new(0), None, Arc::default());
         let notes = storage::PartitionNotes { kept: left.of(partition(0)), ..Default::default() };
         let (log, _) = Log::open(&home, partition(0), SETTINGS, &notes).await.unwrap();

@@ -8,8 +8,8 @@
 
 use model::record_batch::BatchBuilder;
 use model::{
-    BrokerId, Compression, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, TopicId,
-    TopicPartition,
+    BrokerId, Compression, DirectoryId, LeaderEpoch, LogSettings, Offset, PartitionIndex,
+    RecordBatch, TopicId, TopicPartition,
 };
 use runtime::notify::Notify;
 use runtime::random::Random;
@@ -280,7 +280,8 @@ impl Life {
         machine.incarnation.set(dir.superblock().incarnation);
         let Replay { partitions, shards, .. } = replay(path).await?;
         let memory = Path::new("/memory");
-        let left = LeftTails::find(&[(path.to_owned(), TopicId::default())], Some(memory)).await;
+        let left =
+            LeftTails::find(&[(path.to_owned(), DirectoryId::default())], Some(memory)).await;
         let cache = match machine.has_shared_memory {
             true => {
                 TailCache::lasting(machine.cache_bytes, memory, path, None).expect("there is room")

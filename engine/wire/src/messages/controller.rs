@@ -3,7 +3,7 @@
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
 use crate::{ApiKey, WireError};
-use model::{LeaderEpoch, TopicId};
+use model::{DirectoryId, LeaderEpoch, TopicId};
 
 message! {
     /// A listener of a node. Security protocol 0 is PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, and 3
@@ -34,7 +34,7 @@ message! {
         features: Vec<RegisteredFeature> = Vec::new(), _,
         rack: Option<String> = None, _,
         is_migrating_zk_broker: bool = false, 1..,
-        log_dirs: Vec<TopicId> = Vec::new(), 2..,
+        log_dirs: Vec<DirectoryId> = Vec::new(), 2..,
         previous_broker_epoch: i64 = -1, 3..,
     }
 }
@@ -75,8 +75,8 @@ message! {
         current_metadata_offset: i64 = 0, _,
         want_fence: bool = false, _,
         want_shut_down: bool = false, _,
-        offline_log_dirs: Vec<TopicId> = Vec::new(), 1.. in 0,
-        cordoned_log_dirs: Option<Vec<TopicId>> = None, 2.. in 1,
+        offline_log_dirs: Vec<DirectoryId> = Vec::new(), 1.. in 0,
+        cordoned_log_dirs: Option<Vec<DirectoryId>> = None, 2.. in 1,
         // An extension of Weir, which other controllers ignore: every usable log directory is full.
         is_full: bool = false, 0.. in 10_000,
     }
@@ -187,7 +187,7 @@ message! {
 message! {
     /// A log directory and the replicas assigned to it.
     AssignedDirectory {
-        id: TopicId = TopicId::ZERO, _,
+        id: DirectoryId = DirectoryId::ZERO, _,
         topics: Vec<AssignedTopic> = Vec::new(), _,
     }
 }
@@ -216,7 +216,7 @@ message! {
 message! {
     /// The results for one log directory.
     AssignedDirectoryResult {
-        id: TopicId = TopicId::ZERO, _,
+        id: DirectoryId = DirectoryId::ZERO, _,
         topics: Vec<AssignedTopicResult> = Vec::new(), _,
     }
 }
@@ -274,7 +274,7 @@ message! {
         current_leader_epoch: i32 = 0, _,
         snapshot_id: SnapshotId = SnapshotId::default(), _,
         position: i64 = 0, _,
-        replica_directory_id: TopicId = TopicId::ZERO, 1.. in 0,
+        replica_directory_id: DirectoryId = DirectoryId::ZERO, 1.. in 0,
     }
 }
 message! {
@@ -337,7 +337,7 @@ message! {
         last_fetched_epoch: i32 = -1, _,
         log_start_offset: i64 = -1, _,
         partition_max_bytes: i32 = 0, _,
-        replica_directory_id: TopicId = TopicId::ZERO, 17.. in 0,
+        replica_directory_id: DirectoryId = DirectoryId::ZERO, 17.. in 0,
     }
 }
 message! {

@@ -4,7 +4,7 @@
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
 use crate::{ApiKey, WireError};
-use model::TopicId;
+use model::{DirectoryId, TopicId};
 
 message! {
     /// The endpoint of a controller.
@@ -29,8 +29,8 @@ message! {
         partition_index: i32 = 0, _,
         replica_epoch: i32 = 0, _,
         replica_id: i32 = 0, _,
-        replica_directory_id: TopicId = TopicId::ZERO, 1..,
-        voter_directory_id: TopicId = TopicId::ZERO, 1..,
+        replica_directory_id: DirectoryId = DirectoryId::ZERO, 1..,
+        voter_directory_id: DirectoryId = DirectoryId::ZERO, 1..,
         last_offset_epoch: i32 = 0, _,
         last_offset: i64 = 0, _,
         pre_vote: bool = false, 2..,
@@ -81,7 +81,7 @@ message! {
     /// The new leader and its epoch.
     BeginQuorumEpochPartition {
         partition_index: i32 = 0, _,
-        voter_directory_id: TopicId = TopicId::ZERO, 1..,
+        voter_directory_id: DirectoryId = DirectoryId::ZERO, 1..,
         leader_id: i32 = 0, _,
         leader_epoch: i32 = 0, _,
     }
@@ -131,7 +131,7 @@ message! {
     /// A preferred successor of the resigning leader. The list is in order of preference.
     PreferredCandidate {
         candidate_id: i32 = 0, _,
-        candidate_directory_id: TopicId = TopicId::ZERO, _,
+        candidate_directory_id: DirectoryId = DirectoryId::ZERO, _,
     }
 }
 message! {
@@ -174,7 +174,7 @@ message! {
         cluster_id: Option<String> = None, _,
         timeout_ms: i32 = 0, _,
         voter_id: i32 = 0, _,
-        voter_directory_id: TopicId = TopicId::ZERO, _,
+        voter_directory_id: DirectoryId = DirectoryId::ZERO, _,
         listeners: Vec<ControllerListener> = Vec::new(), _,
         // If false, the leader responds as soon as it has appended the new voter set.
         ack_when_committed: bool = true, 1..,
@@ -193,7 +193,7 @@ message! {
     RemoveRaftVoterRequest of RemoveRaftVoter {
         cluster_id: Option<String> = None, _,
         voter_id: i32 = 0, _,
-        voter_directory_id: TopicId = TopicId::ZERO, _,
+        voter_directory_id: DirectoryId = DirectoryId::ZERO, _,
     }
 }
 message! {
@@ -217,7 +217,7 @@ message! {
         cluster_id: Option<String> = None, _,
         current_leader_epoch: i32 = 0, _,
         voter_id: i32 = 0, _,
-        voter_directory_id: TopicId = TopicId::ZERO, _,
+        voter_directory_id: DirectoryId = DirectoryId::ZERO, _,
         listeners: Vec<ControllerListener> = Vec::new(), _,
         k_raft_version_feature: KRaftLevels = KRaftLevels::default(), _,
     }
@@ -265,7 +265,7 @@ message! {
     /// other than the leader. v2 adds the directory id.
     QuorumReplica {
         replica_id: i32 = 0, _,
-        replica_directory_id: TopicId = TopicId::ZERO, 2..,
+        replica_directory_id: DirectoryId = DirectoryId::ZERO, 2..,
         log_end_offset: i64 = 0, _,
         last_fetch_timestamp: i64 = -1, 1..,
         last_caught_up_timestamp: i64 = -1, 1..,

@@ -5,7 +5,7 @@ use crate::clients::leaders::address_of;
 use crate::models::controller_node::PORT;
 use crate::shape::TopicSettings;
 use client::{Cluster, Connection, Settings};
-use model::{ErrorCode, TopicId};
+use model::{DirectoryId, ErrorCode};
 use runtime::timer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ async fn add_voter(cluster: &mut Cluster, id: i32) -> Result<(), String> {
     let response = response.metadata().ok_or("no quorum")?;
     let all = response.current_voters.iter().chain(&response.observers);
     let it = all
-        .filter(|one| one.replica_id == id && one.replica_directory_id != TopicId::ZERO)
+        .filter(|one| one.replica_id == id && one.replica_directory_id != DirectoryId::ZERO)
         .max_by_key(|one| one.log_end_offset);
     let listener = ControllerListener { name: String::new(), host: at, port: PORT };
     let request = AddRaftVoterRequest {
@@ -81,7 +81,7 @@ pub(crate) struct Administrator {
     pub(crate) partitions: RefCell<Vec<(String, MetadataPartition)>>,
     pub(crate) tasks: RefCell<Vec<AdminTask>>,
     /// The voters, each with its directory ID.
-    pub(crate) voters: RefCell<BTreeMap<i32, TopicId>>,
+    pub(crate) voters: RefCell<BTreeMap<i32, DirectoryId>>,
 }
 
 impl Administrator {

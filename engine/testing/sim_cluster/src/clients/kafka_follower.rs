@@ -11,7 +11,7 @@ use crate::models::controller::FOLLOWER;
 use crate::models::controller_node::{Node, now_ms};
 use crate::shared::Shared;
 use metadata::image::PartitionImage;
-use model::{ErrorCode, LeaderEpoch, RecordBatch, TopicId, TopicRef};
+use model::{DirectoryId, ErrorCode, LeaderEpoch, RecordBatch, TopicId, TopicRef};
 use runtime::{spawn, timer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -54,7 +54,7 @@ struct Follower {
 /// ends. It also starts a producer, which counts in `Shared::senders` so that the simulation waits
 /// for it.
 pub(crate) async fn run(shared: Rc<Shared>, node: Node) {
-    let (broker_id, log_dirs) = (FOLLOWER.0, vec![TopicId([9; 16])]);
+    let (broker_id, log_dirs) = (FOLLOWER.0, vec![DirectoryId([9; 16])]);
     let request = BrokerRegistrationRequest { broker_id, log_dirs, ..Default::default() };
     let broker_epoch = node.controller.borrow_mut().register(&request, now_ms()).broker_epoch;
     node.controller.borrow_mut().create_on(&[1, 2, broker_id], TOPIC, 1, 3, 2);

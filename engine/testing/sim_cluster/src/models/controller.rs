@@ -6,8 +6,8 @@ use metadata::features::{METADATA_VERSION, SHARE_GROUPS};
 use metadata::image::{NO_LEADER, PartitionImage};
 use model::record_batch::stored_prefix;
 use model::{
-    BatchBuilder, BrokerId, Compression, ErrorCode, LeaderEpoch, Offset, PartitionIndex,
-    RecordBatch, TopicId, TopicPartition,
+    BatchBuilder, BrokerId, Compression, DirectoryId, ErrorCode, LeaderEpoch, Offset,
+    PartitionIndex, RecordBatch, TopicId, TopicPartition,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
@@ -43,7 +43,7 @@ pub(crate) struct Controller {
     /// The time of each broker's last heartbeat or registration, and its incarnation ID.
     last_contact: BTreeMap<BrokerId, (u64, TopicId)>,
     /// The log directory IDs of each broker.
-    directories: BTreeMap<BrokerId, Vec<TopicId>>,
+    directories: BTreeMap<BrokerId, Vec<DirectoryId>>,
     /// The target replicas of the reassignments in progress.
     moves: BTreeMap<Key, Vec<BrokerId>>,
     /// The eligible leader replicas (KIP-966). They left the ISR when it fell below

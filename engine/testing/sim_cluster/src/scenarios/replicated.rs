@@ -36,7 +36,7 @@ use crate::shape::{Shape, TopicSettings};
 use crate::shared::{Outcome, Phase, Shared, name_of};
 use broker::server::{self, HostResources, Utilization};
 use config::Config;
-use model::{BrokerId, TopicId};
+use model::{BrokerId, DirectoryId};
 use runtime::random::Random;
 use runtime::simulated::{Disk, Link};
 use runtime::world::{MachineNumber, World};
@@ -86,7 +86,7 @@ struct Run {
     controller_machine: MachineNumber,
     /// The controller that last lost its disk, and the lost directory ID. Until that controller is
     /// a voter again with its new directory ID, another disk loss could break the quorum.
-    lost_log: Option<(i32, TopicId)>,
+    lost_log: Option<(i32, DirectoryId)>,
     members: Vec<Member>,
     client: MachineNumber,
     /// Whether partitions move between log directories. This is enabled only with combined nodes.
@@ -387,7 +387,8 @@ impl Run {
     fn all_are_voters(&self) -> bool {
         let Controllers::Combined(own) = &self.controllers else { return true };
         let votes = own.voters.borrow();
-        let is_new = |(id, lost): (i32, TopicId)| votes.get(&id).is_some_and(|disk| *disk != lost);
+        let is_new =
+            |(id, lost): (i32, DirectoryId)| votes.get(&id).is_some_and(|disk| *disk != lost);
         let changes = |wanted: &AdminTask| matches!(wanted, AdminTask::Vote(..));
         votes.len() == self.brokers as usize
             && self.lost_log.is_none_or(is_new)
@@ -395,7 +396,7 @@ impl Run {
     }
 
     /// The directory ID of a voter, if the quorum can afford to lose it.
-    fn expendable_voter(&self, broker: i32) -> Option<TopicId> {
+    fn expendable_voter(&self, broker: i32) -> Option<DirectoryId> {
         let Controllers::Combined(own) = &self.controllers else { return None };
         own.voters.borrow().get(&broker).copied().filter(|_| self.all_are_voters())
     }

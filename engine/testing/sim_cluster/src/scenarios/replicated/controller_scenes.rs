@@ -5,7 +5,7 @@ use super::*;
 use crate::clients::peer::{Peer, one_record};
 use crate::models::linearizable::CallResult;
 use client::{Connection, Settings};
-use model::ErrorCode;
+use model::{DirectoryId, ErrorCode};
 use wire::messages::*;
 
 impl Run {
@@ -187,7 +187,7 @@ fn deposed_controller_serves_no_stale_reads() {
     // The deposed controller must not reveal its stale voter set either.
     let has = vote_scenes::add_voter_request(
         new,
-        run.expendable_voter(new).unwrap_or(TopicId([1; 16])),
+        run.expendable_voter(new).unwrap_or(DirectoryId([1; 16])),
         new,
     );
     let has_none = RemoveRaftVoterRequest { cluster_id: None, voter_id: 9, ..Default::default() };

@@ -4,7 +4,7 @@
 use super::scenes::{WIDE, calm, calmed, commit_by_hand, fetch_as, producer_of};
 use super::*;
 use crate::clients::peer::{Peer, batch_of, one_record};
-use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
+use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId, TopicId};
 use runtime::simulated::{Fault, Verb};
 use wire::messages::*;
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::clients::leaders::{GROUP_KEY, TRANSACTION_KEY};
 use crate::clients::peer::{Peer, batch_of, one_record};
-use model::{ErrorCode, LeaderEpoch, Producer, TopicRef};
+use model::{ErrorCode, LeaderEpoch, Producer, TopicId, TopicRef};
 use wire::header::read_response_header;
 use wire::messages::*;
 use wire::{ApiKey, fetch, produce};

@@ -5,16 +5,16 @@ use super::scenes::{WIDE, calmed};
 use super::*;
 use crate::clients::peer::Peer;
 use client::{Connection, Settings};
-use model::{ErrorCode, LeaderEpoch};
+use model::{DirectoryId, ErrorCode, LeaderEpoch};
 use wire::messages::*;
 
 /// A directory ID that no node has. Scenarios send fetches with it.
-const FAKE_DIRECTORY: TopicId = TopicId([7; 16]);
+const FAKE_DIRECTORY: DirectoryId = DirectoryId([7; 16]);
 
 /// An AddRaftVoter request for this voter and directory ID, with the endpoint of node `reached_at`.
 pub(super) fn add_voter_request(
     voter_id: i32,
-    disk: TopicId,
+    disk: DirectoryId,
     reached_at: i32,
 ) -> AddRaftVoterRequest {
     let host = address_of(reached_at).to_string();
@@ -83,7 +83,7 @@ impl Run {
     }
 
     /// The directory ID with which a controller is in the voter set.
-    fn vote_of(&self, node: i32) -> Option<TopicId> {
+    fn vote_of(&self, node: i32) -> Option<DirectoryId> {
         let Controllers::Combined(own) = &self.controllers else {
             panic!("this run uses the controller model")
         };
