@@ -26,6 +26,8 @@ pub struct Broker {
     subcommand: &'static str,
     launcher: Vec<String>,
     variables: Vec<(String, String)>,
+    working_dir: Option<PathBuf>,
+    adds_defaults: bool,
     process: Option<Process>,
     home: PathBuf,
     data: PathBuf,
@@ -77,6 +79,8 @@ impl Broker {
             subcommand: "serve",
             launcher: Vec::new(),
             variables: Vec::new(),
+            working_dir: None,
+            adds_defaults: true,
             process: None,
             home: home.to_owned(),
             data: home.join("data"),
@@ -102,6 +106,20 @@ impl Broker {
     #[must_use]
     pub fn env(mut self, name: &str, value: impl Display) -> Self {
         self.variables.push((name.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Sets the working directory.
+    #[must_use]
+    pub fn current_dir(mut self, dir: &Path) -> Self {
+        self.working_dir = Some(dir.to_owned());
+        self
+    }
+
+    /// Adds no flag for the listener and the log directory, because they come from another source.
+    #[must_use]
+    pub fn without_defaults(mut self) -> Self {
+        self.adds_defaults = false;
         self
     }
 
@@ -145,15 +163,23 @@ impl Broker {
         self
     }
 
-    /// The command line of the next start.
-    fn command(&self) -> io::Result<Command> {
+    /// The command of the next start, for a test that needs other streams or no running broker.
+    ///
+    /// # Errors
+    /// The program cannot be opened, or the log file cannot be created.
+    pub fn command(&self) -> io::Result<Command> {
         let mut command = Command::new(self.launcher.first().map_or(&*self.program, Path::new));
         if let [_, options @ ..] = &self.launcher[..] {
             // Another user can run the program through its descriptor, from any checkout.
             command.args(options).arg("/proc/self/fd/0").stdin(File::open(&self.program)?);
         }
         command.arg(self.subcommand).envs(self.variables.iter().cloned());
-        let lacks = |names: [&str; 3]| names.iter().all(|name| self.flag(name).is_none());
+        if let Some(dir) = &self.working_dir {
+            command.current_dir(dir);
+        }
+        let lacks = |names: [&str; 3]| {
+            self.adds_defaults && names.iter().all(|name| self.flag(name).is_none())
+        };
         if lacks(["config", "log.dirs", "data-dir"]) {
             command.arg("--log.dirs").arg(&self.data);
         }
@@ -298,6 +324,12 @@ impl Broker {
         self.read("log")
     }
 
+    /// What the broker has printed since its last start.
+    #[must_use]
+    pub fn stdout(&self) -> String {
+        self.read("out")
+    }
+
     /// Waits until one line of the log contains all of `parts`.
     #[track_caller]
     pub fn wait_for_log(&self, parts: &[&str]) {
@@ -349,7 +381,7 @@ impl Broker {
 
     /// The rest of the complete line of standard output at `index` among those with `prefix`.
     fn printed(&self, prefix: &str, index: usize) -> Option<String> {
-        let output = self.read("out");
+        let output = self.stdout();
         let lines = output.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
         lines.filter_map(|line| line.strip_prefix(prefix)).nth(index).map(str::to_owned)
     }

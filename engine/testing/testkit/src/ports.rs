@@ -1,4 +1,5 @@
 //! Ports for servers that start later, or start again.
+#![expect(clippy::disallowed_types, reason = "the test threads share the reservations")]
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, TcpStream};

@@ -31,7 +31,9 @@ impl Filter {
     /// # Panics
     /// The machine cannot install the filter.
     pub fn apply_to<T: Send>(self, body: impl FnOnce() -> T + Send) -> T {
-        self.try_apply_to(body).expect("the machine supports seccomp filters")
+        self.try_apply_to(body).unwrap_or_else(|why| {
+            crate::unavailable(format!("no seccomp filter can be installed: {why}"))
+        })
     }
 
     /// As [`Self::apply_to`]. A filter cannot be removed, so the thread ends with `body`.
